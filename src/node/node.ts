@@ -322,7 +322,10 @@ export class Node implements NodeService {
       raft: this.#raft,
       driver: this.#driver,
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
-      replaced: (mark) => this.#repair.replaced(mark),
+      replaced: (mark) => {
+        this.#contentCheck.replaced();
+        this.#repair.replaced(mark);
+      },
       refuseVacuum: () => this.#refuseRead() ?? refuseVacuum(this.#raft.status()),
       pause: (why) => {
         this.#gate.applyPaused(why);

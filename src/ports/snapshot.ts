@@ -48,6 +48,11 @@ export interface ContentDigests {
   readonly all: string;
 }
 
+/** The digests of a node's database, with the index of the last log entry that the database contained. */
+export interface SnapshotDigests extends ContentDigests {
+  readonly index: LogIndex;
+}
+
 export interface DigestEvents {
   /** Its process has the file open, and waits for `open`. */
   ready(): void;
@@ -60,7 +65,7 @@ export interface DigestEvents {
   /** A line of SQLite's own check. */
   damage(line: string): void;
   /** Last call. `digests` is null if there is an error. */
-  ended(error: Error | null, digests: ContentDigests | null): void;
+  ended(error: Error | null, digests: SnapshotDigests | null): void;
 }
 
 /** A digest that is being computed. */

@@ -92,9 +92,10 @@ function untilReading(): number {
   throw new Error("no check within three days");
 }
 
-function finish(all: string, content = `content ${all}`): void {
-  reading?.opened({ index: 10, term: 1 });
-  reading?.ended(null, { content, all });
+/** Ends the digest. The leader's checks begin at entry 11 in these tests, the followers' at entry 6. */
+function finish(all: string, content = `content ${all}`, index = role === "leader" ? 10 : 5): void {
+  reading?.opened({ index, term: 1 });
+  reading?.ended(null, { content, all, index });
 }
 
 function receive(from: number, index: number, detail: string, asks = false): void {
@@ -214,6 +215,32 @@ describe("a follower", () => {
     receive(2, 6, "other");
     expect(events.at(-1)).toBe("differs at 6, take one of ");
   });
+
+  it("a digest for an earlier check is not used for a check that a new leader has reached since", () => {
+    check.admit([beginning(6)]);
+    reading?.opened({ index: 5, term: 1 });
+    role = "leader";
+    check.admit([beginning(6), beginning(9)]);
+    check.admit([beginning(9)]);
+    reading?.ended(null, { content: "old", all: "old", index: 5 });
+    receive(2, 9, "new", true);
+    receive(3, 9, "new", true);
+    expect(sent).toEqual([]);
+    expect(events).toEqual(["applying goes on"]);
+  });
+
+  it.each(["before", "after"])(
+    "a digest that ends %s the database is replaced is not compared afterwards",
+    (when) => {
+      begin([1, 2]);
+      check.admit([beginning(6)]);
+      if (when === "before") finish("damaged");
+      check.replaced();
+      if (when === "after") finish("damaged");
+      receive(2, 6, "same");
+      expect(events.filter((event) => event.startsWith("differs"))).toEqual([]);
+    },
+  );
 
   it("a follower that becomes leader logs the content digest unless the log has it", () => {
     const confirmed = () => {

@@ -19,6 +19,7 @@ import type {
   ContentReader,
   DigestEvents,
   RunningDigest,
+  SnapshotDigests,
 } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { toFailure } from "../../src/sql/errors.ts";
@@ -179,7 +180,7 @@ export class SimMachine implements Machine, ContentReader {
         if (!isOver) run();
       });
     };
-    const end = (error: Error | null, digests: ContentDigests | null) => {
+    const end = (error: Error | null, digests: SnapshotDigests | null) => {
       if (isOver) return;
       isOver = true;
       this.#environment.defer(() => events.ended(error, digests));
@@ -188,7 +189,7 @@ export class SimMachine implements Machine, ContentReader {
     this.#digest = {
       open: () => {
         later(5, () => {
-          const digests = this.#store.digests();
+          const digests = { ...this.#store.digests(), index: this.appliedIndex };
           this.onContentRead();
           events.opened({ index: this.appliedIndex, term: 0 });
           later(300, () => end(null, digests));

@@ -5,7 +5,7 @@
  */
 
 import { statSync } from "node:fs";
-import type { ContentDigests, DigestEvents, RunningDigest } from "../../ports/snapshot.ts";
+import type { DigestEvents, RunningDigest, SnapshotDigests } from "../../ports/snapshot.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import type { ChildProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
@@ -33,7 +33,7 @@ export function startDigest(
 ): RunningDigest {
   let why: BalsaError | null = null;
   let reason = "";
-  let digests: ContentDigests | null = null;
+  let digests: SnapshotDigests | null = null;
   let isOpened = false;
   let at = { table: "", rows: 0 };
   const child = parts.supply.run(
@@ -48,7 +48,7 @@ export function startDigest(
         else if (type === FROM_DIGEST.table) {
           events.table(decodeJson(payload) as { name: string; rows: number; hash: string });
         } else if (type === FROM_DIGEST.damage) events.damage(decodeText(payload));
-        else if (type === FROM_DIGEST.done) digests = decodeJson(payload) as ContentDigests;
+        else if (type === FROM_DIGEST.done) digests = decodeJson(payload) as SnapshotDigests;
         else reason = decodeText(payload);
       },
       exited: (how) => {

@@ -6,6 +6,7 @@
 
 import { setPriority } from "node:os";
 import Database from "better-sqlite3";
+import type { SnapshotDigests } from "../../ports/snapshot.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
@@ -40,10 +41,11 @@ export function runDigestTask(given: ChildArguments, path: string, deep: boolean
     channel.send(FROM_DIGEST.ready, 0);
     while (!mayOpen) channel.receive();
     database.exec("BEGIN");
-    channel.send(FROM_DIGEST.opened, 0, encodeJson(readIndex(database)));
+    const at = readIndex(database);
+    channel.send(FROM_DIGEST.opened, 0, encodeJson(at));
     channel.flush();
     setPriority(NICE);
-    const digests = digestsOf(readAll(database, channel));
+    const digests: SnapshotDigests = { ...digestsOf(readAll(database, channel)), index: at.index };
     if (deep) check(database, channel);
     return channel.end(FROM_DIGEST.done, 0, encodeJson(digests));
   } catch (error) {

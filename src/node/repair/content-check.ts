@@ -14,10 +14,10 @@ import type { Environment, Logger } from "../../ports/environment.ts";
 import type { ContentCodec } from "../../ports/machine.ts";
 import type { BeginCall } from "../../ports/node-service.ts";
 import type {
-  ContentDigests,
   ContentReader,
   DigestEvents,
   RunningDigest,
+  SnapshotDigests,
 } from "../../ports/snapshot.ts";
 import type { PeerFinding, Transport } from "../../ports/transport.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
@@ -84,8 +84,8 @@ export class ContentCheck {
   #release: (() => void) | null = null;
   /** This node follows and applies nothing meanwhile. */
   #isHeld = false;
-  /** This node's digests of the last check. */
-  #own: ContentDigests | null = null;
+  /** The digests that this node computed last, for whichever check. Read them through `#own`. */
+  #digests: SnapshotDigests | null = null;
   readonly #found = new Map<NodeId, PeerFinding>();
   #askedAtMs = 0;
   /** A majority has the content of this node. */
@@ -95,6 +95,18 @@ export class ContentCheck {
 
   constructor(parts: ContentCheckParts) {
     this.#parts = parts;
+  }
+
+  /** This node's digests for the current check: only those taken just before its entry can be compared with other nodes'. */
+  get #own(): SnapshotDigests | null {
+    return this.#digests?.index === this.#at.index - 1 ? this.#digests : null;
+  }
+
+  /** The database was replaced by another node's, so the digests of the old file say nothing about it. */
+  replaced(): void {
+    this.#giveUp();
+    this.#reading = null;
+    this.#digests = null;
   }
 
   /** Must be called periodically. */
@@ -179,7 +191,7 @@ export class ContentCheck {
 
   #began({ index, term }: EntryId): void {
     this.#at = { index, term };
-    this.#own = null;
+    this.#digests = null;
     this.#isConfirmed = false;
     const { contentCheckMs } = this.#parts;
     if (contentCheckMs > 0) this.#dueAtMs = this.#nextAfter(contentCheckMs / 2);
@@ -206,7 +218,7 @@ export class ContentCheck {
         if (this.#reading !== digest) return;
         this.#reading = null;
         this.#released();
-        this.#own = digests;
+        this.#digests = digests;
         if (error === null) this.#ask();
         else logger.warn({ reason: error.message }, "this node takes no part in the content check");
       },
@@ -267,7 +279,7 @@ export class ContentCheck {
     const majority = vote.kind === "majority" ? vote.key : null;
     this.#isConfirmed = majority === this.#own.all;
     if (this.#isConfirmed) return logger.info({ ...this.#at }, "the content check found no damage");
-    this.#own = null;
+    this.#digests = null;
     const sources = [...digests].filter(([, digest]) => digest === majority);
     differs(
       this.#at,
