@@ -9,6 +9,9 @@ import type { Environment, Logger, Timer } from "../../src/ports/environment.ts"
 import type { Prng } from "./prng.ts";
 import type { Scheduler } from "./scheduler.ts";
 
+/** Time passes before any timer fires, as in Node. A shorter delay could be lost to rounding and stop the virtual clock. */
+const DELAY_MS_MIN = 1e-6;
+
 export class SimEnvironment implements Environment {
   alive = true;
   /** Error of the wall clock. */
@@ -47,7 +50,7 @@ export class SimEnvironment implements Environment {
   }
 
   after(delayMs: number, run: () => void): Timer {
-    return new SimTimer(this, this.#scheduler, delayMs / this.#rate, run);
+    return new SimTimer(this, this.#scheduler, Math.max(delayMs / this.#rate, DELAY_MS_MIN), run);
   }
 
   defer(run: () => void): void {

@@ -1,8 +1,9 @@
 /** The simulator's command line: `npm run sim -- --help`. Ends with `N passed, N failed`. */
 
 import { Command, InvalidArgumentError } from "commander";
+import { isSeedWorker, serveSeeds, wholeNumber } from "../support/seed-workers.ts";
 import { OPTIONAL } from "./faults/adversary.ts";
-import { parseRange, type Range, runMany } from "./fleet.ts";
+import { runMany } from "./many-seeds.ts";
 import { type SimOptions, type SimReport, simulate } from "./run.ts";
 import { commandOf, shrink } from "./shrink.ts";
 
@@ -15,13 +16,6 @@ interface Given {
   readonly machine?: "model" | "sqlite";
   readonly shrink: boolean;
   readonly twiceEvery: number;
-  readonly work?: Range;
-}
-
-function whole(text: string): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= 0) return value;
-  throw new InvalidArgumentError("It takes a whole number.");
 }
 
 function kinds(text: string): ReadonlySet<string> {
@@ -43,15 +37,15 @@ const program = new Command("sim")
     "A whole cluster in one process on virtual time, one run a seed. Each run: faults of all kinds for 12 virtual " +
       "seconds, then a healthy majority must make progress, then all nodes must become equal.",
   )
-  .option("--seeds <n>", "how many seeds to run, over all cores", whole, 200)
-  .option("--from <n>", "the first seed", whole, 1)
-  .option("--seed <n>", "run only this one, twice, and print the log of its nodes", whole)
+  .option("--seeds <n>", "how many seeds to run, over all cores", wholeNumber, 200)
+  .option("--from <n>", "the first seed", wholeNumber, 1)
+  .option("--seed <n>", "run only this one, twice, and print the log of its nodes", wholeNumber)
   .option("--without <kinds>", `leave out these faults: ${OPTIONAL.join(", ")}`, kinds)
   .option(
     "--only <numbers>",
     "inject only these faults of the run, by number, e.g. 3,7",
     (text) => {
-      return new Set(text.split(",").map(whole));
+      return new Set(text.split(",").map(wholeNumber));
     },
   )
   .option("--machine <kind>", "model or sqlite; default: sqlite in one seed of eight", machine)
@@ -59,10 +53,9 @@ const program = new Command("sim")
   .option(
     "--twice-every <n>",
     "run each nth seed twice and compare the hashes of all events",
-    whole,
+    wholeNumber,
     50,
   )
-  .option("--work <range>", "for workers: FROM:COUNT:STEP", parseRange)
   .addHelpText(
     "after",
     "\nA failing seed is replayed by: make sim SEED=n [WITHOUT=..] [ONLY=..] [SHRINK=1]",
@@ -86,15 +79,10 @@ function runTwice(options: SimOptions): SimReport {
   return { ...first, ok: false, error };
 }
 
-async function work(given: Given, { from, count, step }: Range): Promise<void> {
-  for (let at = 0; at < count; at += 1) {
-    const seed = from + at * step;
-    const options = optionsOf(given, seed);
-    const isRepeated = given.twiceEvery > 0 && seed % given.twiceEvery === 0;
-    const report = isRepeated ? runTwice(options) : simulate(options);
-    await new Promise((sent) => process.send?.({ ...report, lines: [] }, sent));
-  }
-  process.disconnect();
+function runInWorker(given: Given, seed: number): SimReport {
+  const options = optionsOf(given, seed);
+  const isRepeated = given.twiceEvery > 0 && seed % given.twiceEvery === 0;
+  return { ...(isRepeated ? runTwice(options) : simulate(options)), lines: [] };
 }
 
 function show({ seed, error, virtualMs }: SimReport): void {
@@ -123,15 +111,7 @@ function replay(given: Given, seed: number): number {
   return report.ok ? 0 : 1;
 }
 
-async function main(): Promise<number> {
-  const given = program.parse().opts<Given>();
-  if (given.work !== undefined) {
-    await work(given, given.work);
-    return 0;
-  }
-  if (given.seed !== undefined) return replay(given, given.seed);
-  const passOn = process.argv.slice(2).filter((arg) => !arg.startsWith("--work"));
-  return runMany(import.meta.url, { from: given.from, count: given.seeds }, passOn, show);
-}
-
-process.exitCode = await main();
+const given = program.parse().opts<Given>();
+if (isSeedWorker) serveSeeds((seed) => runInWorker(given, seed));
+else if (given.seed !== undefined) process.exitCode = replay(given, given.seed);
+else process.exitCode = await runMany(given.from, given.seeds, show);

@@ -61,6 +61,8 @@ const HEALING_MS = 10_000;
 const PROGRESS_WRITES = 20;
 /** Time until all nodes must be equal. */
 const CONVERGENCE_MS = 30_000;
+/** A run with more events is stuck in a loop. Most have fewer than 50,000. */
+const STEPS_MAX = 2_000_000;
 
 /** What a simulated crash leaves is copied by hand; so the real files may lie in memory, where a sync costs nothing. */
 const MEMORY = "/dev/shm";
@@ -131,6 +133,7 @@ class Simulation {
       error = reason instanceof Error ? (reason.stack ?? reason.message) : String(reason);
     } finally {
       remove?.();
+      for (const { life } of this.#world.hosts) life?.machine.die();
     }
     return this.#report(error);
   }
@@ -191,6 +194,9 @@ class Simulation {
     const end = scheduler.nowMs + ms;
     while (!done() && scheduler.step(end)) {
       if (this.#world.error !== null) throw this.#world.error;
+      if (scheduler.steps > STEPS_MAX) {
+        throw new Error(`no progress: ${STEPS_MAX} events in ${scheduler.nowMs} virtual ms`);
+      }
     }
   }
 

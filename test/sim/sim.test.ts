@@ -1,5 +1,7 @@
-import { describe, expect, it } from "vitest";
+import { readdirSync } from "node:fs";
+import { describe, expect, it, vi } from "vitest";
 import { simulate } from "./run.ts";
+import { Scheduler } from "./scheduler.ts";
 
 describe("the simulator", { timeout: 120_000 }, () => {
   const run = simulate({ seed: 11 });
@@ -23,6 +25,23 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(coverage["blobs published"]).toBeGreaterThan(10);
     expect(coverage["blobs deleted"]).toBeGreaterThan(0);
     expect(coverage["blobs taken back"]).toBeGreaterThan(0);
+  });
+
+  it("a run with the real SQLite leaves no file open", () => {
+    const before = readdirSync("/dev/fd").length;
+    expect(simulate({ seed: 16 }).error).toBe("");
+    expect(readdirSync("/dev/fd")).toHaveLength(before);
+  });
+
+  it("a run fails when an event schedules itself forever", () => {
+    const step = vi.spyOn(Scheduler.prototype, "step");
+    step.mockImplementationOnce(function (this: Scheduler) {
+      step.mockRestore();
+      const loop = () => this.after(0, loop);
+      loop();
+      return true;
+    });
+    expect(simulate({ seed: 11 }).error).toMatch(/no progress/);
   });
 
   it("a run without some of its faults has the same other faults", () => {

@@ -4,10 +4,8 @@
  * shorter script that still fails.
  */
 
-import { fork } from "node:child_process";
-import { availableParallelism } from "node:os";
-import { fileURLToPath } from "node:url";
-import { parseArgs } from "node:util";
+import { Command } from "commander";
+import { isSeedWorker, runSeeds, serveSeeds, wholeNumber } from "../../support/seed-workers.ts";
 import { makePlan } from "./make-plan.ts";
 import { Coverage } from "./plan.ts";
 import { describe, play, type RunReport, run, shorten } from "./run.ts";
@@ -20,11 +18,6 @@ interface Totals {
   failed: number;
   requests: number;
   entries: number;
-}
-
-async function work(seeds: readonly number[]): Promise<void> {
-  for (const seed of seeds) process.send?.(run(seed));
-  process.disconnect();
 }
 
 function replay(seed: number): number {
@@ -57,15 +50,6 @@ function take(report: RunReport, totals: Totals, count: number): void {
   if (done % 100 === 0) console.log(`${done} of ${count} runs, ${totals.failed} failed`);
 }
 
-function deal(seeds: readonly number[], totals: Totals, count: number): Promise<void> {
-  return new Promise((resolve) => {
-    const worker = fork(fileURLToPath(import.meta.url), [`--work=${seeds.join(",")}`]);
-    worker.on("message", (message) => take(message as RunReport, totals, count));
-    worker.on("error", (error) => console.log(error));
-    worker.on("exit", () => resolve());
-  });
-}
-
 async function many(from: number, count: number): Promise<number> {
   const startedAt = performance.now();
   const totals: Totals = {
@@ -75,19 +59,12 @@ async function many(from: number, count: number): Promise<number> {
     requests: 0,
     entries: 0,
   };
-  const cores = Math.min(availableParallelism(), count);
-  await Promise.all(
-    Array.from({ length: cores }, (_, core) => {
-      const seeds: number[] = [];
-      for (let seed = from + core; seed < from + count; seed += cores) seeds.push(seed);
-      return deal(seeds, totals, count);
-    }),
-  );
+  const onReport = (report: RunReport) => take(report, totals, count);
+  const lost = await runSeeds({ from, count, onReport });
   for (const line of totals.coverage.lines()) console.log(line);
   // Fewer runs may not cover everything.
   const missing = count < COVERING_RUNS ? [] : totals.coverage.missing();
   if (missing.length > 0) console.log(`never tried: ${missing.join(", ")}`);
-  const lost = count - totals.passed - totals.failed;
   const seconds = (performance.now() - startedAt) / 1_000;
   console.log(
     `${count} runs from seed ${from} in ${seconds.toFixed(1)} s: ` +
@@ -97,28 +74,12 @@ async function many(from: number, count: number): Promise<number> {
   return totals.failed + lost + missing.length === 0 ? 0 : 1;
 }
 
-function whole(text: string, name: string): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= 0) return value;
-  console.error(`--${name} takes a whole number`);
-  process.exit(2);
-}
-
-async function main(): Promise<number> {
-  const { values: given } = parseArgs({
-    options: {
-      runs: { type: "string", default: "500" },
-      seed: { type: "string", default: "1" },
-      replay: { type: "string" },
-      work: { type: "string" },
-    },
-  });
-  if (given.work !== undefined) {
-    await work(given.work.split(",").map(Number));
-    return 0;
-  }
-  if (given.replay !== undefined) return replay(whole(given.replay, "replay"));
-  return many(whole(given.seed, "seed"), whole(given.runs, "runs"));
-}
-
-process.exitCode = await main();
+const given = new Command("determinism")
+  .option("--runs <n>", "how many runs, over all cores", wholeNumber, 500)
+  .option("--seed <n>", "the first run's seed", wholeNumber, 1)
+  .option("--replay <seed>", "play this run alone and shorten it if it fails", wholeNumber)
+  .parse()
+  .opts<{ runs: number; seed: number; replay?: number }>();
+if (isSeedWorker) serveSeeds(run);
+else if (given.replay !== undefined) process.exitCode = replay(given.replay);
+else process.exitCode = await many(given.seed, given.runs);

@@ -17,9 +17,8 @@
  * passes there, and is found here.
  */
 
-import { availableParallelism } from "node:os";
-import { Command, InvalidArgumentError } from "commander";
-import { deal, parseRange, type Range } from "../../sim/fleet.ts";
+import { Command } from "commander";
+import { isSeedWorker, runSeeds, serveSeeds, wholeNumber } from "../../support/seed-workers.ts";
 import { Coverage } from "../determinism/plan.ts";
 import { playOnCluster } from "./cluster.ts";
 import { makePlan } from "./make-plan.ts";
@@ -32,34 +31,22 @@ interface Given {
   readonly replay?: number;
   readonly cluster: boolean;
   readonly coverage: boolean;
-  readonly work?: Range;
-}
-
-function whole(text: string): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= 0) return value;
-  throw new InvalidArgumentError("It takes a whole number.");
 }
 
 const program = new Command("differential")
   .description(
     "Compares Balsa with plain SQLite, request by request, over random schemas and statements.",
   )
-  .option("--runs <n>", "how many runs, over all cores; each has some 250 requests", whole, 400)
-  .option("--seed <n>", "the first run's seed", whole, 1)
-  .option("--replay <seed>", "play this run alone and make it smaller if it fails", whole)
+  .option(
+    "--runs <n>",
+    "how many runs, over all cores; each has some 250 requests",
+    wholeNumber,
+    400,
+  )
+  .option("--seed <n>", "the first run's seed", wholeNumber, 1)
+  .option("--replay <seed>", "play this run alone and make it smaller if it fails", wholeNumber)
   .option("--cluster", "through the real client on three real nodes; needs a build", false)
-  .option("--coverage", "list what happened, and how often", false)
-  .option("--work <range>", "for workers: FROM:COUNT:STEP", parseRange);
-
-async function work({ from, count, step }: Range, onCluster: boolean): Promise<void> {
-  for (let at = 0; at < count; at += 1) {
-    const seed = from + at * step;
-    const report = onCluster ? await playOnCluster(makePlan(seed)) : run(seed);
-    await new Promise((sent) => process.send?.(report, sent));
-  }
-  process.disconnect();
-}
+  .option("--coverage", "list what happened, and how often", false);
 
 function replay(seed: number): number {
   const plan = makePlan(seed);
@@ -77,7 +64,7 @@ async function many({ seed: from, runs, cluster, coverage: isListed }: Given): P
   const startedAt = performance.now();
   const coverage = new Coverage();
   let [passed, failed, requests] = [0, 0, 0];
-  const take = (report: RunReport): void => {
+  const onReport = (report: RunReport): void => {
     coverage.merge(report.coverage);
     requests += report.requests;
     if (report.failure === null) passed += 1;
@@ -92,37 +79,17 @@ async function many({ seed: from, runs, cluster, coverage: isListed }: Given): P
       console.log(`${passed + failed} of ${runs} runs, ${failed} failed`);
   };
   // Three nodes keep all cores busy.
-  const cores = cluster ? 1 : Math.min(availableParallelism(), runs);
-  const passOn = cluster ? ["--cluster"] : [];
-  await Promise.all(
-    Array.from({ length: cores }, (_, core) => {
-      const mine = Math.ceil((runs - core) / cores);
-      return deal<RunReport>(
-        import.meta.url,
-        [`--work=${from + core}:${mine}:${cores}`, ...passOn],
-        take,
-      );
-    }),
-  );
+  const lost = await runSeeds({ from, count: runs, onReport, ...(cluster ? { workers: 1 } : {}) });
   if (isListed) {
     for (const [kind, count] of [...coverage.counts].sort())
       console.log(String(count).padStart(9), kind);
   }
-  const lost = runs - passed - failed;
-  if (lost > 0) console.log(`${lost} runs gave no report: a worker died`);
   const seconds = (performance.now() - startedAt) / 1_000;
   console.log(`${runs} runs from seed ${from} in ${seconds.toFixed(1)} s: ${requests} requests`);
   console.log(`${passed} passed, ${failed + lost} failed`);
   return failed + lost === 0 ? 0 : 1;
 }
 
-async function main(): Promise<number> {
-  const given = program.parse().opts<Given>();
-  if (given.work !== undefined) {
-    await work(given.work, given.cluster);
-    return 0;
-  }
-  return given.replay === undefined ? many(given) : replay(given.replay);
-}
-
-process.exitCode = await main();
+const given = program.parse().opts<Given>();
+if (isSeedWorker) serveSeeds((seed) => (given.cluster ? playOnCluster(makePlan(seed)) : run(seed)));
+else process.exitCode = given.replay === undefined ? await many(given) : replay(given.replay);
