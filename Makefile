@@ -1,7 +1,7 @@
 # Balsa's commands. Everything runs through npm scripts (package.json); `make help` lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help install build check test soak sim determinism differential mutants bench demo demo-restore compat cluster clean
+.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench demo demo-restore compat cluster clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.
 IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8")).packages; \
@@ -10,7 +10,7 @@ IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8"))
   process.exit(Object.entries(read("package-lock.json")).some(isMissing) ? 1 : 0)
 
 help: ## show this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 install: ## install the dependencies if some are missing
 	@node -e '$(IS_INSTALLED)' 2>/dev/null || { \
@@ -24,10 +24,18 @@ check: install ## formatter, linter, types and house rules
 	npm run --silent tidy
 
 test: build ## check, unit tests, simulator and smoke tests, in less than five minutes: for every change
-	@npm run --silent suites -- test
+	@npm run --silent check
+	@npm run --silent test
 
-soak: build ## end-to-end tests and long random tests, in hours: MINUTES=20 for those that fit
-	@npm run --silent suites -- soak $(if $(MINUTES),--minutes $(MINUTES))
+e2e: build ## end-to-end tests and short soaks with fixed seeds, in half an hour: SHARD=1/3 for a third
+	@npm run --silent test:e2e -- $(if $(SHARD),--shard $(SHARD))
+
+soak: build ## all tests with more cases and a new seed, in hours: SEED=7 repeats a run, SHARD=1/3 runs a third
+	@seed=$(or $(SEED),$$(node -p 'crypto.randomInt(2, 1e6)')); echo "to repeat this run: make soak SEED=$$seed"; \
+	  BALSA_SEED=$$seed npm run --silent test:soak -- $(if $(SHARD),--shard $(SHARD))
+
+coverage: build ## lines of src/ that `make test` executes in its own processes; details in build/coverage/index.html
+	@npm run --silent test -- --coverage
 
 sim: install ## simulator: SEEDS=200 FROM=1 for many seeds, SEED=123 repeats one, SHRINK=1 shortens its faults
 	@npm run --silent sim -- $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200)) $(if $(FROM),--from $(FROM)) \

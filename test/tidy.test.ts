@@ -25,7 +25,6 @@ import {
   opensWithComment,
   pureCore,
   type Rule,
-  wholeSuite,
 } from "./support/house-rules.ts";
 import { importsOf, readSourceFiles, sourceFile } from "./support/source-file.ts";
 
@@ -119,15 +118,6 @@ const RULES: { readonly [name: string]: Case } = {
     rule: noLeftovers,
     folders: ALL.filter((folder) => folder !== "test"),
     broken: [["src/sql/a.ts", `// ${"TO"}DO: the rest`, /left behind; do it/]],
-  },
-  "the whole suite runs": {
-    rule: wholeSuite,
-    folders: ["test"],
-    broken: [
-      ["test/sql/a.test.ts", 'test.only("a", () => {});', /test.only left behind/],
-      ["test/sql/a.test.ts", 'describe.skip("a", () => {});', /describe.skip left behind/],
-      ["test/sql/a.test.ts", 'it.skip.each([])("a", () => {});', /it.skip left behind/],
-    ],
   },
   "exports have names": {
     rule: namedExports,

@@ -1,11 +1,10 @@
 /** No failure of the store or of the nodes that archive leaves a gap, or makes a restore wrong. */
 
 import { test } from "vitest";
-import { cases, isSoak, seed } from "../support/cases.ts";
+import { cases, seed } from "../support/cases.ts";
 import { expectRandomRun } from "./random-run.ts";
 
-const first = isSoak ? seed : 1;
-const seeds = Array.from({ length: cases(30) }, (_, at) => first + at);
+const seeds = Array.from({ length: cases(30) }, (_, at) => seed + at);
 
 test.each(seeds)(
   "after random failures, random moments are restored as they were (seed %i)",

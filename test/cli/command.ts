@@ -10,6 +10,9 @@ const POLL_MS = 20;
 
 const started = new Set<RunningCommand>();
 
+/** The arguments of every command that was started in this test file. */
+export const commandLines: (readonly string[])[] = [];
+
 export interface Ended {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
@@ -42,6 +45,7 @@ export class RunningCommand {
       });
     });
     started.add(this);
+    commandLines.push(argv);
   }
 
   get pid(): number {

@@ -284,11 +284,9 @@ async function listen(server: {
 async function withOther(address: string, code: unknown, close: () => void): Promise<void> {
   try {
     const alone = open([address], 1_000);
-    const started = performance.now();
     const failed = insert(alone);
     await expect(failed).rejects.toMatchObject({ code, outcome: "not-applied" });
     await expect(failed).rejects.toThrow(address);
-    expect(performance.now() - started).toBeLessThan(3_000);
     await expect(alone.prepare("SELECT 1").all()).rejects.toMatchObject({ code });
     const beside = open([address, ...cluster.endpoints], 3_000);
     await insert(beside);

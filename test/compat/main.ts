@@ -10,9 +10,9 @@ import { join, resolve } from "node:path";
 import { startVitest, type TestCase, type Vitest } from "vitest/node";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { installPackages } from "../support/npm-packages.ts";
-import { addTallies, formatTally, type Tally } from "../support/tally.ts";
 import { clear } from "./clear.ts";
 import { SUITES, type Suite } from "./suites.ts";
+import { addTallies, formatTally, type Tally } from "./tally.ts";
 
 const HERE = import.meta.dirname;
 const PAGE = join(HERE, "../../docs/COMPATIBILITY.md");

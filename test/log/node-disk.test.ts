@@ -49,20 +49,24 @@ function diskOf(platform: string): NodeDisk {
 
 const close = (log: Log): Promise<void> => new Promise((resolve) => log.close(resolve));
 
-test.skipIf(process.platform !== "linux").each([
+test.for([
   ["linux", true],
   ["darwin", false],
-])("a log file on %s is opened with O_DSYNC: %s", (platform, isSynchronous) => {
-  const path = join(dir, "a");
-  writeFileSync(path, "");
-  const file = diskOf(platform).openNow(path);
-  const fd = readdirSync("/proc/self/fd").find((name) => {
-    return name !== "0" && linkOf(name) === path;
-  });
-  const flags = /^flags:\s+(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, "utf8"))?.[1];
-  file.closeNow();
-  expect((Number.parseInt(flags ?? "", 8) & constants.O_DSYNC) !== 0).toBe(isSynchronous);
-});
+] as const)(
+  "a log file on %s is opened with O_DSYNC: %s",
+  { tags: ["linux"] },
+  ([platform, isSynchronous]) => {
+    const path = join(dir, "a");
+    writeFileSync(path, "");
+    const file = diskOf(platform).openNow(path);
+    const fd = readdirSync("/proc/self/fd").find((name) => {
+      return name !== "0" && linkOf(name) === path;
+    });
+    const flags = /^flags:\s+(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, "utf8"))?.[1];
+    file.closeNow();
+    expect((Number.parseInt(flags ?? "", 8) & constants.O_DSYNC) !== 0).toBe(isSynchronous);
+  },
+);
 
 function linkOf(fd: string): string {
   try {

@@ -8,10 +8,8 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { NodeDisk } from "../../src/log/node-disk.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import type { SegmentedLog } from "../../src/log/segmented-log.ts";
-import { PowerCut, whyNoPowerCut } from "../support/power-cut.ts";
+import { PowerCut } from "../support/power-cut.ts";
 
-const reason = whyNoPowerCut();
-const name = `a power cut${reason === null ? "" : ` (skipped: ${reason})`}`;
 const SOURCE = new URL("../../src/log/", import.meta.url).href;
 
 /** Runs `program` with an open log in ROOT/a/log until it calls `die()`. @returns its output */
@@ -40,7 +38,7 @@ function run(root: string, cut: PowerCut, platform: string, program: string): st
   return result.stdout;
 }
 
-describe.skipIf(reason !== null)(name, { timeout: 60_000 }, () => {
+describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
   function begin(): { root: string; cut: PowerCut } {
     const parent = realpathSync(mkdtempSync(join(tmpdir(), "balsa-log-cut-")));
     const root = join(parent, "root");

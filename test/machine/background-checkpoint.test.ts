@@ -17,12 +17,7 @@ import Database from "better-sqlite3";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { FileSeal } from "../../src/machine/data-dir/clean-shutdown-seal.ts";
 import { identifyFiles, WalCopy } from "../../src/machine/writer/background-checkpoint.ts";
-import {
-  PowerCut,
-  type PowerCutOptions,
-  type RewindOptions,
-  whyNoPowerCut,
-} from "../support/power-cut.ts";
+import { PowerCut, type PowerCutOptions, type RewindOptions } from "../support/power-cut.ts";
 import { freshPath, openReader, TestLeader } from "./support/machine-harness.ts";
 
 /** A leader with a table, and a copier of its file. */
@@ -172,29 +167,25 @@ describe("a background copy of the WAL", () => {
     copy.close();
   });
 
-  it.runIf(existsSync("/proc/locks"))(
-    "closing the background connection keeps the writer's locks on the file",
-    () => {
-      const { copy, fill, path } = led();
-      const { ino } = statSync(path);
-      const locks = (): number => {
-        const lines = readFileSync("/proc/locks", "utf8").split("\n");
-        return lines.filter((line) => line.includes(`:${ino} `)).length;
-      };
-      fill(10);
-      const before = locks();
-      expect(before).toBeGreaterThan(0);
-      copy.pass();
-      copy.close();
-      expect(locks()).toBe(before);
-    },
-  );
+  it("closing the background connection keeps the writer's locks on the file", {
+    tags: ["linux"],
+  }, () => {
+    const { copy, fill, path } = led();
+    const { ino } = statSync(path);
+    const locks = (): number => {
+      const lines = readFileSync("/proc/locks", "utf8").split("\n");
+      return lines.filter((line) => line.includes(`:${ino} `)).length;
+    };
+    fill(10);
+    const before = locks();
+    expect(before).toBeGreaterThan(0);
+    copy.pass();
+    copy.close();
+    expect(locks()).toBe(before);
+  });
 });
 
-const reason = whyNoPowerCut();
-const title = reason === null ? "" : ` (skipped: ${reason})`;
-
-describe.skipIf(reason !== null)(`after a power cut${title}`, { timeout: 60_000 }, () => {
+describe("after a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
   const PRELUDE = `
     import Database from "better-sqlite3";
     import { identifyFiles, WalCopy } from "./src/machine/writer/background-checkpoint.ts";

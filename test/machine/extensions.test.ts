@@ -26,18 +26,14 @@ import {
   describe as describeCopy,
 } from "../../src/machine/snapshot/snapshot-main.ts";
 import type { ExtensionOptions, KnownExtension } from "../../src/sql/extension.ts";
-import { compileExtension, compilerTrouble } from "../support/extension.ts";
+import { compileExtension } from "../support/extension.ts";
 import { freshPath, openCore, openReader, readAll, TestLeader } from "./support/machine-harness.ts";
-
-const trouble = compilerTrouble();
-const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
 
 let dir = "";
 let declared: KnownExtension;
 let undeclared: KnownExtension;
 
 beforeAll(() => {
-  if (trouble !== null) return;
   dir = mkdtempSync(join(tmpdir(), "balsa-extensions-"));
   declared = known({ path: compileExtension(dir, "pure"), deterministic: true });
   const chance = compileExtension(dir, "chance", 'PREFIX="wild_"', "WITH_REGEXP", "FLAGS=0");
@@ -52,7 +48,7 @@ function known(options: ExtensionOptions): KnownExtension {
   return extension;
 }
 
-describe.skipIf(trouble !== null)(`an extension that is declared deterministic${skipped}`, () => {
+describe("an extension that is declared deterministic", () => {
   const SCHEMA = `
     CREATE TABLE t (id INTEGER PRIMARY KEY, n, double AS (times(n)) STORED, CHECK (times(n) < 1000));
     CREATE INDEX tn ON t(times(n));
@@ -129,7 +125,7 @@ describe.skipIf(trouble !== null)(`an extension that is declared deterministic${
   });
 });
 
-describe.skipIf(trouble !== null)(`an extension that is not declared${skipped}`, () => {
+describe("an extension that is not declared", () => {
   const setUp = () => {
     const leader = new TestLeader({ extensions: [declared, undeclared] });
     leader.exec("CREATE TABLE t (a, b); INSERT INTO t VALUES (3, 'x')");
@@ -213,7 +209,7 @@ describe.skipIf(trouble !== null)(`an extension that is not declared${skipped}`,
   });
 });
 
-describe.skipIf(trouble !== null)(`an extension that is not loaded${skipped}`, () => {
+describe("an extension that is not loaded", () => {
   const TAKEN: readonly [string, string, number][] = [
     ["random", "random", 0],
     ["a function of dates, with another number of arguments", "date", 7],

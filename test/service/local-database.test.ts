@@ -7,10 +7,7 @@ import { loadExtensions, readExtensions } from "../../src/machine/extension/exte
 import { LocalDatabase } from "../../src/service/local-database.ts";
 import { LocalFile } from "../../src/service/local-file.ts";
 import type { BalsaError } from "../../src/sql/errors.ts";
-import { compileExtension, compilerTrouble } from "../support/extension.ts";
-
-const trouble = compilerTrouble();
-const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
+import { compileExtension } from "../support/extension.ts";
 
 describe("a node's own file, read in the app's process", () => {
   let dir: string;
@@ -237,7 +234,7 @@ describe("a node's own file, read in the app's process", () => {
     expect(codeOf(() => local.transaction(() => 1))).toBe("CLOSED");
   });
 
-  it.skipIf(trouble !== null)(`the local database has the node's extensions${skipped}`, () => {
+  it("the local database has the node's extensions", () => {
     const extensions = readExtensions([{ path: compileExtension(dir, "pure") }]);
     const writer = make(path, 4);
     loadExtensions(writer, extensions);

@@ -138,7 +138,7 @@ test("alerts and panels use only metrics that exist", () => {
   expect(used.filter((name) => !known.includes(name))).toEqual([]);
 });
 
-test.skipIf(process.platform !== "linux")("a reader keeps its number while it runs", async () => {
+test("a reader keeps its number while it runs", { tags: ["linux"] }, async () => {
   const usage = new ProcessUsageReader();
   const own = process.pid;
   const parent = process.ppid;

@@ -1,17 +1,18 @@
 /** Every command of `balsa` once, on real processes: most on one cluster with TLS, in the order of the tests. */
 
-import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { tlsFlags } from "../../src/cli/options.ts";
+import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
 import { certificateOf } from "../../src/tls/certificate-files.ts";
-import { balsa, isAlive, killAll, RunningCommand } from "../cli/command.ts";
+import { balsa, commandLines, isAlive, killAll, RunningCommand } from "../cli/command.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../support/rich-database.ts";
 
 let home = "";
@@ -29,6 +30,7 @@ describe("one cluster", () => {
   let cluster: TestCluster;
   let endpoints: string[];
   let certificates = "";
+  let archive = "";
 
   const run = (...argv: string[]) => balsa(...argv, ...endpoints);
   const sql = (text: string, ...more: string[]) => run("sql", text, ...more);
@@ -47,7 +49,9 @@ describe("one cluster", () => {
     const dir = join(home, "data");
     const nodes = [1, 2, 3].flatMap((id) => ["--node", `${id}=${join(dir, `node${id}`)}`]);
     expect(await balsa("import", file, ...nodes)).toMatchObject({ code: 0 });
-    cluster = await TestCluster.start({ dir, tls: true });
+    mkdirSync(join(home, "archive"));
+    archive = `file://${join(home, "archive")}`;
+    cluster = await TestCluster.start({ dir, tls: true, args: ["--archive", archive] });
     await cluster.ready();
     certificates = join(dir, "certs");
     const own = tlsFlags(certificates, "client-admin");
@@ -89,6 +93,44 @@ describe("one cluster", () => {
     writeFileSync(file, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1), (2);\n");
     await succeeds("", "load", file);
     await succeeds(/^n\n2\n$/, "sql", "SELECT count(*) AS n FROM loaded");
+  });
+
+  test("balsa shell runs the statements of its input", async () => {
+    const shell = new RunningCommand(["shell", ...endpoints], "pipe");
+    shell.child.stdin?.end("SELECT sum(n) FROM loaded;\n");
+    expect(await shell.ended).toEqual({ code: 0, signal: null });
+    expect(shell.out).toBe("3\n");
+  });
+
+  test("balsa restore brings back deleted rows, and balsa archive checks the backup", async () => {
+    const db = cluster.connect();
+    await db.exec("CREATE TABLE lost (n); INSERT INTO lost VALUES (1), (2)");
+    const before = db.seenIndex;
+    const { index } = await db.prepare("DELETE FROM lost").run();
+    await db.archived(index, { deadlineMs: 60_000 });
+
+    const restoredRows = async (...moment: string[]) => {
+      const file = join(home, "restored.db");
+      const restored = await balsa("restore", archive, file, "--force", ...moment);
+      expect(restored).toMatchObject({ code: 0, out: expect.stringContaining("verified") });
+      const database = new Sqlite(file, { readonly: true });
+      const rows = database.prepare("SELECT n FROM lost").pluck().all();
+      database.close();
+      return rows;
+    };
+    expect(await restoredRows("--index", `${before}`)).toEqual([1, 2]);
+    expect(await restoredRows("--latest")).toEqual([]);
+
+    const reports = {
+      status: /can be restored: entry/,
+      list: /\d{4}-\d\d-\d\dT/,
+      verify: /intact/,
+    };
+    for (const [command, out] of Object.entries(reports)) {
+      const done = await balsa("archive", command, archive);
+      expect(done).toMatchObject({ code: 0, out: expect.stringMatching(out) });
+    }
+    await succeeds("the same as the cluster", "archive", "drill", archive);
   });
 
   test("balsa migrate creates a migration, tries it, applies it, and lists it", async () => {
@@ -207,6 +249,8 @@ describe("one cluster", () => {
     await cluster.stopNodes();
     const [one, two] = [cluster.node(1), cluster.node(2)];
     expect(await balsa("log", "verify", one.dir)).toMatchObject({ code: 0 });
+    expect((await balsa("log", "list", one.dir)).out).toMatch(/\.wal/);
+    expect((await balsa("log", "dump", one.dir)).out).toContain("DELETE FROM lost");
     const recovered = await balsa("recover", "--dir", one.dir, "--yes");
     expect(recovered).toMatchObject({ code: 0 });
     expect(recovered.out).toMatch(/node 1 is the only member of the new cluster [0-9a-f]{32}/);
@@ -295,3 +339,26 @@ test("balsa serve ends with one line that says why it cannot start", async () =>
   first.child.kill("SIGTERM");
   expect(await first.ended).toEqual({ code: 0, signal: null });
 });
+
+test("the tests in this file have run every command and subcommand", async () => {
+  const hasRun = (command: string[]) =>
+    commandLines.some((argv) => command.every((word, at) => argv[at] === word));
+  const commands = await commandsBelow([]);
+  expect(commands).toContainEqual(["archive", "verify"]);
+  expect(commands.filter((command) => !hasRun(command))).toEqual([]);
+});
+
+/** The commands that the help of this one lists, with their own subcommands. */
+async function commandsBelow(parent: string[]): Promise<string[][]> {
+  let help = "";
+  const print = (text: string) => {
+    help += text;
+  };
+  await runProgram([...parent, "--help"], { out: print, err: print });
+  const lists = help.replace(/^Arguments:\n(.+\n)+/m, "");
+  const names = [...lists.matchAll(/^ {2}([a-z-]+) {2}/gm)].map(([, name = ""]) => name);
+  const commands = names
+    .filter((name) => !/^(help$|-)/.test(name))
+    .map((name) => [...parent, name]);
+  return [...commands, ...(await Promise.all(commands.map(commandsBelow))).flat()];
+}

@@ -4,7 +4,6 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { Client, credentials } from "@grpc/grpc-js";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -13,6 +12,7 @@ import type { NodeProcess } from "../../src/service/node-process.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import { balsa } from "../cli/command.ts";
+import { untilDropped } from "../support/log-compaction.ts";
 import { writeOnce } from "../support/write-once.ts";
 
 const CLIENT = new URL("../../dist/client/index.js", import.meta.url).href;
@@ -25,7 +25,7 @@ let db: Database;
 
 beforeAll(async () => {
   const limits = ["--log-tail-entries", LOG_TAIL, "--max-pending-writes", PENDING_WRITES_MAX];
-  cluster = await TestCluster.start({ args: limits.map(String) });
+  cluster = await TestCluster.start({ args: [...limits.map(String), "--log-level", "debug"] });
   db = cluster.connect({ deadlineMs: 30_000 });
   await cluster.ready();
 });
@@ -109,9 +109,11 @@ test("a cluster has all rows after all its nodes were killed", async () => {
 test("a follower fetches a snapshot when the log no longer has its next entry", async () => {
   const node = await follower();
   await node.kill();
+  const { index } = await db.prepare("INSERT INTO t (n) VALUES (0)").run();
   await insert(LOG_TAIL * 2);
-  // The log is cut after a checkpoint, which waits until the writer is idle.
-  await pause(1_500);
+  for (const other of cluster.nodes.filter((each) => each !== node)) {
+    await untilDropped(index, () => other.lastWords(1_000_000));
+  }
   await replaced(node, () => restart(node));
 });
 

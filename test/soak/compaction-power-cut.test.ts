@@ -10,9 +10,7 @@ import { FaultCluster } from "../support/cluster.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
-import { whyNoPowerCut } from "../support/power-cut.ts";
 
-const reason = whyNoPowerCut();
 const TAIL = 40;
 
 let cluster: FaultCluster;
@@ -36,9 +34,7 @@ async function until(what: string, condition: () => boolean): Promise<void> {
   }
 }
 
-const title = reason === null ? "a power cut" : `a power cut (skipped: ${reason})`;
-
-describe.skipIf(reason !== null)(title, { timeout: 600_000 }, () => {
+describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   it("no acknowledged write is lost in a power cut of all nodes after their logs were cut", async () => {
     cluster = await start();
     const load = new Load(cluster, { seed, paceMs: 5 });

@@ -6,7 +6,7 @@
 import { afterEach, describe, expect, it } from "vitest";
 import { BalsaError, type Database } from "../../src/client/index.ts";
 import { FaultCluster } from "../support/cluster.ts";
-import { SmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
+import { SmallDisk } from "../support/small-disk.ts";
 
 const MIB = 1024 * 1024;
 /** Room for a few log segments of 16 MiB and the database. */
@@ -14,7 +14,6 @@ const DISK_BYTES = 224 * MIB;
 const MIN_FREE_BYTES = 8 * MIB;
 const LIMIT_MS = 60_000;
 
-const reason = whyNoSmallDisk();
 let cluster: FaultCluster;
 const disks = new Map<number, SmallDisk>();
 
@@ -77,9 +76,7 @@ async function expectRecovered(pids: readonly (number | null)[], items: Items): 
   for (const other of others) expect(other).toBe(first);
 }
 
-const title = reason === null ? "a full disk" : `a full disk (skipped: ${reason})`;
-
-describe.skipIf(reason !== null)(title, { timeout: 300_000 }, () => {
+describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
   it("a leader with a full disk hands over to a node with space, and writes continue", async () => {
     const items = new Items(await start());
     await items.write(20);

@@ -9,10 +9,8 @@ import { FaultCluster } from "../support/cluster.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
-import { type RewindOptions, whyNoPowerCut } from "../support/power-cut.ts";
+import type { RewindOptions } from "../support/power-cut.ts";
 import { randomOf } from "../support/random.ts";
-
-const reason = whyNoPowerCut();
 
 let cluster: FaultCluster;
 
@@ -42,9 +40,7 @@ async function cutAgainAndAgain(
   for (const other of others) expect(other).toBe(first);
 }
 
-const title = reason === null ? "a power cut" : `a power cut (skipped: ${reason})`;
-
-describe.skipIf(reason !== null)(title, { timeout: 600_000 }, () => {
+describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   it("no acknowledged write is lost in a power cut of all nodes", async () => {
     cluster = await FaultCluster.start({ powerCut: { realSync: false } });
     const kinds: RewindOptions[] = [

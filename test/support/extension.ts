@@ -23,16 +23,3 @@ export function compileExtension(
   execFileSync("cc", [...flags, ...defined, "-o", path, SOURCE], { stdio: "pipe" });
   return path;
 }
-
-/** Why no extension can be compiled here; null if one can. */
-export function compilerTrouble(): string | null {
-  try {
-    execFileSync("cc", ["-shared", "-fPIC", "-xc", "-", "-o", "/dev/null"], {
-      input: "int nothing;\n",
-      stdio: "pipe",
-    });
-    return null;
-  } catch (error) {
-    return `there is no working C compiler (cc): ${(error as Error).message.split("\n")[0]}`;
-  }
-}

@@ -15,7 +15,7 @@ import { dirname, join } from "node:path";
 import { expect, test } from "vitest";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
-import { packBalsa, whyNotOnNpm } from "./npm-packages.ts";
+import { packBalsa } from "./npm-packages.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 const TIMEOUT_MS = 300_000;
@@ -31,15 +31,12 @@ interface GuideOptions {
   readonly killDuring?: string;
 }
 
-/** Defines the test of one guide. It is skipped if npm does not provide the packages. */
+/** Defines the test of one guide. */
 export function testGuide(path: string, { killDuring }: GuideOptions = {}): void {
   const blocks = blocksOf(readFileSync(join(ROOT, path), "utf8"));
-  const install = blocks.map(({ text }) => /^npm install (\S+)/m.exec(text)?.[1]).find(Boolean);
-  const trouble = whyNotOnNpm(install ?? "npm");
-  const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
   const killed = killDuring === undefined ? "" : " while the leader is killed";
-  const title = `a new project that follows ${path} prints what the guide says${killed}${skipped}`;
-  test.skipIf(trouble !== null)(title, { timeout: TIMEOUT_MS }, async () => {
+  const title = `a new project that follows ${path} prints what the guide says${killed}`;
+  test(title, { timeout: TIMEOUT_MS }, async () => {
     const project = mkdtempSync(join(tmpdir(), "balsa-guide-"));
     const cluster = await TestCluster.start();
     try {

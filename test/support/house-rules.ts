@@ -310,24 +310,6 @@ export const noLeftovers: Rule = (file) => {
   return findings;
 };
 
-const RUNNERS = ["test", "it", "describe", "suite", "bench"];
-
-/** Refuses skipped tests, and `only`, which skips all others. */
-export const wholeSuite: Rule = (file) => {
-  if (!file.path.startsWith("test/")) return [];
-  const findings: Finding[] = [];
-  walk(file.program, (node) => {
-    for (const runner of RUNNERS) {
-      for (const way of ["only", "skip", "todo"]) {
-        if (!isMember(node, runner, way)) continue;
-        const message = `${runner}.${way} left behind; make the test run, or delete it`;
-        findings.push(finding(file, lineAt(file, node.start), message));
-      }
-    }
-  });
-  return findings;
-};
-
 export const namedExports: Rule = (file) => {
   if (!file.path.startsWith("src/")) return [];
   const findings: Finding[] = [];

@@ -9,18 +9,6 @@ import { RunningCommand } from "../cli/command.ts";
 
 const ip = (...argv: string[]) => execFileSync("ip", argv, { stdio: "pipe" });
 
-/** Why there can be no namespaces here; null if there can. */
-export function whyNoNamespaces(): string | null {
-  const name = `balsa-probe-${process.pid}`;
-  try {
-    ip("netns", "add", name);
-    ip("netns", "del", name);
-    return null;
-  } catch (error) {
-    return `no network namespaces, which need root and iproute2: ${(error as Error).message.split("\n")[0]}`;
-  }
-}
-
 /** Runs a program in namespace $1 with $2 as its /etc/hosts. `ip netns exec` gives it a mount namespace of its own. */
 const ENTER = `namespace=$1 hosts=$2; shift 2
 exec ip netns exec "$namespace" sh -c 'mount --bind "$0" /etc/hosts && exec env "$@"' "$hosts" "$@"

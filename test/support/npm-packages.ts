@@ -14,19 +14,6 @@ export const NODE_24 = {
   bin: `node_modules/${PLATFORM}/bin`,
 } as const;
 
-/** Why a package cannot be installed here; null if it can. */
-export function whyNotOnNpm(name: string): string | null {
-  try {
-    const options = ["--fetch-retries=0", "--fetch-timeout=10000"];
-    execFileSync("npm", ["view", name, "version", ...options], { stdio: "pipe" });
-    return null;
-  } catch (error) {
-    const { stderr } = error as { readonly stderr?: Buffer };
-    const code = /npm error code (\S+)/.exec(`${stderr}`)?.[1] ?? error;
-    return `the npm registry does not provide ${name}: ${code}`;
-  }
-}
-
 export async function installPackages(dir: string, names: readonly string[]): Promise<void> {
   await promisify(execFile)("npm", ["install", "--prefix", dir, ...names]);
 }

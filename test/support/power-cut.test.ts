@@ -6,64 +6,59 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { PowerCut, type PowerCutOptions, whyNoPowerCut } from "./power-cut.ts";
+import { PowerCut, type PowerCutOptions } from "./power-cut.ts";
 
-const reason = whyNoPowerCut();
+describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
+  let root: string;
+  let cut: PowerCut;
+  let children: ChildProcess[];
 
-describe.skipIf(reason !== null)(
-  `a power cut${reason === null ? "" : ` (skipped: ${reason})`}`,
-  { timeout: 60_000 },
-  () => {
-    let root: string;
-    let cut: PowerCut;
-    let children: ChildProcess[];
+  beforeEach(() => {
+    root = join(fs.mkdtempSync(join(tmpdir(), "balsa-cut-")), "root");
+    fs.mkdirSync(root);
+    children = [];
+    begin();
+  });
 
-    beforeEach(() => {
-      root = join(fs.mkdtempSync(join(tmpdir(), "balsa-cut-")), "root");
-      fs.mkdirSync(root);
-      children = [];
-      begin();
-    });
+  afterEach(() => {
+    for (const child of children) child.kill("SIGKILL");
+    cut.dispose();
+    fs.rmSync(join(root, ".."), { recursive: true });
+  });
 
-    afterEach(() => {
-      for (const child of children) child.kill("SIGKILL");
-      cut.dispose();
-      fs.rmSync(join(root, ".."), { recursive: true });
-    });
+  function begin(options: PowerCutOptions = {}): void {
+    cut?.dispose();
+    cut = new PowerCut(root, { realSync: false, ...options });
+  }
 
-    function begin(options: PowerCutOptions = {}): void {
-      cut?.dispose();
-      cut = new PowerCut(root, { realSync: false, ...options });
-    }
-
-    /** Runs a program that ends without closing anything. */
-    function run(program: string): string {
-      const prelude = `
+  /** Runs a program that ends without closing anything. */
+  function run(program: string): string {
+    const prelude = `
       import * as fs from "node:fs";
       const syncDirectory = (path) => { const d = fs.openSync(path); fs.fsyncSync(d); fs.closeSync(d); };
     `;
-      const code = `${prelude}\n${program}\nprocess.kill(process.pid, "SIGKILL");`;
-      const result = spawnSync(process.execPath, ["--input-type=module", "-e", code], {
-        env: { ...process.env, ...cut.environment(), ROOT: root },
-        cwd: process.cwd(),
-        encoding: "utf8",
-      });
-      if (result.signal !== "SIGKILL") throw new Error(`the program failed: ${result.stderr}`);
-      return result.stdout;
-    }
-
-    const content = (name: string) => fs.readFileSync(join(root, name), "latin1");
-    const names = () => fs.readdirSync(root).sort();
-
-    it("a power cut loses a file that was written and closed but never synced", () => {
-      run(`fs.writeFileSync(process.env.ROOT + "/a", "hello");`);
-      expect(content("a")).toBe("hello");
-      cut.rewind();
-      expect(names()).toEqual([]);
+    const code = `${prelude}\n${program}\nprocess.kill(process.pid, "SIGKILL");`;
+    const result = spawnSync(process.execPath, ["--input-type=module", "-e", code], {
+      env: { ...process.env, ...cut.environment(), ROOT: root },
+      cwd: process.cwd(),
+      encoding: "utf8",
     });
+    if (result.signal !== "SIGKILL") throw new Error(`the program failed: ${result.stderr}`);
+    return result.stdout;
+  }
 
-    it("a power cut undoes overwrites, appends and truncations since the last sync", () => {
-      run(`
+  const content = (name: string) => fs.readFileSync(join(root, name), "latin1");
+  const names = () => fs.readdirSync(root).sort();
+
+  it("a power cut loses a file that was written and closed but never synced", () => {
+    run(`fs.writeFileSync(process.env.ROOT + "/a", "hello");`);
+    expect(content("a")).toBe("hello");
+    cut.rewind();
+    expect(names()).toEqual([]);
+  });
+
+  it("a power cut undoes overwrites, appends and truncations since the last sync", () => {
+    run(`
       const file = fs.openSync(process.env.ROOT + "/a", "w+");
       fs.writeSync(file, "a".repeat(10000));
       fs.fdatasyncSync(file);
@@ -73,12 +68,12 @@ describe.skipIf(reason !== null)(
       fs.ftruncateSync(file, 4000);
       fs.ftruncateSync(file, 6000);
     `);
-      cut.rewind();
-      expect(content("a")).toBe("a".repeat(10_000));
-    });
+    cut.rewind();
+    expect(content("a")).toBe("a".repeat(10_000));
+  });
 
-    it("a power cut keeps a file's name only if the directory was synced", () => {
-      run(`
+  it("a power cut keeps a file's name only if the directory was synced", () => {
+    run(`
       const file = fs.openSync(process.env.ROOT + "/a", "w");
       fs.writeSync(file, "hello");
       fs.fsyncSync(file);
@@ -86,35 +81,35 @@ describe.skipIf(reason !== null)(
       fs.writeFileSync(process.env.ROOT + "/d/b", "b", { flush: true });
       syncDirectory(process.env.ROOT + "/d");
     `);
-      cut.rewind();
-      expect(names()).toEqual([]);
-    });
+    cut.rewind();
+    expect(names()).toEqual([]);
+  });
 
-    it("a power cut keeps a nested file's name only if all its directories were synced", () => {
-      run(`
+  it("a power cut keeps a nested file's name only if all its directories were synced", () => {
+    run(`
       fs.mkdirSync(process.env.ROOT + "/d");
       fs.writeFileSync(process.env.ROOT + "/d/b", "b", { flush: true });
       fs.writeFileSync(process.env.ROOT + "/d/empty", "lost");
       syncDirectory(process.env.ROOT + "/d");
       syncDirectory(process.env.ROOT);
     `);
-      cut.rewind();
-      expect(content("d/b")).toBe("b");
-      expect(content("d/empty")).toBe("");
-    });
+    cut.rewind();
+    expect(content("d/b")).toBe("b");
+    expect(content("d/empty")).toBe("");
+  });
 
-    it("a power cut can keep the name of a synced file, as ext4 does", () => {
-      begin({ entryWithFile: true });
-      run(`
+  it("a power cut can keep the name of a synced file, as ext4 does", () => {
+    begin({ entryWithFile: true });
+    run(`
       fs.writeFileSync(process.env.ROOT + "/a", "a", { flush: true });
       fs.writeFileSync(process.env.ROOT + "/b", "b");
     `);
-      cut.rewind();
-      expect(names()).toEqual(["a"]);
-    });
+    cut.rewind();
+    expect(names()).toEqual(["a"]);
+  });
 
-    it("a power cut keeps writes to a descriptor with O_DSYNC and loses others", () => {
-      run(`
+  it("a power cut keeps writes to a descriptor with O_DSYNC and loses others", () => {
+    run(`
       const { O_RDWR, O_CREAT, O_DSYNC } = fs.constants;
       const plain = fs.openSync(process.env.ROOT + "/a", O_RDWR | O_CREAT);
       const synchronous = fs.openSync(process.env.ROOT + "/a", O_RDWR | O_DSYNC);
@@ -124,13 +119,13 @@ describe.skipIf(reason !== null)(
       fs.writevSync(synchronous, [Buffer.from("also "), Buffer.from("kept")], 9000);
       fs.writeSync(plain, "lost", 20000);
     `);
-      cut.rewind();
-      const zeros = (count: number) => "\0".repeat(count);
-      expect(content("a")).toBe(`${zeros(8192)}kept${zeros(804)}also kept`);
-    });
+    cut.rewind();
+    const zeros = (count: number) => "\0".repeat(count);
+    expect(content("a")).toBe(`${zeros(8192)}kept${zeros(804)}also kept`);
+  });
 
-    it("a power cut undoes asynchronous appends, vectored writes, copies and truncations", () => {
-      run(`
+  it("a power cut undoes asynchronous appends, vectored writes, copies and truncations", () => {
+    run(`
       const { open, appendFile, copyFile } = fs.promises;
       const file = await open(process.env.ROOT + "/a", "a+");
       await file.write("one ");
@@ -146,13 +141,13 @@ describe.skipIf(reason !== null)(
       const cut = await open(process.env.ROOT + "/b", "w");
       await cut.write("lost");
     `);
-      cut.rewind();
-      expect(content("a")).toBe("one two three four");
-      expect(content("b")).toBe("one two thr");
-    });
+    cut.rewind();
+    expect(content("a")).toBe("one two three four");
+    expect(content("b")).toBe("one two thr");
+  });
 
-    it("a power cut leaves zeros where a file was truncated and grew again before the sync", () => {
-      run(`
+  it("a power cut leaves zeros where a file was truncated and grew again before the sync", () => {
+    run(`
       const file = fs.openSync(process.env.ROOT + "/a", "w+");
       fs.writeSync(file, "a".repeat(5000));
       fs.fdatasyncSync(file);
@@ -161,32 +156,32 @@ describe.skipIf(reason !== null)(
       fs.ftruncateSync(file, 5000);
       fs.fdatasyncSync(file);
     `);
-      cut.rewind();
-      expect(content("a")).toBe("a".repeat(1000) + "\0".repeat(4000));
-    });
+    cut.rewind();
+    expect(content("a")).toBe("a".repeat(1000) + "\0".repeat(4000));
+  });
 
-    it("a power cut undoes renames and removals since the last sync of the directory", () => {
-      run(`
+  it("a power cut undoes renames and removals since the last sync of the directory", () => {
+    run(`
       for (const name of ["old", "gone"]) fs.writeFileSync(process.env.ROOT + "/" + name, name, { flush: true });
       syncDirectory(process.env.ROOT);
       fs.writeFileSync(process.env.ROOT + "/new", "new", { flush: true });
       fs.renameSync(process.env.ROOT + "/new", process.env.ROOT + "/old");
       fs.unlinkSync(process.env.ROOT + "/gone");
     `);
-      cut.rewind();
-      expect([names(), content("old"), content("gone")]).toEqual([["gone", "old"], "old", "gone"]);
-      run(`
+    cut.rewind();
+    expect([names(), content("old"), content("gone")]).toEqual([["gone", "old"], "old", "gone"]);
+    run(`
       fs.writeFileSync(process.env.ROOT + "/new", "new", { flush: true });
       fs.renameSync(process.env.ROOT + "/new", process.env.ROOT + "/old");
       fs.unlinkSync(process.env.ROOT + "/gone");
       syncDirectory(process.env.ROOT);
     `);
-      cut.rewind();
-      expect([names(), content("old")]).toEqual([["old"], "new"]);
-    });
+    cut.rewind();
+    expect([names(), content("old")]).toEqual([["old"], "new"]);
+  });
 
-    it("a power cut does not confuse a removed file with a new one of the same inode", () => {
-      run(`
+  it("a power cut does not confuse a removed file with a new one of the same inode", () => {
+    run(`
       fs.writeFileSync(process.env.ROOT + "/a", "first", { flush: true });
       syncDirectory(process.env.ROOT);
       for (let at = 0; at < 20; at += 1) {
@@ -194,34 +189,34 @@ describe.skipIf(reason !== null)(
         fs.writeFileSync(process.env.ROOT + "/a", "later" + at, { flush: true });
       }
     `);
-      cut.rewind();
-      expect(content("a")).toBe("first");
-    });
+    cut.rewind();
+    expect(content("a")).toBe("first");
+  });
 
-    it("a power cut keeps the writes of a killed process that a later one has synced", () => {
-      run(`
+  it("a power cut keeps the writes of a killed process that a later one has synced", () => {
+    run(`
       fs.writeFileSync(process.env.ROOT + "/a", "hello");
       syncDirectory(process.env.ROOT);
     `);
-      run(`fs.fsyncSync(fs.openSync(process.env.ROOT + "/a"));`);
-      run(`fs.writeFileSync(process.env.ROOT + "/a", "other");`);
-      cut.rewind();
-      expect(content("a")).toBe("hello");
-    });
+    run(`fs.fsyncSync(fs.openSync(process.env.ROOT + "/a"));`);
+    run(`fs.writeFileSync(process.env.ROOT + "/a", "other");`);
+    cut.rewind();
+    expect(content("a")).toBe("hello");
+  });
 
-    it("a power cut keeps everything that survived an earlier one", () => {
-      run(
-        `fs.writeFileSync(process.env.ROOT + "/a", "hello", { flush: true }); syncDirectory(process.env.ROOT);`,
-      );
-      cut.rewind();
-      run(`const f = fs.openSync(process.env.ROOT + "/a", "r+"); fs.writeSync(f, "J", 0);`);
-      cut.rewind();
-      expect(content("a")).toBe("hello");
-    });
+  it("a power cut keeps everything that survived an earlier one", () => {
+    run(
+      `fs.writeFileSync(process.env.ROOT + "/a", "hello", { flush: true }); syncDirectory(process.env.ROOT);`,
+    );
+    cut.rewind();
+    run(`const f = fs.openSync(process.env.ROOT + "/a", "r+"); fs.writeSync(f, "J", 0);`);
+    cut.rewind();
+    expect(content("a")).toBe("hello");
+  });
 
-    it("selected syncs can succeed without effect, by kind, pattern and count", () => {
-      begin({ ignore: ["*.log@2", "dir:sub", "dsync:d*"] });
-      const out = run(`
+  it("selected syncs can succeed without effect, by kind, pattern and count", () => {
+    begin({ ignore: ["*.log@2", "dir:sub", "dsync:d*"] });
+    const out = run(`
       const { O_RDWR, O_CREAT, O_DSYNC } = fs.constants;
       fs.mkdirSync(process.env.ROOT + "/sub");
       const log = fs.openSync(process.env.ROOT + "/a.log", "w+");
@@ -236,48 +231,48 @@ describe.skipIf(reason !== null)(
       fs.fdatasyncSync(log);
       console.log("both succeeded");
     `);
-      expect(out).toContain("both succeeded");
-      const ignored = cut.trace().filter((line) => line.fate === "ignored");
-      expect(ignored.map((line) => `${line.kind} ${line.path}`)).toEqual([
-        "dir sub",
-        "dsync direct",
-        "fdatasync a.log",
-      ]);
-      cut.rewind();
-      expect([content("a.log"), content("direct")]).toEqual(["1", ""]);
-      expect(fs.readdirSync(join(root, "sub"))).toEqual([]);
-    });
+    expect(out).toContain("both succeeded");
+    const ignored = cut.trace().filter((line) => line.fate === "ignored");
+    expect(ignored.map((line) => `${line.kind} ${line.path}`)).toEqual([
+      "dir sub",
+      "dsync direct",
+      "fdatasync a.log",
+    ]);
+    cut.rewind();
+    expect([content("a.log"), content("direct")]).toEqual(["1", ""]);
+    expect(fs.readdirSync(join(root, "sub"))).toEqual([]);
+  });
 
-    it("selected syncs can fail", () => {
-      begin({ fail: ["fsync:a"] });
-      const out = run(`
+  it("selected syncs can fail", () => {
+    begin({ fail: ["fsync:a"] });
+    const out = run(`
       const file = fs.openSync(process.env.ROOT + "/a", "w");
       try { fs.fsyncSync(file); } catch (error) { console.log(error.code); }
       fs.fdatasyncSync(file);
     `);
-      expect(out).toBe("EIO\n");
-    });
+    expect(out).toBe("EIO\n");
+  });
 
-    it("a selected write with O_DSYNC fails once after startFailing()", () => {
-      begin({ fail: ["dsync:a@1"], failOnDemand: true });
-      const write = `
+  it("a selected write with O_DSYNC fails once after startFailing()", () => {
+    begin({ fail: ["dsync:a@1"], failOnDemand: true });
+    const write = `
       const { O_RDWR, O_CREAT, O_DSYNC } = fs.constants;
       const file = fs.openSync(process.env.ROOT + "/a", O_RDWR | O_CREAT | O_DSYNC);
       for (const text of ["1", "2"]) {
         try { fs.writeSync(file, text, 0); console.log(text); } catch (error) { console.log(error.code); }
       }`;
-      expect(run(write)).toBe("1\n2\n");
-      cut.startFailing();
-      expect(run(write)).toBe("EIO\n2\n");
-      cut.stopFailing();
-      expect(run(write)).toBe("1\n2\n");
-    });
+    expect(run(write)).toBe("1\n2\n");
+    cut.startFailing();
+    expect(run(write)).toBe("EIO\n2\n");
+    cut.stopFailing();
+    expect(run(write)).toBe("1\n2\n");
+  });
 
-    it("a power cut can keep random unsynced pages or sectors, the same for the same seed", () => {
-      const survivors = (seed: number, piece: "page" | "sector") => {
-        fs.rmSync(join(root, "a"), { force: true });
-        begin();
-        run(`
+  it("a power cut can keep random unsynced pages or sectors, the same for the same seed", () => {
+    const survivors = (seed: number, piece: "page" | "sector") => {
+      fs.rmSync(join(root, "a"), { force: true });
+      begin();
+      run(`
         const file = fs.openSync(process.env.ROOT + "/a", "w+");
         fs.writeSync(file, "a".repeat(400_000));
         fs.fdatasyncSync(file);
@@ -285,28 +280,28 @@ describe.skipIf(reason !== null)(
         fs.writeSync(file, "b".repeat(600_000), 0);
         fs.writeFileSync(process.env.ROOT + "/named-but-not-synced", "x");
       `);
-        cut.rewind({ keep: 0.5, seed, piece, names: "all" });
-        expect(names()).toEqual(["a", "named-but-not-synced"]);
-        fs.rmSync(join(root, "named-but-not-synced"));
-        return content("a");
-      };
-      for (const piece of ["page", "sector"] as const) {
-        const [one, same, other] = [survivors(1, piece), survivors(1, piece), survivors(2, piece)];
-        expect(same === one).toBe(true);
-        expect(other === one).toBe(false);
-        const bytes = piece === "page" ? 4096 : 512;
-        const pieces = (one.slice(0, 400_000).match(new RegExp(`.{${bytes}}`, "g")) ?? []).map(
-          (each) => new Set(each),
-        );
-        expect(pieces.every((each) => each.size === 1)).toBe(true);
-        const kept = pieces.filter((each) => each.has("b")).length / pieces.length;
-        expect(kept).toBeGreaterThan(0.25);
-        expect(kept).toBeLessThan(0.75);
-      }
-    });
+      cut.rewind({ keep: 0.5, seed, piece, names: "all" });
+      expect(names()).toEqual(["a", "named-but-not-synced"]);
+      fs.rmSync(join(root, "named-but-not-synced"));
+      return content("a");
+    };
+    for (const piece of ["page", "sector"] as const) {
+      const [one, same, other] = [survivors(1, piece), survivors(1, piece), survivors(2, piece)];
+      expect(same === one).toBe(true);
+      expect(other === one).toBe(false);
+      const bytes = piece === "page" ? 4096 : 512;
+      const pieces = (one.slice(0, 400_000).match(new RegExp(`.{${bytes}}`, "g")) ?? []).map(
+        (each) => new Set(each),
+      );
+      expect(pieces.every((each) => each.size === 1)).toBe(true);
+      const kept = pieces.filter((each) => each.has("b")).length / pieces.length;
+      expect(kept).toBeGreaterThan(0.25);
+      expect(kept).toBeLessThan(0.75);
+    }
+  });
 
-    it("a power cut loses SQLite's unsynced commits, and leaves an intact database", () => {
-      const write = (pragmas: string, more: string) => `
+  it("a power cut loses SQLite's unsynced commits, and leaves an intact database", () => {
+    const write = (pragmas: string, more: string) => `
       import Database from "better-sqlite3";
       const db = new Database(process.env.ROOT + "/main.db");
       db.pragma("journal_mode = WAL");
@@ -317,35 +312,35 @@ describe.skipIf(reason !== null)(
       for (let at = 0; at < 50; at += 1) insert.run("x".repeat(500));
       ${more}
     `;
-      const count = `
+    const count = `
       import Database from "better-sqlite3";
       const db = new Database(process.env.ROOT + "/main.db", { fileMustExist: true });
       const check = db.pragma("integrity_check", { simple: true });
       const table = db.prepare("SELECT count(*) FROM sqlite_schema WHERE name = 't'").pluck().get();
       fs.writeSync(1, check + " " + (table ? db.prepare("SELECT count(*) FROM t").pluck().get() : "none"));
     `;
-      const syncAll = "syncDirectory(process.env.ROOT);";
-      run(write(`db.pragma("synchronous = NORMAL");`, syncAll));
-      cut.rewind();
-      expect(names()).not.toContain("main.db-shm");
-      expect(run(count)).toBe("ok none");
+    const syncAll = "syncDirectory(process.env.ROOT);";
+    run(write(`db.pragma("synchronous = NORMAL");`, syncAll));
+    cut.rewind();
+    expect(names()).not.toContain("main.db-shm");
+    expect(run(count)).toBe("ok none");
 
-      run(write(`db.pragma("synchronous = FULL");`, ""));
-      cut.rewind();
-      expect(run(count)).toBe("ok 50");
+    run(write(`db.pragma("synchronous = FULL");`, ""));
+    cut.rewind();
+    expect(run(count)).toBe("ok 50");
 
-      run(
-        write(
-          `db.pragma("synchronous = NORMAL");`,
-          `db.pragma("wal_checkpoint(TRUNCATE)"); insert.run("y");`,
-        ),
-      );
-      cut.rewind();
-      expect(run(count)).toBe("ok 100");
-    });
+    run(
+      write(
+        `db.pragma("synchronous = NORMAL");`,
+        `db.pragma("wal_checkpoint(TRUNCATE)"); insert.run("y");`,
+      ),
+    );
+    cut.rewind();
+    expect(run(count)).toBe("ok 100");
+  });
 
-    it("a power cut keeps every write whose sync was reported, with many threads until the kill", async () => {
-      const program = `
+  it("a power cut keeps every write whose sync was reported, with many threads until the kill", async () => {
+    const program = `
       import { open } from "node:fs/promises";
       import * as fs from "node:fs";
       const record = Buffer.alloc(300);
@@ -364,32 +359,31 @@ describe.skipIf(reason !== null)(
         }
       })();
     `;
-      for (let round = 0; round < 3; round += 1) {
-        const child = spawn(process.execPath, ["--input-type=module", "-e", program], {
-          env: { ...process.env, ...cut.environment(), ROOT: root, UV_THREADPOOL_SIZE: "8" },
-          stdio: ["ignore", "pipe", "inherit"],
-        });
-        children.push(child);
-        const acknowledged = new Map<string, number>();
-        let total = 0;
-        for await (const line of createInterface({ input: child.stdout })) {
-          const [file = "", at] = line.split(" ");
-          acknowledged.set(file, Number(at));
-          total += 1;
-          if (total === 600 + round * 77) child.kill("SIGKILL");
-        }
-        cut.rewind({ keep: round === 2 ? 0.5 : 0, seed: round });
-        expect(acknowledged.size).toBe(6);
-        for (const [file, last] of acknowledged) {
-          const bytes = fs.readFileSync(join(root, `f${file}`));
-          for (let at = 0; at <= last; at += 1) {
-            const expected = Buffer.alloc(300, 1 + (at % 250));
-            expect(bytes.subarray(at * 300, at * 300 + 300).equals(expected)).toBe(true);
-          }
-        }
-        for (const name of names()) fs.rmSync(join(root, name));
-        begin();
+    for (let round = 0; round < 3; round += 1) {
+      const child = spawn(process.execPath, ["--input-type=module", "-e", program], {
+        env: { ...process.env, ...cut.environment(), ROOT: root, UV_THREADPOOL_SIZE: "8" },
+        stdio: ["ignore", "pipe", "inherit"],
+      });
+      children.push(child);
+      const acknowledged = new Map<string, number>();
+      let total = 0;
+      for await (const line of createInterface({ input: child.stdout })) {
+        const [file = "", at] = line.split(" ");
+        acknowledged.set(file, Number(at));
+        total += 1;
+        if (total === 600 + round * 77) child.kill("SIGKILL");
       }
-    });
-  },
-);
+      cut.rewind({ keep: round === 2 ? 0.5 : 0, seed: round });
+      expect(acknowledged.size).toBe(6);
+      for (const [file, last] of acknowledged) {
+        const bytes = fs.readFileSync(join(root, `f${file}`));
+        for (let at = 0; at <= last; at += 1) {
+          const expected = Buffer.alloc(300, 1 + (at % 250));
+          expect(bytes.subarray(at * 300, at * 300 + 300).equals(expected)).toBe(true);
+        }
+      }
+      for (const name of names()) fs.rmSync(join(root, name));
+      begin();
+    }
+  });
+});

@@ -57,24 +57,6 @@ export interface TraceLine {
   readonly path: string;
 }
 
-/** Null if power cuts can be tried here, else the reason why not. */
-export function whyNoPowerCut(): string | null {
-  if (process.platform !== "linux") return "power cuts need LD_PRELOAD: Linux only";
-  try {
-    library();
-  } catch (error) {
-    return `the library cannot be compiled: ${error instanceof Error ? error.message : error}`;
-  }
-  const path = join(fs.mkdtempSync(join(tmpdir(), "balsa-birth-")), "file");
-  fs.writeFileSync(path, "");
-  const before = keyOf(path);
-  fs.utimesSync(path, 1, 1);
-  fs.chmodSync(path, 0o600);
-  const after = keyOf(path);
-  fs.rmSync(join(path, ".."), { recursive: true });
-  return before === after ? null : "the file system keeps no birth times";
-}
-
 /** Compiles once for each version of the source, into the system's directory for temporary files. */
 function library(): string {
   const version = createHash("sha256").update(fs.readFileSync(SOURCE)).digest("hex").slice(0, 16);

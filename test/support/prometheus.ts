@@ -10,23 +10,18 @@ export interface Prometheus {
   readonly promtool: string;
 }
 
-/** @returns the reason if there is none */
-export function findPrometheus(dir: string): Prometheus | string {
+export function downloadPrometheus(dir: string): Prometheus {
+  const run = (program: string, ...argv: string[]) =>
+    execFileSync(program, argv, { cwd: dir, stdio: "pipe", timeout: 120_000 });
   try {
-    const run = (program: string, ...argv: string[]) =>
-      execFileSync(program, argv, { cwd: dir, stdio: "pipe", timeout: 120_000 });
-    try {
-      run("apt-get", "download", "prometheus");
-    } catch (error) {
-      // The lists of packages may be missing; only root can load them.
-      if (process.getuid?.() !== 0) throw error;
-      run("apt-get", "update");
-      run("apt-get", "download", "prometheus");
-    }
-    const [file = ""] = readdirSync(dir).filter((name) => name.endsWith(".deb"));
-    run("dpkg-deb", "-x", file, ".");
-    return { server: join(dir, "usr/bin/prometheus"), promtool: join(dir, "usr/bin/promtool") };
+    run("apt-get", "download", "prometheus");
   } catch (error) {
-    return `Debian's prometheus cannot be loaded: ${(error as Error).message.split("\n")[0]}`;
+    // The lists of packages may be missing; only root can load them.
+    if (process.getuid?.() !== 0) throw error;
+    run("apt-get", "update");
+    run("apt-get", "download", "prometheus");
   }
+  const [file = ""] = readdirSync(dir).filter((name) => name.endsWith(".deb"));
+  run("dpkg-deb", "-x", file, ".");
+  return { server: join(dir, "usr/bin/prometheus"), promtool: join(dir, "usr/bin/promtool") };
 }

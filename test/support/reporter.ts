@@ -1,46 +1,41 @@
-/**
- * Ends a run with the line `N passed, N failed`, after the reasons of skipped tests. If BALSA_TEST_TALLY names a file, the
- * numbers go there, for test/run.ts.
- */
+/** Fails a run with a skip that allowed-skips.ts does not list, and ends each run with `N passed, N failed`. */
 
-import { appendFileSync } from "node:fs";
-import type { Reporter, TestModule } from "vitest/node";
-import { addTallies, formatTally, type Tally } from "./tally.ts";
+import type { Reporter, TestCase, TestModule, Vitest } from "vitest/node";
+import { ALLOWED_SKIPS } from "./allowed-skips.ts";
 
-export default class TallyReporter implements Reporter {
-  onTestRunEnd(modules: readonly TestModule[], unhandled: readonly unknown[]): void {
-    const tally = addTallies([...modules.map(tallyOf), unhandledTally(unhandled.length)]);
-    for (const reason of new Set(modules.flatMap(reasonsOf))) process.stdout.write(`${reason}\n`);
-    const file = process.env["BALSA_TEST_TALLY"];
-    if (file === undefined) process.stdout.write(`${formatTally(tally)}\n`);
-    else appendFileSync(file, `${JSON.stringify(tally)}\n`);
+export default class SkipReporter implements Reporter {
+  /** `vitest -t NAME` skips all other tests. */
+  #isFiltered = false;
+  #counts = "";
+
+  onInit(vitest: Vitest): void {
+    this.#isFiltered = vitest.config.testNamePattern !== undefined;
+    // After the output of all other reporters.
+    vitest.onClose(() => console.log(this.#counts));
+  }
+
+  onTestRunEnd(modules: readonly TestModule[], unhandledErrors: readonly unknown[]): void {
+    const tests = modules.flatMap((module) => [...module.children.allTests()]);
+    const withState = (state: string) => tests.filter((test) => test.result().state === state);
+    const skipped = withState("skipped");
+    const unexpected = this.#isFiltered ? [] : skipped.filter((test) => !reasonToSkip(test));
+    const reasons = skipped.flatMap((test) => reasonToSkip(test) ?? []);
+    for (const reason of new Set(reasons)) {
+      console.log(`skipped ${reasons.filter((each) => each === reason).length}: ${reason}`);
+    }
+    for (const { module, fullName } of unexpected) {
+      console.log(`did not run: ${module.relativeModuleId} > ${fullName}`);
+    }
+    const passed = withState("passed").length;
+    const allowed = skipped.length - unexpected.length;
+    // A file fails without a failed test if it does not load, or if a hook fails.
+    const failedFiles = modules.filter((module) => module.state() === "failed").length;
+    const failed = Math.max(tests.length - passed - allowed, failedFiles) + unhandledErrors.length;
+    if (failed > 0) process.exitCode = 1;
+    this.#counts = `${passed} passed, ${failed} failed${allowed > 0 ? `, ${allowed} skipped` : ""}`;
   }
 }
 
-/** Titles end in `(skipped: why)`. */
-function reasonsOf(module: TestModule): string[] {
-  const skipped = [...module.children.allTests("skipped")];
-  return skipped.flatMap((test) => /skipped: [^>]*(?=\))/.exec(test.fullName)?.[0] ?? []);
-}
-
-function tallyOf(module: TestModule): Tally {
-  let passed = 0;
-  let failed = 0;
-  let skipped = 0;
-  for (const test of module.children.allTests()) {
-    const { state } = test.result();
-    if (state === "passed") passed++;
-    else if (state === "failed") failed++;
-    else if (state === "skipped") skipped++;
-    // Tests that are still pending at the end of the run have not passed.
-    else failed++;
-  }
-  // A file that does not load, or a hook that fails outside any test, fails without a failed test.
-  if (module.state() === "failed" && failed === 0) failed = 1;
-  return { passed, failed, skipped };
-}
-
-/** Errors that no test caught make the run fail, so they count. */
-function unhandledTally(failed: number): Tally {
-  return { passed: 0, failed, skipped: 0 };
+function reasonToSkip({ tags }: TestCase): string | undefined {
+  return ALLOWED_SKIPS.find(({ name, skip }) => skip && tags.includes(name))?.description;
 }

@@ -1,26 +1,14 @@
 /** An S3 server for tests: SeaweedFS from conda-forge, on free loopback ports, which checks signatures. */
 
-import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../../src/testing/free-ports.ts";
 import { until } from "../cli/command.ts";
+import { installFromConda } from "./conda.ts";
 
 export const S3_KEY = "test-access-key";
 export const S3_SECRET = "test-secret-key";
-
-/** Path of the program. @returns the reason, which begins with "no S3 server", if there is none */
-export function findS3Server(dir: string): string {
-  const given = process.env["BALSA_TEST_WEED"];
-  if (given !== undefined) return given;
-  try {
-    const argv = ["create", "-y", "-q", "-p", dir, "-c", "conda-forge", "seaweedfs"];
-    execFileSync("micromamba", argv, { stdio: "pipe", timeout: 300_000 });
-    return join(dir, "bin", "weed");
-  } catch (error) {
-    return `no S3 server: ${(error as Error).message.split("\n")[0]}`;
-  }
-}
 
 export class S3Server {
   readonly endpoint: string;
@@ -31,8 +19,10 @@ export class S3Server {
     this.#child = child;
   }
 
-  /** @param program from `findS3Server` */
-  static async start(program: string, dir: string): Promise<S3Server> {
+  /** Downloads the server into `home`, where it also keeps its data. */
+  static async start(home: string): Promise<S3Server> {
+    const program = join(await installFromConda(join(home, "program"), "seaweedfs=4.18"), "weed");
+    const dir = join(home, "data");
     mkdirSync(dir, { recursive: true });
     const credentials = [{ accessKey: S3_KEY, secretKey: S3_SECRET }];
     const identities = [{ name: "test", credentials, actions: ["Admin", "Read", "Write", "List"] }];

@@ -5,32 +5,10 @@
  */
 
 import { execFileSync } from "node:child_process";
-import {
-  closeSync,
-  mkdtempSync,
-  openSync,
-  rmdirSync,
-  rmSync,
-  statfsSync,
-  writeSync,
-} from "node:fs";
-import { tmpdir } from "node:os";
+import { closeSync, openSync, rmSync, statfsSync, writeSync } from "node:fs";
 import { join } from "node:path";
 
 const PIECE = Buffer.alloc(64 * 1024, 1);
-
-/** Null if small disks can be made here, else the reason why not. */
-export function whyNoSmallDisk(): string | null {
-  const dir = mkdtempSync(join(tmpdir(), "balsa-mount-"));
-  try {
-    new SmallDisk(dir, 1024 * 1024).unmount();
-    return null;
-  } catch {
-    return "mount is not permitted";
-  } finally {
-    rmdirSync(dir);
-  }
-}
 
 export class SmallDisk {
   readonly dir: string;

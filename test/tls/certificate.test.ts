@@ -1,6 +1,6 @@
 /** The certificates that `balsa cert` writes, as node:crypto and openssl read them. */
 
-import { execFileSync, spawnSync } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,7 +24,6 @@ const NODES = new Map([
 const write = () => writeCertificates({ dir, nodes: NODES, clients: ["app"], days: 90 });
 const read = (name: string) => readFileSync(join(dir, name), "utf8");
 const certificate = (name: string) => new X509Certificate(read(name));
-const hasOpenssl = spawnSync("openssl", ["version"]).status === 0;
 
 describe("balsa cert", () => {
   test("each certificate is signed by the CA, fits its key and names its owner", () => {
@@ -100,7 +99,7 @@ describe("balsa cert", () => {
     expect(new Date(end).getUTCFullYear()).toBeGreaterThan(2050);
   });
 
-  test.runIf(hasOpenssl)("openssl accepts the certificates under its strict rules", () => {
+  test("openssl accepts the certificates under its strict rules", { tags: ["openssl"] }, () => {
     write();
     const verify = (name: string, purpose: string) =>
       execFileSync("openssl", [

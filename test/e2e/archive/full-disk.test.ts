@@ -6,11 +6,9 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, killAll } from "../../cli/command.ts";
-import { SmallDisk, whyNoSmallDisk } from "../../support/small-disk.ts";
+import { SmallDisk } from "../../support/small-disk.ts";
 
 const MIB = 1024 * 1024;
-const reason = whyNoSmallDisk();
-const skipped = reason === null ? "" : ` (skipped: ${reason})`;
 
 let home = "";
 let disk: SmallDisk;
@@ -42,48 +40,46 @@ async function start(archive: string, dir: string, args: readonly string[] = [])
   return { db: started.connect(), untilProblem };
 }
 
-test.skipIf(reason !== null)(
-  `after its disk was full, an archive continues without a gap${skipped}`,
-  async () => {
-    const archive = join(home, "archive");
-    mkdirSync(archive);
-    disk = new SmallDisk(archive, 8 * MIB);
-    const { db, untilProblem } = await start(archive, join(home, "data"));
-    const { index: first } = await db.exec("CREATE TABLE t (a)");
-    await db.archived(first, { deadlineMs: 60_000 });
-    disk.fill();
-    await db.prepare("INSERT INTO t VALUES (randomblob(100000))").run();
-    await untilProblem(/ENOSPC/);
-    const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
-    await expect(db.archived(index, { deadlineMs: 1_000 })).rejects.toThrow(/ENOSPC/);
-    disk.empty();
-    await db.archived(index, { deadlineMs: 60_000 });
-    await untilProblem(/^$/);
-    expect(await balsa("archive", "verify", `file://${archive}`)).toMatchObject({
-      code: 0,
-      out: expect.stringContaining("all objects are intact"),
-    });
-    const files = readdirSync(archive, { recursive: true, encoding: "utf8" });
-    expect(files.filter((name) => name.includes(".part-"))).toEqual([]);
-  },
-);
+test("after its disk was full, an archive continues without a gap", {
+  tags: ["root"],
+}, async () => {
+  const archive = join(home, "archive");
+  mkdirSync(archive);
+  disk = new SmallDisk(archive, 8 * MIB);
+  const { db, untilProblem } = await start(archive, join(home, "data"));
+  const { index: first } = await db.exec("CREATE TABLE t (a)");
+  await db.archived(first, { deadlineMs: 60_000 });
+  disk.fill();
+  await db.prepare("INSERT INTO t VALUES (randomblob(100000))").run();
+  await untilProblem(/ENOSPC/);
+  const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
+  await expect(db.archived(index, { deadlineMs: 1_000 })).rejects.toThrow(/ENOSPC/);
+  disk.empty();
+  await db.archived(index, { deadlineMs: 60_000 });
+  await untilProblem(/^$/);
+  expect(await balsa("archive", "verify", `file://${archive}`)).toMatchObject({
+    code: 0,
+    out: expect.stringContaining("all objects are intact"),
+  });
+  const files = readdirSync(archive, { recursive: true, encoding: "utf8" });
+  expect(files.filter((name) => name.includes(".part-"))).toEqual([]);
+});
 
-test.skipIf(reason !== null)(
-  `a node without space for a copy of its database takes writes, and archives when there is space${skipped}`,
-  async () => {
-    const data = join(home, "data");
-    mkdirSync(data);
-    disk = new SmallDisk(data, 224 * MIB);
-    const archive = join(home, "archive");
-    const { db, untilProblem } = await start(archive, data, ["--min-free-bytes", `${MIB}`]);
-    await db.exec("CREATE TABLE t (a)");
-    await untilProblem(/archive does not exist: create it/);
-    disk.fill(32 * MIB);
-    mkdirSync(archive);
-    await untilProblem(/a copy of the database was not archived: no space/);
-    const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
-    disk.empty();
-    await db.archived(index, { deadlineMs: 100_000 });
-    await untilProblem(/^$/);
-  },
-);
+test("a node without space for a copy of its database takes writes, and archives when there is space", {
+  tags: ["root"],
+}, async () => {
+  const data = join(home, "data");
+  mkdirSync(data);
+  disk = new SmallDisk(data, 224 * MIB);
+  const archive = join(home, "archive");
+  const { db, untilProblem } = await start(archive, data, ["--min-free-bytes", `${MIB}`]);
+  await db.exec("CREATE TABLE t (a)");
+  await untilProblem(/archive does not exist: create it/);
+  disk.fill(32 * MIB);
+  mkdirSync(archive);
+  await untilProblem(/a copy of the database was not archived: no space/);
+  const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
+  disk.empty();
+  await db.archived(index, { deadlineMs: 100_000 });
+  await untilProblem(/^$/);
+});

@@ -8,10 +8,6 @@ import { promisify } from "node:util";
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
 import { MAIN } from "../../cli/command.ts";
-import { whyNoNamespaces } from "../../support/network-namespaces.ts";
-
-const reason = whyNoNamespaces();
-const skipped = reason === null ? "" : ` (skipped: ${reason})`;
 
 /** The page's code blocks that begin with a command. */
 function commandsOf(page: string): string[] {
@@ -40,45 +36,31 @@ stop() {
 }
 `;
 
-test.skipIf(reason !== null)(
-  `the commands of the guide about backups work${skipped}`,
-  {
-    timeout: 300_000,
-  },
-  async () => {
-    const [serve = "", write = "", status = "", undo = "", again = "", drill = "", ...rest] =
-      commandsOf(readFileSync("docs/guides/backups.md", "utf8"));
-    expect(rest).toEqual([]);
-    const dir = mkdtempSync(join(tmpdir(), "balsa-guide-"));
-    try {
-      const script = [
-        SETUP,
-        `serve() {\n${serve.replace("mkdir", "mkdir -p")}}\nstart serve`,
-        // The reader of the page needs some seconds too.
-        ...[
-          write,
-          "sleep 12",
-          status,
-          undo,
-          "stop",
-          again,
-          "start serve",
-          "sleep 12",
-          drill,
-          "stop",
-        ],
-      ].join("\n");
-      writeFileSync(join(dir, "guide.sh"), script);
-      const run = promisify(execFile);
-      const { stdout } = await run("unshare", ["--net", "bash", "guide.sh"], { cwd: dir });
-      expect(stdout).toMatch(/can be restored: entry \d+ .*verified up to entry \d+\n/s);
-      expect(stdout).toMatch(/all objects are intact.*the same as the cluster at entry 1\d{9}\n$/s);
-      const file = new Database(join(dir, "city.db"), { readonly: true });
-      const cities = file.prepare("SELECT name FROM city").pluck().all();
-      file.close();
-      expect(cities).toEqual(["Lisboa", "Porto"]);
-    } finally {
-      rmSync(dir, { recursive: true, force: true });
-    }
-  },
-);
+test("the commands of the guide about backups work", {
+  tags: ["root"],
+  timeout: 300_000,
+}, async () => {
+  const [serve = "", write = "", status = "", undo = "", again = "", drill = "", ...rest] =
+    commandsOf(readFileSync("docs/guides/backups.md", "utf8"));
+  expect(rest).toEqual([]);
+  const dir = mkdtempSync(join(tmpdir(), "balsa-guide-"));
+  try {
+    const script = [
+      SETUP,
+      `serve() {\n${serve.replace("mkdir", "mkdir -p")}}\nstart serve`,
+      // The reader of the page needs some seconds too.
+      ...[write, "sleep 12", status, undo, "stop", again, "start serve", "sleep 12", drill, "stop"],
+    ].join("\n");
+    writeFileSync(join(dir, "guide.sh"), script);
+    const run = promisify(execFile);
+    const { stdout } = await run("unshare", ["--net", "bash", "guide.sh"], { cwd: dir });
+    expect(stdout).toMatch(/can be restored: entry \d+ .*verified up to entry \d+\n/s);
+    expect(stdout).toMatch(/all objects are intact.*the same as the cluster at entry 1\d{9}\n$/s);
+    const file = new Database(join(dir, "city.db"), { readonly: true });
+    const cities = file.prepare("SELECT name FROM city").pluck().all();
+    file.close();
+    expect(cities).toEqual(["Lisboa", "Porto"]);
+  } finally {
+    rmSync(dir, { recursive: true, force: true });
+  }
+});

@@ -1,11 +1,15 @@
-/** An archive in an S3 bucket. */
+/**
+ * An archive in an S3 bucket.
+ *
+ * @module-tag micromamba
+ */
 
 import { readFileSync, rmSync } from "node:fs";
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { AwsClient } from "aws4fetch";
-import { afterAll, beforeAll, expect, type TestContext, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
 import { openStore } from "../../../src/archive/open-store.ts";
 import { parseS3Url, S3Store } from "../../../src/archive/s3-store.ts";
@@ -14,22 +18,19 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { expectRandomRun } from "../../archive/random-run.ts";
 import { expectStore } from "../../archive/store-contract.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
-import { cases, isSoak, seed } from "../../support/cases.ts";
-import { findS3Server, S3_KEY, S3_SECRET, S3Server } from "../../support/s3-server.ts";
+import { cases, seed } from "../../support/cases.ts";
+import { S3_KEY, S3_SECRET, S3Server } from "../../support/s3-server.ts";
 
 const ENVIRONMENT = { AWS_ACCESS_KEY_ID: S3_KEY, AWS_SECRET_ACCESS_KEY: S3_SECRET };
 const before = { ...process.env };
 
 let home = "";
-let program = "";
-let server: S3Server | null = null;
+let server: S3Server;
 
 beforeAll(async () => {
   home = await mkdtemp(join(tmpdir(), "balsa-s3-"));
   Object.assign(process.env, ENVIRONMENT);
-  program = findS3Server(join(home, "program"));
-  if (program.startsWith("no S3 server")) return;
-  server = await S3Server.start(program, join(home, "data"));
+  server = await S3Server.start(home);
 }, 400_000);
 
 afterAll(async () => {
@@ -39,17 +40,16 @@ afterAll(async () => {
   rmSync(home, { recursive: true, force: true });
 });
 
-/** @returns the URL of a new bucket, or skips the test */
-async function createBucket(name: string, { skip }: TestContext): Promise<string> {
-  if (server === null) return skip(program);
+/** @returns the URL of a new bucket */
+async function createBucket(name: string): Promise<string> {
   const keys = { accessKeyId: S3_KEY, secretAccessKey: S3_SECRET, service: "s3" };
   const answer = await new AwsClient(keys).fetch(`${server.endpoint}/${name}`, { method: "PUT" });
   expect(answer.status).toBe(200);
   return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
 }
 
-test("a bucket keeps, lists and removes objects, also more than a page of them", async (context) => {
-  const url = await createBucket("objects", context);
+test("a bucket keeps, lists and removes objects, also more than a page of them", async () => {
+  const url = await createBucket("objects");
   const store = openStore(url);
   await expectStore(store);
   const names = Array.from({ length: 1_100 }, (_, at) => `many/${String(at).padStart(4, "0")}`);
@@ -61,8 +61,8 @@ test("a bucket keeps, lists and removes objects, also more than a page of them",
   expect(found).toEqual(names.slice(10));
 });
 
-test("an error names the bucket and the reason, but no credentials", async (context) => {
-  const url = await createBucket("refusing", context);
+test("an error names the bucket and the reason, but no credentials", async () => {
+  const url = await createBucket("refusing");
   const withKeys = (secretAccessKey: string, accessKeyId = S3_KEY) =>
     new S3Store(parseS3Url(url), async () => ({ accessKeyId, secretAccessKey })).get("a");
   await expect(withKeys("hidden")).rejects.toThrow(
@@ -73,8 +73,8 @@ test("an error names the bucket and the reason, but no credentials", async (cont
   await expect(missing.folders()).rejects.toThrow(/s3:\/\/missing\/app .*NoSuchBucket/);
 });
 
-test("an embedded node and openArchive take credentials from a function of the app", async (context) => {
-  const url = await createBucket("function", context);
+test("an embedded node and openArchive take credentials from a function of the app", async () => {
+  const url = await createBucket("function");
   // The node's thread needs the built files.
   const built = new URL("../../../dist/service/index.js", import.meta.url).href;
   const { openNode } = (await import(built)) as typeof import("../../../src/service/index.ts");
@@ -104,8 +104,8 @@ test("an embedded node and openArchive take credentials from a function of the a
   }
 });
 
-test("a cluster archives into a bucket, and its processes show no credentials", async (context) => {
-  const url = await createBucket("cluster", context);
+test("a cluster archives into a bucket, and its processes show no credentials", async () => {
+  const url = await createBucket("cluster");
   const args = ["--archive", url, "--archive-interval-ms", "500"];
   const cluster = await TestCluster.start({ args, env: ENVIRONMENT });
   try {
@@ -129,11 +129,10 @@ test("a cluster archives into a bucket, and its processes show no credentials", 
 
 test("after random failures of the archiving nodes, 50 random moments are restored from a bucket as they were", {
   timeout: 1_200_000,
-}, async (context) => {
-  const url = await createBucket("random", context);
-  const first = isSoak ? seed : 1;
+}, async () => {
+  const url = await createBucket("random");
   for (let at = 0; at < cases(10); at += 1) {
     const store = () => openStore(url.replace("/app", `/app${at}`));
-    await expectRandomRun({ seed: first + at, restores: 50, store });
+    await expectRandomRun({ seed: seed + at, restores: 50, store });
   }
 });

@@ -11,10 +11,7 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, killAll, RunningCommand, until } from "../../cli/command.ts";
-import { compileExtension, compilerTrouble } from "../../support/extension.ts";
-
-const trouble = compilerTrouble();
-const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
+import { compileExtension } from "../../support/extension.ts";
 
 let home = "";
 let pure = "";
@@ -23,7 +20,6 @@ let cluster: TestCluster | null = null;
 
 beforeEach(() => {
   home = mkdtempSync(join(tmpdir(), "balsa-extensions-"));
-  if (trouble !== null) return;
   pure = compileExtension(home, "pure");
   wild = compileExtension(home, "wild", 'PREFIX="wild_"', "FLAGS=0");
 });
@@ -41,7 +37,7 @@ const SCHEMA = `
   CREATE INDEX tn ON t(times(n));
   CREATE TABLE w (k TEXT COLLATE backwards PRIMARY KEY) WITHOUT ROWID`;
 
-describe.skipIf(trouble !== null)(`a cluster with extensions${skipped}`, () => {
+describe("a cluster with extensions", () => {
   const both = () => ["--extension", `${pure}#deterministic`, "--extension", wild];
 
   test("a cluster with extensions writes, elects a leader, adds a node, and is exported", async () => {
@@ -141,7 +137,7 @@ describe.skipIf(trouble !== null)(`a cluster with extensions${skipped}`, () => {
   });
 });
 
-describe.skipIf(trouble !== null)(`a node that cannot have an extension${skipped}`, () => {
+describe("a node that cannot have an extension", () => {
   async function serve(...flags: readonly string[]) {
     const listen = `127.0.0.1:${await freePorts(1)}`;
     const own = ["--id", "1", "--dir", join(home, "node"), "--listen", listen];
@@ -179,23 +175,20 @@ describe.skipIf(trouble !== null)(`a node that cannot have an extension${skipped
   });
 });
 
-test.skipIf(trouble !== null)(
-  `balsa cluster loads extensions from the option and the variable`,
-  async () => {
-    copyFileSync(wild, join(home, "b.so"));
-    const port = await freePorts(1);
-    process.env.BALSA_EXTENSIONS = `${pure}#deterministic:${join(home, "b.so")}`;
-    try {
-      const dir = ["--dir", join(home, "dev"), "--nodes", "1", "--port", `${port}`];
-      const command = new RunningCommand(["cluster", ...dir]);
-      await command.prints(/node 1 leads in term/);
-      const sql = "SELECT times(4) AS a, wild_times(5) AS b";
-      const asked = await balsa("sql", sql, "--json", "--endpoints", `127.0.0.1:${port}`);
-      expect(asked.out.trim()).toBe('{"a":8,"b":10}');
-      command.child.kill("SIGTERM");
-      await command.ended;
-    } finally {
-      delete process.env.BALSA_EXTENSIONS;
-    }
-  },
-);
+test("balsa cluster loads extensions from the option and the variable", async () => {
+  copyFileSync(wild, join(home, "b.so"));
+  const port = await freePorts(1);
+  process.env.BALSA_EXTENSIONS = `${pure}#deterministic:${join(home, "b.so")}`;
+  try {
+    const dir = ["--dir", join(home, "dev"), "--nodes", "1", "--port", `${port}`];
+    const command = new RunningCommand(["cluster", ...dir]);
+    await command.prints(/node 1 leads in term/);
+    const sql = "SELECT times(4) AS a, wild_times(5) AS b";
+    const asked = await balsa("sql", sql, "--json", "--endpoints", `127.0.0.1:${port}`);
+    expect(asked.out.trim()).toBe('{"a":8,"b":10}');
+    command.child.kill("SIGTERM");
+    await command.ended;
+  } finally {
+    delete process.env.BALSA_EXTENSIONS;
+  }
+});

@@ -18,13 +18,10 @@ import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
-import { installPackages, NODE_24, packBalsa, whyNotOnNpm } from "../../support/npm-packages.ts";
+import { installPackages, NODE_24, packBalsa } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const run = promisify(execFile);
-
-const trouble = whyNotOnNpm(NODE_24.packages[0]);
-const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
 
 let directory = "";
 let archive = "";
@@ -123,45 +120,43 @@ test("without the binary of better-sqlite3, the command and openNode explain in 
   expect((await run(process.execPath, [app])).stdout).toMatch(line);
 });
 
-test.skipIf(trouble !== null)(
-  `on Node 24 npm 12 installs the package, the README's example runs, and a test cluster can be partitioned${skipped}`,
-  async () => {
-    const tools = join(directory, "tools");
-    await installPackages(tools, NODE_24.packages);
-    const node = join(tools, NODE_24.bin, "node");
-    const npm = join(tools, "node_modules", "npm", "bin", "npm-cli.js");
-    const app = join(directory, "app");
-    mkdirSync(app);
-    await run(node, [npm, "install", "--prefix", app, archive], { cwd: app });
+test("on Node 24 npm 12 installs the package, the README's example runs, and a test cluster can be partitioned", async () => {
+  const tools = join(directory, "tools");
+  await installPackages(tools, NODE_24.packages);
+  const node = join(tools, NODE_24.bin, "node");
+  const npm = join(tools, "node_modules", "npm", "bin", "npm-cli.js");
+  const app = join(directory, "app");
+  mkdirSync(app);
+  await run(node, [npm, "install", "--prefix", app, archive], { cwd: app });
 
-    const main = join(app, "node_modules/balsa/dist/cli/main.js");
-    const port = await freePorts(3);
-    const argv = ["cluster", "--dir", join(app, "data"), "--port", `${port}`];
-    const cluster = new RunningCommand(argv, "ignore", { node, main });
-    await cluster.prints(/^-- node \d leads/m);
+  const main = join(app, "node_modules/balsa/dist/cli/main.js");
+  const port = await freePorts(3);
+  const argv = ["cluster", "--dir", join(app, "data"), "--port", `${port}`];
+  const cluster = new RunningCommand(argv, "ignore", { node, main });
+  await cluster.prints(/^-- node \d leads/m);
 
-    const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
-    const example = /```ts\n(import .*?)```/s.exec(readme)?.[1] ?? "";
-    const here = example.replaceAll(/:400([123])"/g, (_, at) => `:${port + Number(at) - 1}"`);
-    writeFileSync(join(app, "example.mjs"), here);
-    const { stdout, stderr } = await run(node, ["example.mjs"], { cwd: app });
-    expect(stderr).toBe("");
-    expect(stdout).toContain("Lisboa");
+  const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
+  const example = /```ts\n(import .*?)```/s.exec(readme)?.[1] ?? "";
+  const here = example.replaceAll(/:400([123])"/g, (_, at) => `:${port + Number(at) - 1}"`);
+  writeFileSync(join(app, "example.mjs"), here);
+  const { stdout, stderr } = await run(node, ["example.mjs"], { cwd: app });
+  expect(stderr).toBe("");
+  expect(stdout).toContain("Lisboa");
 
-    const sql = new RunningCommand(
-      ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port + 2}`],
-      "ignore",
-      { node, main },
-    );
-    expect(await sql.ended).toEqual({ code: 0, signal: null });
-    expect(sql.out).toContain("Lisboa, Portugal");
-    cluster.child.kill("SIGTERM");
-    await cluster.ended;
+  const sql = new RunningCommand(
+    ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port + 2}`],
+    "ignore",
+    { node, main },
+  );
+  expect(await sql.ended).toEqual({ code: 0, signal: null });
+  expect(sql.out).toContain("Lisboa, Portugal");
+  cluster.child.kill("SIGTERM");
+  await cluster.ended;
 
-    // The nodes of a test cluster reach each other through a patch of node:net.
-    writeFileSync(
-      join(app, "partition.mjs"),
-      `import { TestCluster } from "balsa/testing";
+  // The nodes of a test cluster reach each other through a patch of node:net.
+  writeFileSync(
+    join(app, "partition.mjs"),
+    `import { TestCluster } from "balsa/testing";
       const cluster = await TestCluster.start();
       const { id } = await cluster.ready();
       await cluster.partition([[id]]);
@@ -169,8 +164,7 @@ test.skipIf(trouble !== null)(
       const isolated = cluster.connectTo(id).with({ consistency: "stale" });
       await isolated.prepare("SELECT a FROM t").all().catch(({ message }) => console.log(message));
       await cluster.stop();`,
-    );
-    const partition = await run(node, ["partition.mjs"], { cwd: app });
-    expect(partition).toEqual({ stdout: "no such table: t\n", stderr: "" });
-  },
-);
+  );
+  const partition = await run(node, ["partition.mjs"], { cwd: app });
+  expect(partition).toEqual({ stdout: "no such table: t\n", stderr: "" });
+});

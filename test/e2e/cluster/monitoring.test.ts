@@ -10,13 +10,11 @@ import { METRICS } from "../../../src/service/metrics/metric-list.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { findPrometheus } from "../../support/prometheus.ts";
+import { downloadPrometheus } from "../../support/prometheus.ts";
 import { parseMetrics } from "../../support/prometheus-text.ts";
 
 const ALERTS = fileURLToPath(new URL("../../../cluster/monitoring/alerts.yml", import.meta.url));
 const home = mkdtempSync(join(tmpdir(), "balsa-monitoring-"));
-const prometheus = findPrometheus(home);
-const title = typeof prometheus === "string" ? `Prometheus (skipped: ${prometheus})` : "Prometheus";
 
 let cluster: TestCluster;
 
@@ -75,13 +73,14 @@ test("the nodes of a running cluster are ready, and know a leader", async () => 
   }
 });
 
-describe.skipIf(typeof prometheus === "string")(title, () => {
-  const { server, promtool } =
-    typeof prometheus === "string" ? { server: "", promtool: "" } : prometheus;
+describe("Prometheus", { tags: ["apt-get"] }, () => {
+  let promtool = "";
   let running: ChildProcess | null = null;
   let address = "";
 
   beforeAll(async () => {
+    const programs = downloadPrometheus(home);
+    promtool = programs.promtool;
     const port = await freePorts(1);
     address = `127.0.0.1:${port}`;
     const config = join(home, "prometheus.yml");
@@ -98,7 +97,9 @@ scrape_configs:
     const data = join(home, "data");
     mkdirSync(data);
     const flags = [`--config.file=${config}`, `--storage.tsdb.path=${data}`];
-    running = spawn(server, [...flags, `--web.listen-address=${address}`], { stdio: "ignore" });
+    running = spawn(programs.server, [...flags, `--web.listen-address=${address}`], {
+      stdio: "ignore",
+    });
   });
 
   afterAll(async () => {

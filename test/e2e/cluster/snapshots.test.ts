@@ -6,6 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { FaultCluster } from "../../support/cluster.ts";
+import { untilDropped } from "../../support/log-compaction.ts";
 
 const TAIL = 100;
 const MIB = 1024 * 1024;
@@ -19,7 +20,9 @@ let cluster: FaultCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = await FaultCluster.start({ args: ["--log-tail-entries", `${TAIL}`] });
+  cluster = await FaultCluster.start({
+    args: ["--log-tail-entries", `${TAIL}`, "--log-level", "debug"],
+  });
   db = cluster.connect();
   await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, blob BLOB)");
 });
@@ -30,11 +33,13 @@ afterEach((context) => cluster.finish(context));
 async function writeBeyondTheTail(mebibytes: number): Promise<void> {
   for (let at = 0; at < mebibytes; at += 1) await db.prepare(MEBIBYTE).run();
   const small = db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))");
+  const { index } = await small.run();
   for (let at = 0; at < TAIL * 2; at += 50) {
     await Promise.all(Array.from({ length: 50 }, () => small.run()));
   }
-  // The log is cut after a checkpoint, which waits until the writer is idle.
-  await pause(1_500);
+  for (const id of cluster.ids.filter((each) => cluster.isRunning(each))) {
+    await untilDropped(index, () => cluster.logOf(id));
+  }
 }
 
 interface Line {
@@ -63,30 +68,21 @@ function incomingBytes(id: number): number {
   return existsSync(path) ? statSync(path).size : 0;
 }
 
-/** Inserts rows one after the other, and measures the longest pause between two acknowledgements. */
-function keepWriting(): { stop(): Promise<{ written: number; gapMs: number }> } {
+/** Inserts rows one after the other. */
+function keepWriting(): { readonly written: number; stop(): Promise<void> } {
   let isOver = false;
-  let written = 0;
-  let gapMs = 0;
-  const run = async () => {
-    const insert = db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))");
-    let last = performance.now();
-    while (!isOver) {
-      await insert.run();
-      written += 1;
-      const now = performance.now();
-      gapMs = Math.max(gapMs, now - last);
-      last = now;
-    }
-  };
-  const running = run();
-  return {
-    async stop() {
+  const writer = {
+    written: 0,
+    stop() {
       isOver = true;
-      await running;
-      return { written, gapMs };
+      return running;
     },
   };
+  const running = (async () => {
+    const insert = db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))");
+    for (; !isOver; writer.written += 1) await insert.run();
+  })();
+  return writer;
 }
 
 async function expectEqualContents(): Promise<void> {
@@ -96,22 +92,23 @@ async function expectEqualContents(): Promise<void> {
 }
 
 describe("snapshots", () => {
-  it("a node fetches a snapshot while clients write without a pause", async () => {
+  it("a node fetches a snapshot while clients write, and causes no election", async () => {
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);
     await writeBeyondTheTail(30);
+    const leader = await cluster.leader();
     const writer = keepWriting();
     await cluster.restart(away);
     await until("a snapshot", () => linesOf(away, "fetched a snapshot").length > 0);
     await until("its place", () => {
       return linesOf(away, "the database was replaced by a snapshot").length > 0;
     });
-    await pause(300);
-    const { written, gapMs } = await writer.stop();
-    expect(written).toBeGreaterThan(50);
-    // An election would take longer than this.
-    expect(gapMs).toBeLessThan(500);
+    const before = writer.written;
+    await until("more writes", () => writer.written > before + 50);
+    await writer.stop();
+    expect(before).toBeGreaterThan(0);
+    expect(await cluster.leader()).toBe(leader);
     await expectEqualContents();
     expect(readdirSync(join(cluster.dirOf(away), "snapshots"))).toEqual([]);
   });

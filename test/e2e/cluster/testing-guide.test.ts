@@ -14,13 +14,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { packBalsa, whyNotOnNpm } from "../../support/npm-packages.ts";
+import { packBalsa } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const TIMEOUT_MS = 300_000;
-
-const trouble = whyNotOnNpm("jest");
-const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
 
 let project = "";
 
@@ -40,7 +37,6 @@ function run(program: string, args: readonly string[], env: NodeJS.ProcessEnv = 
 
 beforeAll(async () => {
   project = mkdtempSync(join(tmpdir(), "balsa-example-"));
-  if (trouble !== null) return;
   cpSync(join(ROOT, "cluster/example"), project, {
     recursive: true,
     filter: (path) => !path.includes("node_modules"),
@@ -56,34 +52,30 @@ beforeAll(async () => {
 
 afterAll(() => removeDirectory(project));
 
-test.skipIf(trouble !== null)(
-  `the tests of the example pass, and explain a stale read that someone adds${skipped}`,
-  { timeout: TIMEOUT_MS },
-  async () => {
-    expect(await run("npm", ["test"])).toMatchObject({ status: 0 });
+test("the tests of the example pass, and explain a stale read that someone adds", {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  expect(await run("npm", ["test"])).toMatchObject({ status: 0 });
 
-    const path = join(project, "orders.ts");
-    const text = readFileSync(path, "utf8");
-    const [before = "", after = ""] = text.split(/(?=export async function findOrder)/);
-    const guide = readFileSync(join(ROOT, "docs/guides/testing.md"), "utf8");
-    const [, stale = "", fresh = ""] = /write `(.*)` instead of `(.*)`/.exec(guide) ?? [];
-    expect(after).toContain(fresh);
-    writeFileSync(path, before + after.replace(fresh, stale));
-    const { status, output } = await run("npm", ["test"]);
-    writeFileSync(path, text);
-    expect(status).toBe(1);
-    expect(output).toMatch(
-      /SELECT \* FROM orders WHERE id = \? {2}\[ 'seen-\d+' \]\s+saw the state/,
-    );
-    expect(output).toMatch(/ pass 3\n. fail 1\n/);
-  },
-);
+  const path = join(project, "orders.ts");
+  const text = readFileSync(path, "utf8");
+  const [before = "", after = ""] = text.split(/(?=export async function findOrder)/);
+  const guide = readFileSync(join(ROOT, "docs/guides/testing.md"), "utf8");
+  const [, stale = "", fresh = ""] = /write `(.*)` instead of `(.*)`/.exec(guide) ?? [];
+  expect(after).toContain(fresh);
+  writeFileSync(path, before + after.replace(fresh, stale));
+  const { status, output } = await run("npm", ["test"]);
+  writeFileSync(path, text);
+  expect(status).toBe(1);
+  expect(output).toMatch(/SELECT \* FROM orders WHERE id = \? {2}\[ 'seen-\d+' \]\s+saw the state/);
+  expect(output).toMatch(/ pass 3\n. fail 1\n/);
+});
 
-test.skipIf(trouble !== null).for([
+test.for([
   { runner: "vitest", imports: 'import { afterAll, beforeAll, test } from "vitest";', args: [] },
   { runner: "jest", imports: "", args: ["--testRegex", "jest/.*"] },
 ])(
-  `test files with a cluster each run in parallel in $runner${skipped}`,
+  "test files with a cluster each run in parallel in $runner",
   { timeout: TIMEOUT_MS },
   async ({ runner, imports, args }) => {
     mkdirSync(join(project, runner));

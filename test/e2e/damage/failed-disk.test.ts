@@ -12,11 +12,9 @@ import { FaultCluster } from "../../support/cluster.ts";
 import { assertLinearizable } from "../../support/linearizability.ts";
 import { appendList, register } from "../../support/linearizability-models.ts";
 import { Load } from "../../support/load.ts";
-import { whyNoPowerCut } from "../../support/power-cut.ts";
 
 const MAIN = fileURLToPath(new URL("../../../dist/cli/main.js", import.meta.url));
 const LIMIT_MS = 60_000;
-const reason = whyNoPowerCut();
 let cluster: FaultCluster;
 
 afterEach((context) => cluster?.finish(context));
@@ -55,9 +53,7 @@ async function fillSegments(): Promise<void> {
   for (let count = 0; count < 20; count += 1) await insert.run(Buffer.alloc(1024 * 1024, count));
 }
 
-const title = reason === null ? "a failed disk" : `a failed disk (skipped: ${reason})`;
-
-describe.skipIf(reason !== null)(title, { timeout: 300_000 }, () => {
+describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
   const ways: readonly [string, string, "machine" | "node"][] = [
     ["write to a segment", "dsync:*node1/log/*.wal@1", "machine"],
     ["sync of a new segment", "fdatasync:*node1/log/*.wal.new@1", "node"],

@@ -10,16 +10,6 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster?.finish(context));
 
-/** Why this machine cannot set the limit of another process; null if it can. */
-function whyNoLimit(): string | null {
-  try {
-    execFileSync("prlimit", ["--version"], { stdio: "pipe" });
-    return null;
-  } catch {
-    return "there is no prlimit";
-  }
-}
-
 /** Null: no limit. */
 function limitFiles(pid: number, count: number | null): void {
   const limit = ["--pid", `${pid}`, "--output", "HARD", "--noheadings", "--nofile"];
@@ -27,42 +17,38 @@ function limitFiles(pid: number, count: number | null): void {
   execFileSync("prlimit", ["--pid", `${pid}`, `--nofile=${count ?? hard}:${hard}`]);
 }
 
-const reason = whyNoLimit();
-const skipped = reason === null ? "" : ` (skipped: ${reason})`;
-
-it.skipIf(reason !== null)(
-  `a leader that can open no more files hands over, and continues when it can${skipped}`,
-  async () => {
-    cluster = await FaultCluster.start();
-    const db = cluster.connect({ deadlineMs: 30_000 });
-    await db.exec("CREATE TABLE item (id INTEGER PRIMARY KEY, content BLOB NOT NULL)");
-    const write = async (count: number) => {
-      const insert = db.prepare("INSERT INTO item(content) VALUES (?)");
-      for (let at = 0; at < count; at += 1) await insert.run(Buffer.alloc(1024 * 1024, at));
-    };
-    const leader = await cluster.leader();
-    const pids = cluster.ids.map((id) => cluster.pidOf(id));
-    const pid = cluster.pidOf(leader) ?? 0;
-    limitFiles(pid, readdirSync(`/proc/${pid}/fd`).length);
-    // More than the current segment and the prepared one.
-    await write(50);
-    expect(await cluster.leader()).not.toBe(leader);
-    const children = execFileSync("pgrep", ["-P", `${pid}`])
-      .toString()
-      .trim()
-      .split("\n");
-    limitFiles(pid, 16);
-    for (const child of children) process.kill(Number(child), "SIGKILL");
-    await cluster.until("its writer was not missed", LIMIT_MS, async () => {
-      return cluster.logOf(leader).includes("the writer lacks space, open files or") || null;
-    });
-    await write(2);
-    limitFiles(pid, null);
-    await cluster.recovered(LIMIT_MS);
-    await cluster.caughtUp(LIMIT_MS);
-    expect(await db.prepare("SELECT count(*) AS n FROM item").get()).toEqual({ n: 52 });
-    expect(cluster.ids.map((id) => cluster.pidOf(id))).toEqual(pids);
-    const [first, ...others] = await cluster.contents();
-    for (const other of others) expect(other).toBe(first);
-  },
-);
+it("a leader that can open no more files hands over, and continues when it can", {
+  tags: ["linux"],
+}, async () => {
+  cluster = await FaultCluster.start();
+  const db = cluster.connect({ deadlineMs: 30_000 });
+  await db.exec("CREATE TABLE item (id INTEGER PRIMARY KEY, content BLOB NOT NULL)");
+  const write = async (count: number) => {
+    const insert = db.prepare("INSERT INTO item(content) VALUES (?)");
+    for (let at = 0; at < count; at += 1) await insert.run(Buffer.alloc(1024 * 1024, at));
+  };
+  const leader = await cluster.leader();
+  const pids = cluster.ids.map((id) => cluster.pidOf(id));
+  const pid = cluster.pidOf(leader) ?? 0;
+  limitFiles(pid, readdirSync(`/proc/${pid}/fd`).length);
+  // More than the current segment and the prepared one.
+  await write(50);
+  expect(await cluster.leader()).not.toBe(leader);
+  const children = execFileSync("pgrep", ["-P", `${pid}`])
+    .toString()
+    .trim()
+    .split("\n");
+  limitFiles(pid, 16);
+  for (const child of children) process.kill(Number(child), "SIGKILL");
+  await cluster.until("its writer was not missed", LIMIT_MS, async () => {
+    return cluster.logOf(leader).includes("the writer lacks space, open files or") || null;
+  });
+  await write(2);
+  limitFiles(pid, null);
+  await cluster.recovered(LIMIT_MS);
+  await cluster.caughtUp(LIMIT_MS);
+  expect(await db.prepare("SELECT count(*) AS n FROM item").get()).toEqual({ n: 52 });
+  expect(cluster.ids.map((id) => cluster.pidOf(id))).toEqual(pids);
+  const [first, ...others] = await cluster.contents();
+  for (const other of others) expect(other).toBe(first);
+});

@@ -11,21 +11,9 @@ import { afterAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
-import { installPackages, NODE_24, whyNotOnNpm } from "../../support/npm-packages.ts";
+import { installPackages, NODE_24 } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
-
-function whyNoStages(): string | null {
-  try {
-    execFileSync("unshare", ["--mount", "chroot", "/", "true"], { stdio: "pipe" });
-    return null;
-  } catch (error) {
-    return `no mount namespaces, which need root and Linux: ${(error as Error).message.split("\n")[0]}`;
-  }
-}
-
-const reason = whyNoStages() ?? whyNotOnNpm(NODE_24.packages[0]);
-const skipped = reason === null ? "" : ` (skipped: ${reason})`;
 
 /** Runs $3 and the arguments after it as user $2 in the directory $1. */
 const ENTER = `
@@ -127,30 +115,29 @@ function build(dockerfile: string): Stage {
   return stage;
 }
 
-test.skipIf(reason !== null)(
-  `the image of the Dockerfile runs a node, and is built without a compiler${skipped}`,
-  async () => {
-    writeFileSync(enter, ENTER);
-    const tools = join(directory, "tools");
-    await installPackages(tools, NODE_24.packages);
-    mkdirSync(join(tools, "bin"));
-    for (const name of ["cc", "c++", "gcc", "g++", "make", "python3"]) {
-      writeFileSync(join(tools, "bin", name), "#!/bin/sh\nexit 1\n", { mode: 0o755 });
-    }
-    const image = build(readFileSync(join(ROOT, "cluster/Dockerfile"), "utf8"));
+test("the image of the Dockerfile runs a node, and is built without a compiler", {
+  tags: ["root"],
+  timeout: 600_000,
+}, async () => {
+  writeFileSync(enter, ENTER);
+  const tools = join(directory, "tools");
+  await installPackages(tools, NODE_24.packages);
+  mkdirSync(join(tools, "bin"));
+  for (const name of ["cc", "c++", "gcc", "g++", "make", "python3"]) {
+    writeFileSync(join(tools, "bin", name), "#!/bin/sh\nexit 1\n", { mode: 0o755 });
+  }
+  const image = build(readFileSync(join(ROOT, "cluster/Dockerfile"), "utf8"));
 
-    const listen = `127.0.0.1:${await freePorts(1)}`;
-    image.env += `\nexport BALSA_ID=1 BALSA_LISTEN=${listen} BALSA_PEERS=1=${listen}`;
-    const [main = "", ...argv] = ["/usr/bin/unshare"];
-    const program = [...image.entrypoint, ...image.command];
-    const node = new RunningCommand(
-      [...argv, ...inside(image, 'exec "$0" "$@"', ...program)],
-      "ignore",
-      { node: "/usr/bin/env", main },
-    );
-    await node.prints(/"role":"leader"/);
-    node.child.kill("SIGTERM");
-    expect(await node.ended).toEqual({ code: 0, signal: null });
-  },
-  600_000,
-);
+  const listen = `127.0.0.1:${await freePorts(1)}`;
+  image.env += `\nexport BALSA_ID=1 BALSA_LISTEN=${listen} BALSA_PEERS=1=${listen}`;
+  const [main = "", ...argv] = ["/usr/bin/unshare"];
+  const program = [...image.entrypoint, ...image.command];
+  const node = new RunningCommand(
+    [...argv, ...inside(image, 'exec "$0" "$@"', ...program)],
+    "ignore",
+    { node: "/usr/bin/env", main },
+  );
+  await node.prints(/"role":"leader"/);
+  node.child.kill("SIGTERM");
+  expect(await node.ended).toEqual({ code: 0, signal: null });
+});

@@ -8,8 +8,8 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, killAll, MAIN, type RunningCommand } from "../../cli/command.ts";
-import { Machines, whyNoNamespaces } from "../../support/network-namespaces.ts";
-import { installPackages, whyNotOnNpm } from "../../support/npm-packages.ts";
+import { Machines } from "../../support/network-namespaces.ts";
+import { installPackages } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const FOLDER = join(ROOT, "cluster/kubernetes");
@@ -38,15 +38,10 @@ interface StatefulSet extends Manifest {
   readonly spec: { readonly template: { readonly spec: { readonly containers: [Container] } } };
 }
 
-const noTools = whyNotOnNpm(TOOLS[0] ?? "");
-const noMachines = noTools ?? whyNoNamespaces();
-const skipped = (reason: string | null) => (reason === null ? "" : ` (skipped: ${reason})`);
-
 const directory = mkdtempSync(join(tmpdir(), "balsa-kubernetes-"));
 let manifests: readonly Manifest[] = [];
 
 beforeAll(async () => {
-  if (noTools !== null) return;
   await installPackages(directory, TOOLS);
   const yaml = await import(join(directory, "node_modules/yaml/dist/index.js"));
   const documents = yaml.parseAllDocuments(readFileSync(join(FOLDER, "balsa.yaml"), "utf8"));
@@ -71,104 +66,98 @@ async function typeErrors(name: string, objects: readonly Manifest[]): Promise<s
   return found.stdout;
 }
 
-test.skipIf(noTools !== null)(
-  `the manifests agree with the types of Kubernetes, and a misspelt field does not${skipped(noTools)}`,
-  async () => {
-    expect(manifests.map(({ kind }) => kind)).toContain("StatefulSet");
-    expect(await typeErrors("manifests.ts", manifests)).toBe("");
-    const wrong = JSON.stringify(manifests).replace("fsGroupChangePolicy", "fsGroupChange");
-    expect(await typeErrors("wrong.ts", JSON.parse(wrong))).toMatch(/fsGroupChange/);
-  },
-);
+test("the manifests agree with the types of Kubernetes, and a misspelt field does not", async () => {
+  expect(manifests.map(({ kind }) => kind)).toContain("StatefulSet");
+  expect(await typeErrors("manifests.ts", manifests)).toBe("");
+  const wrong = JSON.stringify(manifests).replace("fsGroupChangePolicy", "fsGroupChange");
+  expect(await typeErrors("wrong.ts", JSON.parse(wrong))).toMatch(/fsGroupChange/);
+});
 
-describe.skipIf(noMachines !== null)(
-  `nodes with the variables of the StatefulSet${skipped(noMachines)}`,
-  () => {
-    const IDS = [1, 2, 3];
-    const nodes = new Map<number, RunningCommand>();
-    const certificates = join(directory, "certs");
-    let machines: Machines;
-    let container: Container;
+describe("nodes with the variables of the StatefulSet", { tags: ["root"] }, () => {
+  const IDS = [1, 2, 3];
+  const nodes = new Map<number, RunningCommand>();
+  const certificates = join(directory, "certs");
+  let machines: Machines;
+  let container: Container;
 
-    const hostOf = (id: number) => `balsa-${id}.balsa-peers`;
+  const hostOf = (id: number) => `balsa-${id}.balsa-peers`;
 
-    const variablesOf = (id: number): Record<string, string> => {
-      const variables = container.env.map(({ name, value = `${id}` }) => {
-        const expanded = value.replace("$(BALSA_ID)", `${id}`).replace("/tls/", `${certificates}/`);
-        return [name, expanded];
-      });
-      return { ...Object.fromEntries(variables), BALSA_DIR: join(machines.dir, `data${id}`) };
-    };
-
-    /** Each start gives the pod a new IP address, as Kubernetes does. */
-    const start = (id: number) => {
-      machines.changeAddress(hostOf(id));
-      const argv = [process.execPath, MAIN, "serve"];
-      nodes.set(id, machines.run(hostOf(id), variablesOf(id), argv));
-    };
-
-    const stop = async (id: number) => {
-      nodes.get(id)?.child.kill("SIGTERM");
-      expect(await nodes.get(id)?.ended).toEqual({ code: 0, signal: null });
-    };
-
-    /** Runs a program in the pod of node `id`, as `kubectl exec` does. */
-    const execute = async (id: number, ...argv: string[]): Promise<string> => {
-      const command = machines.run(hostOf(id), variablesOf(id), [process.execPath, ...argv]);
-      await command.ended;
-      return command.out + command.err;
-    };
-
-    const survivesLoss = () =>
-      expect
-        .poll(() => execute(1, MAIN, "status"), { timeout: 60_000, interval: 200 })
-        .toContain("the cluster survives the loss of 1 more node");
-
-    beforeAll(async () => {
-      const set = manifests.find(({ kind }) => kind === "StatefulSet") as StatefulSet;
-      [container] = set.spec.template.spec.containers;
-      mkdirSync(certificates);
-      const [, names = ""] =
-        /--nodes (\S+)/.exec(readFileSync(join(FOLDER, "README.md"), "utf8")) ?? [];
-      await balsa("cert", "--dir", certificates, "--nodes", names);
-      machines = new Machines(IDS.map(hostOf));
+  const variablesOf = (id: number): Record<string, string> => {
+    const variables = container.env.map(({ name, value = `${id}` }) => {
+      const expanded = value.replace("$(BALSA_ID)", `${id}`).replace("/tls/", `${certificates}/`);
+      return [name, expanded];
     });
+    return { ...Object.fromEntries(variables), BALSA_DIR: join(machines.dir, `data${id}`) };
+  };
 
-    afterAll(async () => {
-      killAll();
-      await Promise.all([...nodes.values()].map(({ ended }) => ended));
-      machines?.remove();
-    });
+  /** Each start gives the pod a new IP address, as Kubernetes does. */
+  const start = (id: number) => {
+    machines.changeAddress(hostOf(id));
+    const argv = [process.execPath, MAIN, "serve"];
+    nodes.set(id, machines.run(hostOf(id), variablesOf(id), argv));
+  };
 
-    test("form a cluster in any order of their starts, and answer their probes", async () => {
-      for (const id of [3, 1, 2]) {
-        start(id);
-        await nodes.get(id)?.prints(/listening/);
-      }
-      await survivesLoss();
-      expect(await execute(2, MAIN, "sql", "CREATE TABLE city (name TEXT)")).toContain("ok");
-      expect(await execute(3, MAIN, "sql", "INSERT INTO city VALUES ('Lisboa')")).toContain("ok");
-      for (const probe of PROBES) {
-        const url = `https://${hostOf(3)}:4001${container[probe].httpGet.path}`;
-        const script = `require("https").get("${url}", { rejectUnauthorized: false }, (answer) => {
+  const stop = async (id: number) => {
+    nodes.get(id)?.child.kill("SIGTERM");
+    expect(await nodes.get(id)?.ended).toEqual({ code: 0, signal: null });
+  };
+
+  /** Runs a program in the pod of node `id`, as `kubectl exec` does. */
+  const execute = async (id: number, ...argv: string[]): Promise<string> => {
+    const command = machines.run(hostOf(id), variablesOf(id), [process.execPath, ...argv]);
+    await command.ended;
+    return command.out + command.err;
+  };
+
+  const survivesLoss = () =>
+    expect
+      .poll(() => execute(1, MAIN, "status"), { timeout: 60_000, interval: 200 })
+      .toContain("the cluster survives the loss of 1 more node");
+
+  beforeAll(async () => {
+    const set = manifests.find(({ kind }) => kind === "StatefulSet") as StatefulSet;
+    [container] = set.spec.template.spec.containers;
+    mkdirSync(certificates);
+    const [, names = ""] =
+      /--nodes (\S+)/.exec(readFileSync(join(FOLDER, "README.md"), "utf8")) ?? [];
+    await balsa("cert", "--dir", certificates, "--nodes", names);
+    machines = new Machines(IDS.map(hostOf));
+  });
+
+  afterAll(async () => {
+    killAll();
+    await Promise.all([...nodes.values()].map(({ ended }) => ended));
+    machines?.remove();
+  });
+
+  test("form a cluster in any order of their starts, and answer their probes", async () => {
+    for (const id of [3, 1, 2]) {
+      start(id);
+      await nodes.get(id)?.prints(/listening/);
+    }
+    await survivesLoss();
+    expect(await execute(2, MAIN, "sql", "CREATE TABLE city (name TEXT)")).toContain("ok");
+    expect(await execute(3, MAIN, "sql", "INSERT INTO city VALUES ('Lisboa')")).toContain("ok");
+    for (const probe of PROBES) {
+      const url = `https://${hostOf(3)}:4001${container[probe].httpGet.path}`;
+      const script = `require("https").get("${url}", { rejectUnauthorized: false }, (answer) => {
         console.log(answer.statusCode);
         answer.resume();
       })`;
-        expect(await execute(1, "-e", script), probe).toBe("200\n");
-      }
-    });
+      expect(await execute(1, "-e", script), probe).toBe("200\n");
+    }
+  });
 
-    test("find each other again when each restart changes an IP address", async () => {
-      for (const id of [3, 2, 1]) {
-        await stop(id);
-        start(id);
-        await nodes.get(id)?.prints(/listening/);
-        await survivesLoss();
-      }
-      await Promise.all(IDS.map(stop));
-      for (const id of [2, 1, 3]) start(id);
+  test("find each other again when each restart changes an IP address", async () => {
+    for (const id of [3, 2, 1]) {
+      await stop(id);
+      start(id);
+      await nodes.get(id)?.prints(/listening/);
       await survivesLoss();
-      expect(await execute(1, MAIN, "sql", "SELECT name FROM city")).toContain("Lisboa");
-    });
-  },
-);
+    }
+    await Promise.all(IDS.map(stop));
+    for (const id of [2, 1, 3]) start(id);
+    await survivesLoss();
+    expect(await execute(1, MAIN, "sql", "SELECT name FROM city")).toContain("Lisboa");
+  });
+});

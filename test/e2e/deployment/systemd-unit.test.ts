@@ -8,8 +8,6 @@ import { afterAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 
 const UNIT = new URL("../../../cluster/systemd/balsa.service", import.meta.url);
-const hasSystemd = spawnSync("systemd-analyze", ["--version"]).status === 0;
-const skipped = hasSystemd ? "" : " (skipped: there is no systemd-analyze)";
 
 const directory = mkdtempSync(join(tmpdir(), "balsa-unit-"));
 afterAll(() => removeDirectory(directory));
@@ -21,11 +19,10 @@ function complaints(text: string): string {
   return `${spawnSync("systemd-analyze", ["verify", path], { encoding: "utf8" }).stderr}`;
 }
 
-test.skipIf(!hasSystemd)(
-  `systemd accepts the unit without a warning, and warns of a misspelt setting${skipped}`,
-  () => {
-    const text = readFileSync(UNIT, "utf8");
-    expect(complaints(text)).toBe("");
-    expect(complaints(text.replace("KillMode", "KillMod"))).toMatch(/KillMod/);
-  },
-);
+test("systemd accepts the unit without a warning, and warns of a misspelt setting", {
+  tags: ["systemd-analyze"],
+}, () => {
+  const text = readFileSync(UNIT, "utf8");
+  expect(complaints(text)).toBe("");
+  expect(complaints(text.replace("KillMode", "KillMod"))).toMatch(/KillMod/);
+});

@@ -16,7 +16,7 @@ import {
   WatchedWriter,
 } from "../../machine/support/toy-machine.ts";
 import { job, SILENT } from "../../machine/support/toy-processes.ts";
-import { PowerCut, whyNoPowerCut } from "../../support/power-cut.ts";
+import { PowerCut } from "../../support/power-cut.ts";
 
 const ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)";
 const WAL_BYTES_MAX = 4_000_000;
@@ -124,27 +124,26 @@ test("a writer that is killed while it copies leaves all commits to the next", a
   expect(file.pragma("integrity_check", { simple: true })).toBe("ok");
 });
 
-test.skipIf(whyNoPowerCut() !== null)(
-  "a failed sync of a background checkpoint is reported once, and the writer takes over",
-  async () => {
-    const dir = freshDirectory();
-    // SQLite itself syncs with another call.
-    const cut = new PowerCut(dir, { realSync: false, fail: ["fdatasync:main.db"] });
-    for (const [name, value] of Object.entries(cut.environment())) vi.stubEnv(name, value);
-    onTestFinished(() => {
-      vi.unstubAllEnvs();
-      cut.dispose();
-    });
-    const bench = await begun({ dir });
-    for (let time = 0; time < 40; time += 1) await bench.fill(300_000);
-    const index = await bench.fill(300_000);
-    await until(() => bench.one.checkpoints.includes(index));
-    expect(bench.warnings).toEqual([expect.stringMatching(/copies its WAL by itself.*EIO/)]);
-    bench.one.writer.close();
-    expect((await bench.one.expect("exited")).reason).toBe("closed");
-    expect(new FileSeal(join(dir, "main.db")).check()).toEqual({ kind: "intact" });
-  },
-);
+test("a failed sync of a background checkpoint is reported once, and the writer takes over", {
+  tags: ["power-cut"],
+}, async () => {
+  const dir = freshDirectory();
+  // SQLite itself syncs with another call.
+  const cut = new PowerCut(dir, { realSync: false, fail: ["fdatasync:main.db"] });
+  for (const [name, value] of Object.entries(cut.environment())) vi.stubEnv(name, value);
+  onTestFinished(() => {
+    vi.unstubAllEnvs();
+    cut.dispose();
+  });
+  const bench = await begun({ dir });
+  for (let time = 0; time < 40; time += 1) await bench.fill(300_000);
+  const index = await bench.fill(300_000);
+  await until(() => bench.one.checkpoints.includes(index));
+  expect(bench.warnings).toEqual([expect.stringMatching(/copies its WAL by itself.*EIO/)]);
+  bench.one.writer.close();
+  expect((await bench.one.expect("exited")).reason).toBe("closed");
+  expect(new FileSeal(join(dir, "main.db")).check()).toEqual({ kind: "intact" });
+});
 
 test("a background checkpoint notices that main.db was replaced by another file", async () => {
   const bench = await begun();

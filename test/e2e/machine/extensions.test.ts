@@ -7,10 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { checkExtensions } from "../../../src/machine/extension/extension-check.ts";
 import { readExtensions } from "../../../src/machine/extension/extension-files.ts";
 import type { ExtensionOptions } from "../../../src/sql/extension.ts";
-import { compileExtension, compilerTrouble } from "../../support/extension.ts";
-
-const trouble = compilerTrouble();
-const skipped = trouble === null ? "" : ` (skipped: ${trouble})`;
+import { compileExtension } from "../../support/extension.ts";
 
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
 let dir = "";
@@ -18,7 +15,7 @@ let good = "";
 
 beforeAll(() => {
   dir = mkdtempSync(join(tmpdir(), "balsa-extensions-"));
-  if (trouble === null) good = compileExtension(dir, "good");
+  good = compileExtension(dir, "good");
 });
 
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
@@ -27,7 +24,7 @@ function check(options: readonly ExtensionOptions[], loadMsMax = 10_000) {
   return checkExtensions(readExtensions(options), { logger: SILENT, loadMsMax });
 }
 
-describe.skipIf(trouble !== null)(`a node's start${skipped}`, () => {
+describe("a node's start", () => {
   test("a node lists the functions of its extensions in order of their names", async () => {
     const other = compileExtension(dir, "first", 'PREFIX="a_"');
     const known = await check([{ path: good, deterministic: true }, { path: other }]);

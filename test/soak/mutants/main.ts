@@ -97,7 +97,7 @@ class Copy {
     return new Promise((resolve, reject) => {
       const options = {
         // The fewer cases of `make test` must be enough.
-        env: { ...process.env, BALSA_SOAK: "" },
+        env: { ...process.env, BALSA_SOAK: undefined, BALSA_SEED: undefined },
         cwd: this.#directory,
         timeout: TESTS_MS_MAX,
         killSignal: "SIGKILL",

@@ -22,9 +22,3 @@ export function formatTally({ passed, failed, skipped }: Tally): string {
   const counts = `${passed} passed, ${failed} failed`;
   return skipped === 0 ? counts : `${counts}, ${skipped} skipped`;
 }
-
-/** One tally a line, as the reporter writes them. */
-export function parseTallies(text: string): Tally[] {
-  const lines = text.split("\n").filter((line) => line !== "");
-  return lines.map((line) => JSON.parse(line) as Tally);
-}

@@ -1,0 +1,47 @@
+/**
+ * The only reasons for which a test may be skipped. Any other skip fails the run (reporter.ts).
+ *
+ * A test names what it needs with a tag, as in `test("…", { tags: ["root"] }, …)`. Only the platform, the user's rights and
+ * the presence of a program can be reasons. A failed download or compilation must fail its tests.
+ */
+
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, rmSync, statSync, utimesSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+const isLinux = process.platform === "linux";
+
+export const ALLOWED_SKIPS = [
+  { name: "linux", description: "needs /proc or prlimit, which only Linux has", skip: !isLinux },
+  {
+    name: "power-cut",
+    description: "needs LD_PRELOAD on Linux, and a file system that keeps birth times",
+    skip: !isLinux || !keepsBirthTimes(),
+  },
+  {
+    name: "root",
+    description: "needs the right to mount file systems and to create network namespaces",
+    skip: spawnSync("unshare", ["--mount", "--net", "true"]).status !== 0,
+  },
+  needsProgram("openssl", "to check certificates"),
+  needsProgram("systemd-analyze", "to check the systemd unit"),
+  needsProgram("apt-get", "to download Prometheus"),
+  needsProgram("micromamba", "to download an S3 server and actionlint"),
+];
+
+function needsProgram(name: string, purpose: string) {
+  const skip = spawnSync("sh", ["-c", `command -v ${name}`]).status !== 0;
+  return { name, description: `needs the program ${name} ${purpose}`, skip };
+}
+
+/** Where there are none, Node reports the time of the last change instead. */
+function keepsBirthTimes(): boolean {
+  const dir = mkdtempSync(join(tmpdir(), "balsa-birth-"));
+  const birth = () => statSync(dir, { bigint: true }).birthtimeNs;
+  const before = birth();
+  utimesSync(dir, 1, 1);
+  const after = birth();
+  rmSync(dir, { recursive: true });
+  return before === after;
+}

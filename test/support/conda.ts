@@ -1,0 +1,12 @@
+/** Programs from conda-forge, for tests with the tag "micromamba". */
+
+import { execFile } from "node:child_process";
+import { join } from "node:path";
+import { promisify } from "node:util";
+
+/** Installs a package such as `actionlint=1.7.12` in `dir`. @returns the directory of its programs */
+export async function installFromConda(dir: string, name: string): Promise<string> {
+  const argv = ["create", "-y", "-q", "-p", dir, "-c", "conda-forge", name];
+  await promisify(execFile)("micromamba", argv, { timeout: 300_000 });
+  return join(dir, "bin");
+}

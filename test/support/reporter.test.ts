@@ -1,0 +1,43 @@
+/** A run fails if a test is skipped for a reason that is not on the list. */
+
+import { spawnSync } from "node:child_process";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+
+const ROOT = join(import.meta.dirname, "../..");
+
+/** Runs this test file with the project's configuration, on a machine without any of the optional programs. */
+function run(source: string): { status: number | null; lines: string[] } {
+  const dir = mkdtempSync(join(tmpdir(), "balsa-reporter-"));
+  onTestFinished(() => rmSync(dir, { recursive: true }));
+  mkdirSync(join(dir, "test"));
+  symlinkSync(join(ROOT, "node_modules"), join(dir, "node_modules"));
+  writeFileSync(join(dir, "test/a.test.ts"), `import { test } from "vitest";\n${source}`);
+  writeFileSync(
+    join(dir, "vitest.config.mts"),
+    `import { ALLOWED_SKIPS } from "${ROOT}/test/support/allowed-skips.ts";
+    export default { test: { tags: ALLOWED_SKIPS, reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
+  );
+  const argv = ["node_modules/vitest/vitest.mjs", "run"];
+  const options = { cwd: dir, env: { PATH: dir }, encoding: "utf8" } as const;
+  const { status, stdout } = spawnSync(process.execPath, argv, options);
+  return { status, lines: stdout.trim().split("\n") };
+}
+
+test("a run passes and prints the reason when a test is skipped for a reason on the list", () => {
+  expect(run('test("a", () => {}); test("b", { tags: ["openssl"] }, () => {});')).toEqual({
+    status: 0,
+    lines: [
+      "skipped 1: needs the program openssl to check certificates",
+      "1 passed, 0 failed, 1 skipped",
+    ],
+  });
+});
+
+test("a run fails and names the tests that are skipped in any other way", () => {
+  const source = `test.skipIf(true)("a", () => {}); test("b", ({ skip }) => skip()); test.todo("c");`;
+  const names = ["a", "b", "c"].map((name) => `did not run: test/a.test.ts > ${name}`);
+  expect(run(source)).toEqual({ status: 1, lines: [...names, "0 passed, 3 failed"] });
+});
