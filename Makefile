@@ -1,6 +1,12 @@
 # Balsa's commands. Everything runs through npm scripts (package.json); `make help` lists the targets.
 
 .DEFAULT_GOAL := help
+
+# Vitest would color every dot in a log file too.
+ifndef MAKE_TERMOUT
+export NO_COLOR := 1
+endif
+
 .PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench demo demo-restore compat cluster clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.

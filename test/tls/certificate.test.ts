@@ -102,10 +102,14 @@ describe("balsa cert", () => {
   test("openssl accepts the certificates under its strict rules", { tags: ["openssl"] }, () => {
     write();
     const verify = (name: string, purpose: string) =>
-      execFileSync("openssl", [
-        ...["verify", "-x509_strict", "-purpose", purpose, "-CAfile", join(dir, "ca.pem")],
-        join(dir, name),
-      ]).toString();
+      execFileSync(
+        "openssl",
+        [
+          ...["verify", "-x509_strict", "-purpose", purpose, "-CAfile", join(dir, "ca.pem")],
+          join(dir, name),
+        ],
+        { stdio: "pipe" },
+      ).toString();
     for (const purpose of ["sslserver", "sslclient"]) {
       expect(verify("node-2.pem", purpose)).toMatch(/OK/);
     }
