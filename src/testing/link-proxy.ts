@@ -187,7 +187,7 @@ class Connection {
 
 function reset(socket: Socket): void {
   if (socket.destroyed) return;
-  // A socket that is still connecting cannot be reset.
-  if (socket.connecting) socket.destroy();
+  // Node cannot reset a socket that is connecting or shutting down. It would never close the latter, nor end its thread.
+  if (socket.connecting || (socket.writableEnded && !socket.writableFinished)) socket.destroy();
   else socket.resetAndDestroy();
 }

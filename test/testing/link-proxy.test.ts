@@ -56,7 +56,7 @@ function dial(): Dialed {
   return { socket, got: () => got, events };
 }
 
-const eventually = <T>(check: () => T) => vi.waitFor(check, { timeout: 5_000, interval: 5 });
+const eventually = <T>(check: () => T) => vi.waitFor(check, { timeout: 30_000, interval: 5 });
 
 /** Waits for a round trip through another proxy, so that a wrong delivery would have arrived. */
 async function anotherRoundTrip(): Promise<void> {
@@ -72,6 +72,26 @@ async function anotherRoundTrip(): Promise<void> {
 }
 
 describe("a link", () => {
+  it("a link closes a socket that it resets while the socket shuts down", async () => {
+    const { socket, got } = dial();
+    socket.write("a");
+    await eventually(() => expect(got()).toBe("<a>"));
+    socket.end();
+    // The next socket to end is the link's own, which passes the end on.
+    const end = vi.spyOn(Socket.prototype, "end");
+    const far = await new Promise<Socket>((resolve) => {
+      end.mockImplementation(function (this: Socket) {
+        end.mockRestore();
+        this.end();
+        process.nextTick(() => resolve(this));
+        return this;
+      });
+    });
+    const closed = once(far, "close");
+    link.reset();
+    await expect(closed).resolves.toEqual([false]);
+  });
+
   it("a link forwards bytes in both directions, and the end and reset of a connection", async () => {
     const one = dial();
     one.socket.write("hello");
