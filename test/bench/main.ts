@@ -6,6 +6,7 @@
 
 import { archive, restore } from "./archive-metrics.ts";
 import { Bed } from "./bed.ts";
+import { compareBuilds } from "./compare-builds.ts";
 import { catchUp, failover, restart } from "./fault-metrics.ts";
 import { halfLoad } from "./half-load-metric.ts";
 import { http } from "./http-metric.ts";
@@ -98,6 +99,10 @@ async function main(): Promise<void> {
   if (unknown !== undefined) {
     console.error(`no metric "${unknown}"; there are ${Object.keys(METRICS).join(", ")}`);
     process.exitCode = 2;
+    return;
+  }
+  if (settings.against !== "") {
+    console.log(`\n${table(await compareBuilds(settings, names))}\nload average ${loadAverage()}`);
     return;
   }
   const figures: { readonly [name: string]: unknown }[] = [];

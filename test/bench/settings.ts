@@ -27,6 +27,10 @@ export interface Settings {
   readonly tls: boolean;
   /** Directory of run.py, which measures etcd and dqlite; empty: no comparison. */
   readonly peers: string;
+  /** Directory of another built checkout to compare with; empty: none. */
+  readonly against: string;
+  /** Runs of each build in that comparison. */
+  readonly rounds: number;
 }
 
 export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] [options]
@@ -40,7 +44,9 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --entries 100000 entries that the follower misses (catchUp)
   --mib 1024       size of the database (restart, restore)
   --tls            encrypt all connections (not unaryWrite, overload)
-  --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)`;
+  --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
+  --against DIR    another built checkout: measures both builds alternately, and prints the ratio of their rates
+  --rounds 4       runs of each build (--against)`;
 
 /** @throws RangeError or TypeError for invalid options. */
 export function settingsOf(args: readonly string[]): Settings {
@@ -59,6 +65,8 @@ export function settingsOf(args: readonly string[]): Settings {
       mib: { type: "string", default: "1024" },
       tls: { type: "boolean", default: false },
       peers: { type: "string", default: "" },
+      against: { type: "string", default: "" },
+      rounds: { type: "string", default: "4" },
     },
   });
   return {
@@ -74,6 +82,8 @@ export function settingsOf(args: readonly string[]): Settings {
     mib: positive("mib", values.mib),
     tls: values.tls,
     peers: values.peers,
+    against: values.against,
+    rounds: positive("rounds", values.rounds),
   };
 }
 
