@@ -38,7 +38,7 @@ interface Case {
 }
 
 const SRC = ["src"];
-const ALL = ["src", "test", "cluster"];
+const ALL = ["src", "test", "cluster", "proto"];
 const long = (count: number, line: string) => `${line}\n`.repeat(count);
 
 const RULES: { readonly [name: string]: Case } = {
@@ -183,7 +183,8 @@ describe("house rules", () => {
 
   test("every dependency is imported, declared and explained in the README", () => {
     const used = new Set<string>();
-    for (const file of files.filter(({ path }) => path.startsWith("src/"))) {
+    // protobufjs generates src/wire/generated/; at run time, proto-loader uses the same version.
+    for (const file of files.filter(({ path }) => /^(src|proto)\//.test(path))) {
       for (const { specifier } of importsOf(file)) {
         if (/^(node:|\.)/.test(specifier)) continue;
         used.add(/^(@[^/]+\/)?[^/]+/.exec(specifier)?.[0] ?? specifier);

@@ -4,9 +4,9 @@ import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
 import { messageOf } from "../std/error-message.ts";
 import { unreachable } from "../std/invariant.ts";
-import { type Command, decodeCommand } from "../wire/log-codec.ts";
+import type { Command, TransactionAction } from "../wire/generated/messages.ts";
+import { decodeCommand } from "../wire/log-codec.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
-import type { LoggedTransaction } from "../wire/transaction-codec.ts";
 import { cellText, jsonText } from "./cell.ts";
 
 const BLOB_BYTES_SHOWN = 32;
@@ -39,7 +39,7 @@ function commandText({ timeMs, session, sequence, user, action }: Command): stri
       return `${time} ${owner} transaction\n${statementsOf(action).map(statementText).join("")}`;
     case "openSession":
       return `${time} opens a session\n`;
-    case "notApplied":
+    case "resolveTransaction":
       return `${time} ${owner} was not applied\n`;
     case "setting":
       return `${time} ${owner} sets ${action.setting.name} = ${cellText(action.setting.value)}\n`;
@@ -55,7 +55,7 @@ function commandText({ timeMs, session, sequence, user, action }: Command): stri
 }
 
 /** Statements that the transaction's log entry holds: reads are not among them. */
-function statementsOf({ steps }: LoggedTransaction): readonly BoundStatement[] {
+function statementsOf({ steps }: TransactionAction): readonly BoundStatement[] {
   return steps.flatMap((step) => {
     return step.kind === "run" && step.batch.length > 0 ? decodeBatch(step.batch).statements : [];
   });

@@ -5,16 +5,16 @@
 
 import { BalsaError, type Failure, isBalsaCode, toFailure } from "../sql/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
-import type { StepKind } from "../sql/transaction.ts";
 import type { Row } from "../sql/value.ts";
+import { withoutForeignKeys } from "../sql/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
+import type { ExecuteResponse, StepKind } from "../wire/generated/messages.ts";
 import { isNotApplied } from "../wire/result-codec.ts";
-import type { ExecuteResponse } from "../wire/sql-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
-import type { Call, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
+import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
 import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
 import { cancelledError, closedError, deadlineError, refusalError } from "./connection/outcome.ts";
 import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
@@ -27,7 +27,7 @@ import {
   BeginCall,
   CommitCall,
   ReplayCall,
-  SettleCall,
+  ResolveTransactionCall,
   StepCall,
 } from "./transaction/transaction-call.ts";
 import { refuseInside, warnInside } from "./transaction/transaction-scope.ts";
@@ -104,12 +104,15 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   /** Begins a transaction. `batch`: its first step, or empty. `endTransaction` must follow in any case. */
   begin(
-    { call: options, readOnly, ...terms }: ResolvedTransactionOptions,
+    { call: options, foreignKeys, ...fields }: ResolvedTransactionOptions,
     batch: Uint8Array,
   ): BeginCall {
-    const { consistency } = options;
-    const reading = readOnly ? { consistency, ...this.#freshness(options) } : null;
-    const call = new BeginCall(this, { ...terms, ...termsOf(batch, options), batch, reading });
+    const { user } = options;
+    const writeOptions = foreignKeys
+      ? options.writeOptions
+      : withoutForeignKeys(options.writeOptions);
+    const request = { ...this.#query(NOTHING, options), ...fields, batch, user, writeOptions };
+    const call = new BeginCall(this, { ...termsOf(batch, options), request });
     this.#submit(call);
     return call;
   }
@@ -140,11 +143,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   /** Queries the outcome of a write by its number. If it was not applied, it never will be. */
-  settle(
-    numbered: NumberedCall,
-    terms: Pick<CallTerms, "deadlineMs" | "signal" | "user">,
-  ): Promise<ExecuteResponse> {
-    const call = new SettleCall(numbered, termsOf(NOTHING, terms));
+  resolveTransaction(numbered: NumberedCall, terms: CallerTerms): Promise<ExecuteResponse> {
+    const call = new ResolveTransactionCall(numbered, termsOf(NOTHING, terms));
     this.#submit(call);
     return call.promise;
   }
@@ -179,26 +179,22 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
     const { consistency, deadlineMs, signal, user, integers, raw } = options;
     warnInside(this, consistency);
-    const isSession = consistency === "session";
-    return {
-      now: performance.now(),
-      deadlineMs,
-      signal,
-      user,
-      bytes: statement.length + CALL_BYTES,
-      statement,
-      consistency,
-      atLeast: isSession ? Math.max(this.#seenIndex, options.atLeast) : 0,
-      maxStalenessMs: consistency === "stale" ? options.maxStalenessMs : 0,
-      integers,
-      raw,
-    };
+    const request = this.#query(statement, options);
+    const bytes = statement.length + CALL_BYTES;
+    return { now: performance.now(), deadlineMs, signal, user, bytes, request, integers, raw };
   }
 
-  #freshness({ consistency, atLeast, maxStalenessMs }: ResolvedCallOptions) {
+  /** The request for a read. A transaction's BeginRequest takes the fields of the same names from it. */
+  #query(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms["request"] {
+    const { consistency } = options;
     return {
-      atLeast: consistency === "session" ? Math.max(this.#seenIndex, atLeast) : 0,
-      maxStalenessMs: consistency === "stale" ? maxStalenessMs : 0,
+      kind: "query",
+      statement,
+      consistency,
+      atLeast: consistency === "session" ? Math.max(this.#seenIndex, options.atLeast) : 0,
+      maxStalenessMs: consistency === "stale" ? options.maxStalenessMs : 0,
+      timeoutMs: 0,
+      window: 0,
     };
   }
 
@@ -389,8 +385,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
    * the write was not applied, and so never will be; or they return the result of that attempt.
    */
   #exclude(call: WriteCall, failure: Failure): void {
-    const { deadline, signal, user } = call;
-    this.settle(call, { deadlineMs: deadline - performance.now(), signal, user }).then(
+    const { deadline, signal, user, writeOptions } = call;
+    const deadlineMs = deadline - performance.now();
+    this.resolveTransaction(call, { deadlineMs, signal, user, writeOptions }).then(
       (response) => {
         if (call.settled) return;
         this.#settle(call);
@@ -547,9 +544,16 @@ function isUnnumbered(call: Call): call is NumberedCall {
 
 function termsOf(
   bytes: Uint8Array,
-  { deadlineMs, signal, user }: Pick<CallTerms, "deadlineMs" | "signal" | "user">,
+  { deadlineMs, signal, user, writeOptions }: CallerTerms,
 ): CallTerms {
-  return { now: performance.now(), deadlineMs, signal, user, bytes: bytes.length + CALL_BYTES };
+  return {
+    now: performance.now(),
+    deadlineMs,
+    signal,
+    user,
+    writeOptions,
+    bytes: bytes.length + CALL_BYTES,
+  };
 }
 
 function overloaded(limit: string, value: number): BalsaError {

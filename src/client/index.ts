@@ -6,7 +6,7 @@ export type { Consistency, OnError, Statement as StatementInput } from "../sql/s
 export type { Role } from "../sql/users.ts";
 export type { Args, BindValue, IntegerMode, Row, Value } from "../sql/value.ts";
 export type { TlsOptions } from "../tls/credentials.ts";
-export type { MemberStatus, SlowStatement, UserToken } from "../wire/cluster-codec.ts";
+export type { MemberStatus, SlowStatement, UserToken } from "../wire/generated/messages.ts";
 export {
   ClusterAdmin,
   type ClusterAdminOptions,

@@ -7,6 +7,7 @@ import { CONSISTENCIES, type Consistency, ON_ERROR, type OnError } from "../sql/
 import type { IntegerMode } from "../sql/value.ts";
 import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { isToken } from "../tls/token.ts";
+import type { WriteOptions } from "../wire/generated/messages.ts";
 
 /** Options of a call. Given to `connect` or `with`, they apply to all calls of that object. */
 export interface CallOptions {
@@ -137,6 +138,8 @@ export interface ResolvedCallOptions {
   readonly retries: number;
   /** User on whose behalf a node sends the call; empty: its own. Only nodes can set it. */
   readonly user: string;
+  /** Sent with each write, and stored in its log entry; undefined if none is set. */
+  readonly writeOptions: WriteOptions | undefined;
 }
 
 /** Options of a transaction with defaults applied. */
@@ -145,7 +148,7 @@ export interface ResolvedTransactionOptions {
   readonly idleMs: number;
   readonly totalMs: number;
   readonly readOnly: boolean;
-  readonly keysOff: boolean;
+  readonly foreignKeys: boolean;
 }
 
 /** Options of the client with defaults applied. */
@@ -171,6 +174,7 @@ const CALL_DEFAULTS: ResolvedCallOptions = {
   raw: false,
   retries: 0,
   user: "",
+  writeOptions: undefined,
 };
 
 const LIMIT_DEFAULTS: ClientLimits = {
@@ -185,7 +189,7 @@ const LIMIT_DEFAULTS: ClientLimits = {
 
 const LIMIT_NAMES = Object.keys(LIMIT_DEFAULTS) as (keyof ClientLimits)[];
 export const CALL_NAMES: readonly string[] = Object.keys(CALL_DEFAULTS).filter(
-  (name) => name !== "user",
+  (name) => name !== "user" && name !== "writeOptions",
 );
 const TRANSACTION_NAMES = ["idleMs", "totalMs", "readOnly", "foreignKeys", ...CALL_NAMES];
 const CONNECT_NAMES = [
@@ -278,7 +282,7 @@ export function resolveTransactionOptions(
     idleMs: integerIn("idleMs", idleMs, 1, DAY_MS),
     totalMs: integerIn("totalMs", totalMs, 1, DAY_MS),
     readOnly,
-    keysOff: !foreignKeys,
+    foreignKeys,
   };
 }
 
@@ -309,6 +313,7 @@ export function mergeCallOptions(
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     user: base.user,
+    writeOptions: base.writeOptions,
   };
   if (maxStalenessMs !== undefined && maxStalenessMs > 0 && merged.consistency !== "stale") {
     throw invalid(

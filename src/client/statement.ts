@@ -3,8 +3,8 @@
 import { BalsaError } from "../sql/errors.ts";
 import type { ExecResult, RunResult, StatementResult } from "../sql/result.ts";
 import type { Row, Value } from "../sql/value.ts";
+import type { ExecuteResponse } from "../wire/generated/messages.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
-import type { ExecuteResponse } from "../wire/sql-codec.ts";
 import { encodeBatch, encodeStatement } from "../wire/statement-codec.ts";
 import { type Given, toArgs } from "./args.ts";
 import type { Client } from "./client.ts";

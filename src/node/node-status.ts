@@ -1,13 +1,14 @@
 /** Builds a node's status from the state of its parts. */
 
 import type { Identity } from "../ports/log.ts";
-import type { MemberStatus, NodeStatus } from "../ports/node-service.ts";
+import type { NodeStatus } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
 import { isVoter, memberIds } from "../raft/quorum.ts";
 import { type ClusterSettings, changedSwitches } from "../sql/settings.ts";
+import type { MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
 

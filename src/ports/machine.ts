@@ -3,7 +3,8 @@
 import type { Configuration, Entry, EntryId, LogIndex } from "../raft/entry.ts";
 import type { Failure } from "../sql/errors.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
-import type { WriteAction, WriteContext } from "../sql/write-action.ts";
+import type { WriteAction } from "../sql/write-action.ts";
+import type { WriteContext } from "../wire/generated/messages.ts";
 
 export interface ExecuteJob extends WriteContext {
   readonly id: number;
@@ -21,7 +22,7 @@ export type ExecuteOutcome =
   | { readonly kind: "failure"; readonly failure: Failure }
   /** As `failure`, but the whole open transaction was rolled back (INSERT OR ROLLBACK): the writer must be replaced. */
   | { readonly kind: "broken"; readonly failure: Failure }
-  /** Not executed: send the batch again between transactions, with `keysOff`. */
+  /** Not executed: send the batch again between transactions, with `foreignKeys: false`. */
   | { readonly kind: "needsOwnTransaction" }
   /** A step, or the begin of a transaction, was not executed: send it again after a commit of the writes before it. */
   | { readonly kind: "needsCommit" };

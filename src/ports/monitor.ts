@@ -1,13 +1,6 @@
 /** What a node reports to operators, beyond its status. */
 
-/** A statement that took long at least once. Its text has `?` in place of all values. */
-export interface SlowStatement {
-  readonly text: string;
-  /** Slow executions. */
-  readonly count: number;
-  readonly totalMs: number;
-  readonly slowestMs: number;
-}
+import type { SlowStatement } from "../wire/generated/messages.ts";
 
 export interface Monitor {
   /** In the text format of Prometheus. */

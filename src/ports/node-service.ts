@@ -2,15 +2,23 @@
 
 import type { NodeId } from "../raft/entry.ts";
 import type { Failure } from "../sql/errors.ts";
-import type { Setting } from "../sql/settings.ts";
-import type { Consistency } from "../sql/statement.ts";
-import type { StepKind, TransactionTerms } from "../sql/transaction.ts";
 import type { Users } from "../sql/users.ts";
 import type { WriteAction } from "../sql/write-action.ts";
+import type {
+  BeginRequest,
+  ChangeMembersRequest,
+  QueryRequest,
+  SetSettingRequest,
+  StatusResponse,
+  StepRequest,
+  TransferLeadershipRequest,
+  UpgradeMachineRequest,
+  WriteOptions,
+} from "../wire/generated/messages.ts";
 import type { RunningQuery } from "./machine.ts";
 
 export interface ExecuteCall {
-  /** Callers send `batch`, `openSession` and `resolve`; the others belong to the node and its transactions. */
+  /** Callers send `batch`, `openSession` and `resolveTransaction`; the others belong to the node and its transactions. */
   readonly action: WriteAction;
   /** 0: none. */
   readonly session: number;
@@ -20,16 +28,13 @@ export interface ExecuteCall {
   readonly timeoutMs: number;
   /** Who sent it; empty: not known. */
   readonly user: string;
+  readonly writeOptions?: WriteOptions | undefined;
 }
 
 export interface ExecuteSink {
   /** `result`: encoded balsa.v1.BatchResult; for openSession an encoded OpenSessionResponse. */
   done(result: Uint8Array, index: number): void;
   failed(failure: Failure): void;
-}
-
-export interface BeginCall extends TransactionTerms {
-  readonly user: string;
 }
 
 export interface BeginSink {
@@ -42,30 +47,13 @@ export interface BeginSink {
   failed(failure: Failure): void;
 }
 
-export interface StepCall {
-  readonly verb: StepKind;
-  /** Encoded balsa.v1.Batch; only for `run`. */
-  readonly batch: Uint8Array;
-  readonly timeoutMs: number;
-}
+export type StepCall = Omit<StepRequest, "transaction">;
 
 export interface RunningTransaction {
   /** Runs steps in order. A cancelled or late step ends the transaction; a failed one does not. */
   step(call: StepCall, sink: ExecuteSink): { cancel(): void };
   /** Rolls it back. */
   cancel(): void;
-}
-
-export interface QueryCall {
-  /** Encoded balsa.v1.Statement. */
-  readonly statement: Uint8Array;
-  readonly consistency: Consistency;
-  readonly atLeast: number;
-  /** 0: no bound. */
-  readonly maxStalenessMs: number;
-  readonly timeoutMs: number;
-  /** Chunks before a fetch; 0: no limit. */
-  readonly window: number;
 }
 
 export interface Served {
@@ -81,53 +69,10 @@ export interface QueryCallSink {
   failed(failure: Failure): void;
 }
 
-/** `leaving`: it votes until the joint configuration ends. */
-export type MemberRole = "voter" | "learner" | "leaving";
-
-export interface MemberStatus {
-  readonly id: NodeId;
-  /** HOST:PORT for clients; empty: unknown. */
-  readonly address: string;
-  readonly role: MemberRole;
-  /** A learner that becomes a voter once it has caught up. */
-  readonly awaitsVote: boolean;
-  /** Connected to the node that answers, and part of the cluster; true for that node itself. */
-  readonly connected: boolean;
-  /** It has the log durably up to this index. Known to the leader only: else 0. */
-  readonly matchIndex: number;
-  /** For a learner, known to the leader only: it has caught up, and can get a vote. */
-  readonly caughtUp: boolean;
-  /** Its last known machine version; empty: unknown. */
-  readonly machineVersion: string;
-}
-
-export interface MemberStep {
-  /** `add`: as a learner, which later becomes a voter unless `isLearner`. `promote`: gives a learner a vote. */
-  readonly kind: "add" | "promote" | "remove";
-  readonly id: NodeId;
-  /** HOST:PORT; only for `add`. */
-  readonly address: string;
-  readonly isLearner: boolean;
-}
-
-export interface ChangeCall {
-  /** Several steps take effect together, through a joint configuration. */
-  readonly steps: readonly MemberStep[];
-  /** Refuses the change if the configuration has another index; null: any. */
-  readonly expected: number | null;
-  readonly timeoutMs: number;
-}
-
 export interface ChangeSink {
   /** `index`: of the new configuration. */
   done(index: number): void;
   failed(failure: Failure): void;
-}
-
-export interface TransferCall {
-  /** 0: the follower with the longest log. */
-  readonly to: NodeId;
-  readonly timeoutMs: number;
 }
 
 export interface TransferSink {
@@ -141,12 +86,7 @@ export interface VacuumSink {
   failed(failure: Failure): void;
 }
 
-export interface UpgradeCall {
-  /** Empty: the version of the voters that is not the cluster's yet. */
-  readonly version: string;
-  /** A majority of the voters with this version is enough. */
-  readonly majority: boolean;
-  readonly timeoutMs: number;
+export interface UpgradeCall extends UpgradeMachineRequest {
   readonly user: string;
 }
 
@@ -156,45 +96,20 @@ export interface UpgradeSink {
   failed(failure: Failure): void;
 }
 
-export interface SetCall extends Setting {
-  readonly timeoutMs: number;
+export interface SetCall extends SetSettingRequest {
   readonly user: string;
 }
 
-export interface NodeStatus {
-  readonly id: NodeId;
-  readonly role: "follower" | "candidate" | "leader" | "forming" | "blank" | "halted";
-  readonly term: number;
-  /** 0: unknown. */
-  readonly leader: NodeId;
-  readonly leaderAddress: string;
-  readonly lastIndex: number;
-  readonly commitIndex: number;
-  readonly appliedIndex: number;
-  readonly lagMs: number;
-  readonly databaseBytes: number;
-  readonly clusterId: string;
-  readonly address: string;
-  readonly members: readonly MemberStatus[];
-  /** The entry that created the configuration; 0: the founding one. */
-  readonly configurationIndex: number;
-  /** Why it does not serve; empty when it does. */
-  readonly unavailableReason: string;
-  /** The cluster's, as this node has applied it; empty: none was set. Nodes with another version do not lead. */
-  readonly machineVersion: string;
-  /** The version that this node runs. */
-  readonly ownMachineVersion: string;
-  /** The cluster's settings that differ from the defaults, such as "foreign_keys off". */
-  readonly settings: readonly string[];
-}
+/** The part of the status that the node itself knows. A negative `lagMs` is unknown. */
+export type NodeStatus = Omit<StatusResponse, "version" | "pid" | "archiveProblem">;
 
 /** Callbacks run once (chunks: until done), after the call that causes them has returned. */
 export interface NodeService {
   /** `cancel` withdraws a request that has not started; one that runs is completed, and its answer dropped. */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
   /** Begins an interactive transaction, which has the writer to itself until it ends. */
-  begin(call: BeginCall, sink: BeginSink): RunningTransaction;
-  query(call: QueryCall, sink: QueryCallSink): RunningQuery;
+  begin(call: BeginRequest, sink: BeginSink): RunningTransaction;
+  query(call: QueryRequest, sink: QueryCallSink): RunningQuery;
   /**
    * @returns why another request would be refused because of too many pending ones; null: it would be served, or refused
    * for another reason. The same object while this lasts. Cheap.
@@ -208,9 +123,9 @@ export interface NodeService {
   /** As this node has applied them; null: it has no database yet. */
   users(): Users | null;
   /** Adds, promotes or removes members. Only on the leader, like the next three. */
-  changeMembers(call: ChangeCall, sink: ChangeSink): void;
+  changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void;
   /** Hands the leadership over. The next leader executes the waiting requests. */
-  transferLeadership(call: TransferCall, sink: TransferSink): void;
+  transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void;
   /** Sets the cluster's machine version. */
   upgrade(call: UpgradeCall, sink: UpgradeSink): void;
   /** Changes a setting of the whole cluster. */

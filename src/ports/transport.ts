@@ -1,59 +1,14 @@
 /** Messages between the nodes of a cluster. src/rpc/peer implements it. */
 
-import type { EntryId, LogIndex, NodeId } from "../raft/entry.ts";
+import type { NodeId } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
-import type { Phase } from "./log.ts";
-import type { Effect } from "./machine.ts";
+import type { Finding, Form, FormResult, Hello, Taken } from "../wire/generated/messages.ts";
 
-export interface PeerHello {
-  readonly id: NodeId;
-  readonly clusterId: string;
-  readonly phase: Phase;
-  readonly members: readonly NodeId[];
-  readonly incarnation: string;
-  /** The same as in its identity. */
-  readonly seed: string;
-  /** The same as in its identity. Of two directories with one id, the later one has the higher number. */
-  readonly votesFrom: LogIndex;
-  /** HOST:PORT for clients. */
-  readonly address: string;
-  /** Empty: unknown. */
-  readonly machineVersion: string;
-  /** Memory that it allows a request; 0 or undefined: unknown. */
-  readonly memoryBytes?: number;
-}
+/** The part of a hello that the node provides; the transport adds the rest. */
+export type PeerHello = Omit<Hello, "version" | "to" | "machine" | "engine" | "extensions" | "run">;
 
-export interface FormRequest {
-  readonly clusterId: string;
+export interface FormRequest extends Form {
   readonly phase: "forming" | "formed";
-  readonly members: readonly NodeId[];
-  /** Sent by a formed cluster to a new member; null while a cluster is being formed. */
-  readonly admission: Admittance | null;
-}
-
-/** The cluster has admitted this incarnation. It votes once it has committed the entry `votesFrom`. */
-export interface Admittance {
-  readonly incarnation: string;
-  readonly votesFrom: LogIndex;
-}
-
-export interface FormAnswer {
-  readonly clusterId: string;
-  readonly phase: Phase;
-  /** The entry of the configuration from which the receiver is no member; 0: unknown. */
-  readonly removedAt: LogIndex;
-  /** The same as in the sender's identity. */
-  readonly votesFrom: LogIndex;
-}
-
-/**
- * The effects of an entry according to one node. `unknown`: its database was copied from another node after that entry.
- * `content`: the digest of its whole database before that entry, as `detail`.
- */
-export interface PeerFinding extends EntryId, Effect {
-  readonly kind: "notYet" | "agrees" | "differs" | "unknown" | "content";
-  /** Requests the receiver's finding. */
-  readonly asks: boolean;
 }
 
 /** Facts about the sender, sent with each frame. */
@@ -66,19 +21,13 @@ export interface MessageFacts {
   readonly incarnation: string;
 }
 
-/** The connected process with an id that another process uses as well. */
-export interface IdHolder {
-  readonly address: string;
-  readonly incarnation: string;
-}
-
 export interface TransportEvents {
   /** `route`: the address that this node has dialed; undefined: the peer has connected to this node. */
   hello(peer: PeerHello, route?: string): void;
   messages(from: NodeId, messages: readonly Message[], about: MessageFacts): void;
   form(from: NodeId, request: FormRequest): void;
-  formResult(from: NodeId, answer: FormAnswer): void;
-  finding(from: NodeId, finding: PeerFinding, incarnation: string): void;
+  formResult(from: NodeId, answer: FormResult): void;
+  finding(from: NodeId, finding: Finding, incarnation: string): void;
   /**
    * An established connection to or from this peer has ended. `crashed`: without a goodbye.
    * Called once for each connection.
@@ -89,7 +38,7 @@ export interface TransportEvents {
   /** Whether this process replaces a connected one with the same id and the directory `incarnation`. */
   outranks(peer: PeerHello, incarnation: string): boolean;
   /** A peer refuses this process: another running process with the same id is connected to it. */
-  taken(holder: IdHolder): void;
+  taken(holder: Taken): void;
 }
 
 /** Sends messages with best effort: they may be lost, repeated or reordered. Queues are bounded, and drop the rest. */
@@ -99,8 +48,8 @@ export interface Transport {
   setPeers(peers: ReadonlyMap<NodeId, readonly string[]>): void;
   send(to: NodeId, messages: readonly Message[], clockMs: number, lowSpace?: boolean): void;
   sendForm(to: NodeId, request: FormRequest): void;
-  sendFormResult(to: NodeId, answer: FormAnswer): void;
-  sendFinding(to: NodeId, finding: PeerFinding): void;
+  sendFormResult(to: NodeId, answer: FormResult): void;
+  sendFinding(to: NodeId, finding: Finding): void;
   /** Says goodbye and closes. */
   stop(done: () => void): void;
 }

@@ -2,7 +2,7 @@
 
 import type { Socket } from "node:net";
 import type { FrameParser } from "../std/frame-parser.ts";
-import { parseFrames } from "../wire/protobuf.ts";
+import { parseFrames } from "../wire/framing.ts";
 
 /** Idle time after which the kernel probes the other end. */
 const TCP_KEEPALIVE_MS = 10_000;

@@ -6,6 +6,7 @@
 import type { ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { Server as GrpcServer, ServerCredentials } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { ReflectionService } from "@grpc/reflection";
@@ -15,12 +16,12 @@ import type { Monitor } from "../ports/monitor.ts";
 import type { NodeService, NodeStatus } from "../ports/node-service.ts";
 import type { SnapshotFiles } from "../ports/snapshot.ts";
 import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
-import { PROTO_DIRECTORY } from "../wire/proto.ts";
+import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { Access } from "./access/access.ts";
 import type { Address } from "./addresses.ts";
 import { clusterService, isServing, type ServedArchiver } from "./admin/cluster-service.ts";
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
-import { CLUSTER_METHODS, SQL_METHODS } from "./grpc-methods.ts";
+import { serviceOf } from "./grpc-calls.ts";
 import type { HttpHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
@@ -42,6 +43,9 @@ const GRPC_OPTIONS = {
   "grpc.enable_channelz": 0,
   "grpc-node.flow_control_window": 1024 * 1024,
 };
+
+/** The .proto files, for gRPC reflection. The path is the same from src/ and from dist/. */
+const PROTO_DIRECTORY = fileURLToPath(new URL("../../proto", import.meta.url));
 
 const HEALTH_SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
 
@@ -94,11 +98,11 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const sql = new SqlService({ node, gate, bounds, access });
 
   const grpc = new GrpcServer({ ...GRPC_OPTIONS, interceptors: [access.interceptor] });
-  grpc.addService(SQL_METHODS, sql.implementation());
+  grpc.addService(serviceOf(SQL_METHODS), sql.implementation());
   const files = () => options.snapshots?.files ?? null;
   const { monitor, archiver = null } = options;
   const cluster = clusterService({ node, monitor, access, files, archiver });
-  grpc.addService(CLUSTER_METHODS, cluster);
+  grpc.addService(serviceOf(CLUSTER_METHODS), cluster);
   addReflection(grpc);
   const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));

@@ -1,5 +1,6 @@
 /** Statements with their parameters, and the consistency of reads. */
 
+import type * as messages from "../wire/generated/messages.ts";
 import type { Args } from "./value.ts";
 
 /** One statement with its parameters. */
@@ -14,7 +15,7 @@ export interface Statement {
  * - `session`: sees every write that was acknowledged to this client, and everything that it has read.
  * - `stale`: reads what the node has; limited by `maxStalenessMs`.
  */
-export type Consistency = "linearizable" | "session" | "stale";
+export type Consistency = messages.Consistency;
 
 export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session", "stale"];
 
@@ -22,6 +23,6 @@ export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session",
  * What happens when a statement of a batch fails. `stop` (default): the batch fails without an effect. `continue`: the
  * statement is undone, the next ones run, and all that succeeded take effect together.
  */
-export type OnError = "stop" | "continue";
+export type OnError = messages.OnError;
 
 export const ON_ERROR: readonly OnError[] = ["stop", "continue"];

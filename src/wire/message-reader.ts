@@ -1,4 +1,7 @@
-/** Reads protobuf messages without copying. All lengths are checked; malformed input is a PROTOCOL error. */
+/**
+ * Reads protobuf messages without copying. All lengths are checked; malformed input is a PROTOCOL error.
+ * It has the members of protobufjs's Reader that the generated decoders use.
+ */
 
 // The global of this name is a getter, which costs time at each use.
 import { Buffer } from "node:buffer";
@@ -10,10 +13,17 @@ const HIGH_LIMIT = 2 ** 21;
 /** Text shorter than this is put together in JavaScript if it is ASCII: cheaper than a call into C++. */
 const SHORT_TEXT = 16;
 
+const WIRE_VARINT = 0;
+const WIRE_FIXED64 = 1;
+const WIRE_BYTES = 2;
+const WIRE_FIXED32 = 5;
+
 export class MessageReader {
   readonly #buffer: Buffer;
-  #position: number;
-  #end: number;
+  /** Offset of the next byte. */
+  pos: number;
+  /** Offset of the end of the current message. */
+  len: number;
   #low = 0;
   #high = 0;
 
@@ -21,43 +31,38 @@ export class MessageReader {
     this.#buffer = Buffer.isBuffer(bytes)
       ? bytes
       : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-    this.#position = 0;
-    this.#end = bytes.length;
+    this.pos = 0;
+    this.len = bytes.length;
   }
 
   /** The next field's tag (number × 8 + wire type), or 0 at the end of the message. */
   tag(): number {
-    if (this.#position >= this.#end) return 0;
-    const tag = this.#buffer[this.#position] ?? 0;
+    if (this.pos >= this.len) return 0;
+    const tag = this.#buffer[this.pos] ?? 0;
     if (tag < 0x80 && tag > 7) {
-      this.#position++;
+      this.pos++;
       return tag;
     }
-    const long = this.uint();
+    const long = this.uint64();
     if (long < 8 || long >= TWO_32) throw malformed("a field without a number");
     return long;
   }
 
-  /** Offset of the next field in the bytes. */
-  get position(): number {
-    return this.#position;
-  }
-
   /** Whether the end of the message is reached: packed lists have no tags. */
   get done(): boolean {
-    return this.#position >= this.#end;
+    return this.pos >= this.len;
   }
 
   /** Enters a nested message; give what it returns to `leave`. */
   enter(): number {
     const length = this.#length();
-    const outer = this.#end;
-    this.#end = this.#position + length;
+    const outer = this.len;
+    this.len = this.pos + length;
     return outer;
   }
 
   leave(outer: number): void {
-    this.#end = outer;
+    this.len = outer;
   }
 
   /** Reads a nested message. */
@@ -69,17 +74,17 @@ export class MessageReader {
   }
 
   /** A safe integer; anything larger is malformed for us. */
-  uint(): number {
+  uint64(): number {
     // Nearly all are of one byte or two.
-    const first = this.#buffer[this.#position] ?? 0;
-    const rest = this.#end - this.#position;
+    const first = this.#buffer[this.pos] ?? 0;
+    const rest = this.len - this.pos;
     if (first < 0x80 && rest > 0) {
-      this.#position += 1;
+      this.pos += 1;
       return first;
     }
-    const second = this.#buffer[this.#position + 1] ?? 0;
+    const second = this.#buffer[this.pos + 1] ?? 0;
     if (second < 0x80 && rest > 1) {
-      this.#position += 2;
+      this.pos += 2;
       return (first & 0x7f) | (second << 7);
     }
     this.#varint();
@@ -157,34 +162,38 @@ export class MessageReader {
 
   /** Passes over a field that this version does not know. */
   skip(tag: number): void {
-    switch (tag & 7) {
-      case 0:
+    this.skipType(tag & 7);
+  }
+
+  skipType(wireType: number): void {
+    switch (wireType) {
+      case WIRE_VARINT:
         this.#varint();
         return;
-      case 1:
+      case WIRE_FIXED64:
         this.#advance(8);
         return;
-      case 2:
+      case WIRE_BYTES:
         this.#advance(this.#length());
         return;
-      case 5:
+      case WIRE_FIXED32:
         this.#advance(4);
         return;
       default:
-        throw malformed(`wire type ${tag & 7}`);
+        throw malformed(`wire type ${wireType}`);
     }
   }
 
   #length(): number {
-    const length = this.uint();
-    if (length > this.#end - this.#position) throw malformed("a field longer than its message");
+    const length = this.uint64();
+    if (length > this.len - this.pos) throw malformed("a field longer than its message");
     return length;
   }
 
   #advance(count: number): number {
-    const at = this.#position;
-    if (count > this.#end - at) throw malformed("it ends inside a field");
-    this.#position = at + count;
+    const at = this.pos;
+    if (count > this.len - at) throw malformed("it ends inside a field");
+    this.pos = at + count;
     return at;
   }
 
@@ -193,8 +202,8 @@ export class MessageReader {
     let low = 0;
     let high = 0;
     for (let shift = 0; shift < 70; shift += 7) {
-      if (this.#position >= this.#end) throw malformed("it ends inside a number");
-      const byte = this.#buffer[this.#position++] ?? 0;
+      if (this.pos >= this.len) throw malformed("it ends inside a number");
+      const byte = this.#buffer[this.pos++] ?? 0;
       const bits = byte & 0x7f;
       if (shift < 28) low |= bits << shift;
       else if (shift === 28) {

@@ -1,6 +1,8 @@
 /**
  * Writes protobuf messages of unknown size into a growing buffer; lengths of nested messages are inserted afterwards.
  * Reusable; finished messages are never overwritten.
+ *
+ * It has the methods of protobufjs's Writer that the generated encoders use: a field is `uint32(tag)`, then its value.
  */
 
 // The global of this name is a getter, which costs time at each use.
@@ -19,11 +21,6 @@ const MIDDLE_STRING = 127;
 /** Up to here a message is handed out where it lies, and the next one begins after it; a longer one is copied. */
 const SHORT_MESSAGE = 2 * 1024;
 
-const WIRE_VARINT = 0;
-const WIRE_FIXED64 = 1;
-const WIRE_BYTES = 2;
-const WIRE_FIXED32 = 5;
-
 const float64 = new Float64Array(1);
 const float64Bytes = new Uint8Array(float64.buffer);
 
@@ -32,6 +29,8 @@ export class MessageWriter {
   /** Where the message begins: what lies before was handed out. */
   #begin = 0;
   #position = 0;
+  /** For each open `fork`: where the message begins, and its `atLeast`. */
+  readonly #forks: number[] = [];
 
   constructor(buffer: Buffer = Buffer.allocUnsafeSlow(START_BYTES)) {
     this.#buffer = buffer;
@@ -40,6 +39,7 @@ export class MessageWriter {
   /** Forgets whatever an earlier message, perhaps a failed one, left. */
   start(): this {
     this.#position = this.#begin;
+    if (this.#forks.length > 0) this.#forks.length = 0;
     return this;
   }
 
@@ -86,9 +86,9 @@ export class MessageWriter {
    * Starts a nested message; give what it returns to `endMessage`, and the same `atLeast`: bytes that it will have at least,
    * so that a long one need not be moved to make room for its length.
    */
-  beginMessage(field: number, atLeast = 0): number {
+  beginMessage(tag: number, atLeast = 0): number {
     this.#reserve(16);
-    this.#tag(field, WIRE_BYTES);
+    this.#varint32(tag);
     this.#position += varintSize(atLeast);
     return this.#position;
   }
@@ -107,85 +107,87 @@ export class MessageWriter {
     this.#position = end;
   }
 
-  /** Writes a nested message. `atLeast`: see `beginMessage`. */
-  nested<T>(
-    field: number,
-    write: (target: MessageWriter, message: T) => void,
-    message: T,
-    atLeast = 0,
-  ): void {
-    const begin = this.beginMessage(field, atLeast);
-    write(this, message);
-    this.endMessage(begin, atLeast);
+  /** Starts a nested message after its tag; `ldelim` ends it. `atLeast`: see `beginMessage`. */
+  fork(atLeast = 0): this {
+    this.#reserve(8);
+    this.#position += varintSize(atLeast);
+    this.#forks.push(this.#position, atLeast);
+    return this;
   }
 
-  /** Safe, not negative. Nothing is written for 0. */
-  uint(field: number, value: number): void {
-    if (value === 0) return;
+  ldelim(): this {
+    const atLeast = this.#forks.pop() as number;
+    this.endMessage(this.#forks.pop() as number, atLeast);
+    return this;
+  }
+
+  uint32(value: number): this {
+    // Nearly all tags have one byte.
+    if (value >>> 7 === 0 && this.#position < this.#buffer.length) {
+      this.#buffer[this.#position++] = value;
+      return this;
+    }
+    this.#reserve(8);
+    this.#varint32(value);
+    return this;
+  }
+
+  /** A safe integer that is not negative. */
+  uint64(value: number): this {
     this.#reserve(16);
-    this.#tag(field, WIRE_VARINT);
     if (value < TWO_32) this.#varint32(value);
     else this.#varint64(value >>> 0, Math.floor(value / TWO_32));
+    return this;
   }
 
-  bool(field: number, value: boolean): void {
-    if (value) this.uint(field, 1);
+  bool(value: boolean): this {
+    return this.uint32(value ? 1 : 0);
   }
 
-  /** An int64, written also when 0, because it may be a member of a oneof. */
-  int64(field: number, value: number | bigint): void {
+  int64(value: number | bigint): this {
     this.#reserve(16);
-    this.#tag(field, WIRE_VARINT);
-    if (typeof value === "number") {
-      if (value >= 0 && value < TWO_32) this.#varint32(value);
-      else this.#varint64(value >>> 0, Math.floor(value / TWO_32) >>> 0);
-      return;
-    }
     const small = Number(value);
-    if (small >= 0 && small < TWO_32) {
-      this.#varint32(small);
-      return;
+    if (small >= 0 && small < TWO_32) this.#varint32(small);
+    else if (typeof value === "number") {
+      this.#varint64(value >>> 0, Math.floor(value / TWO_32) >>> 0);
+    } else {
+      const bits = BigInt.asUintN(64, value);
+      this.#varint64(Number(bits & 0xffff_ffffn), Number(bits >> 32n));
     }
-    const bits = BigInt.asUintN(64, value);
-    this.#varint64(Number(bits & 0xffff_ffffn), Number(bits >> 32n));
+    return this;
   }
 
-  /** Written also when 0. */
-  double(field: number, value: number): void {
-    this.#reserve(16);
-    this.#tag(field, WIRE_FIXED64);
+  double(value: number): this {
+    this.#reserve(8);
     float64[0] = value;
     for (let i = 0; i < 8; i++) this.#buffer[this.#position++] = float64Bytes[i] ?? 0;
+    return this;
   }
 
-  /** Nothing is written for 0. */
-  fixed32(field: number, value: number): void {
-    if (value === 0) return;
-    this.#reserve(8);
-    this.#tag(field, WIRE_FIXED32);
+  fixed32(value: number): this {
+    this.#reserve(4);
     this.#position = this.#buffer.writeUInt32LE(value >>> 0, this.#position);
+    return this;
   }
 
-  /** Written also when empty; lone surrogates become U+FFFD. */
-  string(field: number, value: string): void {
+  /** Lone surrogates become U+FFFD. */
+  string(value: string): this {
     const units = value.length;
     if (units > MIDDLE_STRING) {
       const size = Buffer.byteLength(value);
       this.#reserve(size + 16);
-      this.#tag(field, WIRE_BYTES);
       this.#varint32(size);
       this.#position += this.#buffer.write(value, this.#position);
-      return;
+      return this;
     }
     this.#reserve(3 * MIDDLE_STRING + 16);
-    this.#tag(field, WIRE_BYTES);
     const begin = ++this.#position;
     const buffer = this.#buffer;
     if (units > SHORT_STRING) {
       // As if it had a length of one byte: it nearly always has.
       this.#position += buffer.write(value, begin);
       this.endMessage(begin);
-      return;
+      return this;
     }
     for (let i = 0; i < units; i++) {
       const unit = value.charCodeAt(i);
@@ -193,21 +195,21 @@ export class MessageWriter {
         const size = buffer.write(value, begin);
         buffer[begin - 1] = size;
         this.#position = begin + size;
-        return;
+        return this;
       }
       buffer[begin + i] = unit;
     }
     buffer[begin - 1] = units;
     this.#position = begin + units;
+    return this;
   }
 
-  /** Written also when empty. */
-  bytes(field: number, value: Uint8Array): void {
+  bytes(value: Uint8Array): this {
     this.#reserve(value.length + 16);
-    this.#tag(field, WIRE_BYTES);
     this.#varint32(value.length);
     this.#buffer.set(value, this.#position);
     this.#position += value.length;
+    return this;
   }
 
   /** Fields that were encoded before. */
@@ -215,10 +217,6 @@ export class MessageWriter {
     this.#reserve(fields.length);
     this.#buffer.set(fields, this.#position);
     this.#position += fields.length;
-  }
-
-  #tag(field: number, wireType: number): void {
-    this.#varint32((field << 3) | wireType);
   }
 
   #varint32(value: number): void {

@@ -4,19 +4,14 @@
  * The node that connects sends PEER_MAGIC before its first frame, so that one port serves peers and gRPC.
  */
 
-import type {
-  FormAnswer,
-  FormRequest,
-  IdHolder,
-  PeerFinding,
-  PeerHello,
-} from "../ports/transport.ts";
+import type { FormRequest } from "../ports/transport.ts";
 import type { Message } from "../raft/message.ts";
+import { encodeFrame } from "./framing.ts";
+import { PeerFrameCodec } from "./generated/codecs.ts";
+import type { PeerFrame } from "./generated/messages.ts";
+import { PEER_FRAME } from "./generated/tags.ts";
 import { MessageReader, malformed } from "./message-reader.ts";
-import { MessageWriter } from "./message-writer.ts";
-import { messageType } from "./proto.ts";
-import { decodeMessage, encodeFrame, FRAME_HEADER_BYTES, type OneOf } from "./protobuf.ts";
-import { type RaftBatch, readRaftBatch, type SenderFacts, writeRaftBatch } from "./raft-codec.ts";
+import { type RaftBatch, type SenderFacts, toRaftBatch, writeRaftBatch } from "./raft-codec.ts";
 
 /** First on every connection that a node opens to another. Its first byte begins neither HTTP nor TLS. */
 export const PEER_MAGIC: Buffer = Buffer.from("\0balsa\r\n", "latin1");
@@ -27,47 +22,27 @@ export const PEER_VERSION = 1;
 /** Largest frame that is accepted: a log entry is below 8 MiB, and senders cut at 1 MB where they can. */
 export const FRAME_BYTES_MAX: number = 16 * 1024 * 1024;
 
-export interface Hello extends PeerHello {
-  readonly version: number;
-  /** Id of the node that the sender means to reach. */
-  readonly to: number;
-  /** Architecture and C library. */
-  readonly machine: string;
-  /** The SQLite in use. */
-  readonly engine: string;
-  /** SQLite's extensions in use, a text for each. */
-  readonly extensions: readonly string[];
-  /** Random, made when the process starts: distinguishes it from one with a copy of its directory. Default: empty. */
-  readonly run?: string;
-}
+/** The frames other than Raft's messages. */
+type ControlMessage =
+  | Exclude<PeerFrame["body"], { readonly kind: "raft" | "form" }>
+  | { readonly kind: "form"; readonly form: FormRequest };
 
-/** All but Raft's messages, by their fields in PeerFrame. */
-interface PeerBodies {
-  readonly hello: Hello;
-  readonly goodbye: object;
-  readonly form: FormRequest;
-  readonly formResult: FormAnswer;
-  readonly ping: { readonly answer: boolean };
-  readonly finding: PeerFinding;
-  /** Another process answers under the receiver's id. */
-  readonly taken: IdHolder;
-  /** The connection is not accepted. */
-  readonly refused: { readonly reason: string };
-}
-
-export type PeerFrame =
-  | OneOf<PeerBodies>
+export type PeerMessage =
+  | ControlMessage
   | { readonly kind: "raft"; readonly raft: RaftBatch }
   /** A frame of a later version, which is skipped. */
   | { readonly kind?: never };
 
-const RAFT = 2;
-const RAFT_TAG = (RAFT << 3) | 2;
-const NO_LENGTH = Buffer.alloc(FRAME_HEADER_BYTES);
-const writer = new MessageWriter();
+type Content<K> = Extract<ControlMessage, { kind: K }> extends infer M ? M[K & keyof M] : never;
 
-export function encodePeerFrame<K extends keyof PeerBodies>(kind: K, body: PeerBodies[K]): Buffer {
-  return encodeFrame(messageType("PeerFrame"), { [kind]: body });
+const KNOWN_TAGS: readonly number[] = Object.values(PEER_FRAME);
+
+export function encodePeerFrame<K extends ControlMessage["kind"]>(
+  kind: K,
+  content: Content<K>,
+): Buffer {
+  const body = { kind, [kind]: content } as unknown as PeerFrame["body"];
+  return encodeFrame((writer) => PeerFrameCodec.write({ body }, writer));
 }
 
 export interface RaftFrame {
@@ -76,7 +51,7 @@ export interface RaftFrame {
   readonly count: number;
 }
 
-/** Encodes messages into frames of about `bytesMax`, by hand because every write passes through here. */
+/** Encodes messages into frames of about `bytesMax`. */
 export function encodeRaftFrames(
   messages: readonly Message[],
   facts: SenderFacts,
@@ -84,12 +59,12 @@ export function encodeRaftFrames(
 ): RaftFrame[] {
   const frames: RaftFrame[] = [];
   for (let from = 0; from < messages.length; ) {
-    writer.start().encoded(NO_LENGTH);
-    const begin = writer.beginMessage(RAFT);
-    const count = writeRaftBatch(writer, messages, from, facts, bytesMax);
-    writer.endMessage(begin);
-    const frame = writer.finish();
-    frame.writeUInt32BE(frame.length - FRAME_HEADER_BYTES);
+    let count = 0;
+    const frame = encodeFrame((writer) => {
+      const begin = writer.beginMessage(PEER_FRAME.raft);
+      count = writeRaftBatch(writer, messages, from, facts, bytesMax);
+      writer.endMessage(begin);
+    });
     frames.push({ frame, count });
     from += count;
   }
@@ -97,39 +72,22 @@ export function encodeRaftFrames(
 }
 
 /** @param bytes one frame, without its length. @throws BalsaError PROTOCOL if it is none. */
-export function decodePeerFrame(bytes: Uint8Array): PeerFrame {
-  if (bytes[0] === RAFT_TAG) {
-    const reader = new MessageReader(bytes);
-    reader.tag();
-    reader.enter();
-    return { kind: "raft", raft: readRaftBatch(reader) };
-  }
-  const frame = decodeMessage(messageType("PeerFrame"), bytes) as PeerFrame;
-  if (!isValid(frame)) throw malformed(`a frame of kind ${frame.kind} with an unknown value`);
-  return frame;
+export function decodePeerFrame(bytes: Uint8Array): PeerMessage {
+  if (isUnknown(bytes)) return {};
+  const { body } = PeerFrameCodec.decode(bytes);
+  if (body.kind === "raft") return { kind: "raft", raft: toRaftBatch(body.raft) };
+  if (body.kind !== "form") return body;
+  const { phase } = body.form;
+  if (phase !== "forming" && phase !== "formed") throw malformed(`a form in the phase ${phase}`);
+  return { kind: "form", form: { ...body.form, phase } };
 }
 
-const PHASES = ["blank", "forming", "formed", "lost"] satisfies PeerHello["phase"][];
-const FINDINGS = [
-  "notYet",
-  "agrees",
-  "differs",
-  "unknown",
-  "content",
-] satisfies PeerFinding["kind"][];
-
-function isValid(frame: PeerFrame): boolean {
-  switch (frame.kind) {
-    case "hello":
-      return PHASES.includes(frame.hello.phase);
-    case "form":
-      return frame.form.phase === "forming" || frame.form.phase === "formed";
-    case "formResult":
-      return PHASES.includes(frame.formResult.phase);
-    case "finding":
-      return FINDINGS.includes(frame.finding.kind);
-    default:
-      // Raft's messages come first in their frame.
-      return frame.kind !== "raft";
+/** Whether the frame has no field that this version knows. */
+function isUnknown(bytes: Uint8Array): boolean {
+  const reader = new MessageReader(bytes);
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (KNOWN_TAGS.includes(tag)) return false;
+    reader.skip(tag);
   }
+  return true;
 }

@@ -4,13 +4,10 @@
  */
 
 import { BalsaError } from "../sql/errors.ts";
+import { BATCH, STATEMENT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { TextCache } from "./text-cache.ts";
 import { readSqliteValue, type SqliteValue } from "./value-codec.ts";
-
-const STATEMENT_TAG = 10;
-const SQL_TAG = 10;
-const VALUE_TAG = 18;
 
 export class PlainBatchReader {
   readonly #texts = new TextCache();
@@ -30,13 +27,13 @@ export class PlainBatchReader {
   }
 
   #read(reader: MessageReader): boolean {
-    if (reader.tag() !== STATEMENT_TAG) return false;
+    if (reader.tag() !== BATCH.statements) return false;
     const outer = reader.enter();
-    if (reader.tag() !== SQL_TAG) return false;
+    if (reader.tag() !== STATEMENT.sql) return false;
     this.sql = reader.knownString(this.#texts);
     let count = 0;
     for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-      if (tag !== VALUE_TAG) return false;
+      if (tag !== STATEMENT.args) return false;
       this.values[count] = readSqliteValue(reader);
       count += 1;
     }

@@ -1,32 +1,12 @@
-/**
- * Raft's messages as balsa.v1.RaftMessages, encoded by hand because every write sends them. Payloads of decoded
- * entries are views of the received bytes.
- */
+/** Converts between the messages of the Raft core and balsa.v1.RaftMessage, which has the fields of all kinds. */
 
-import type { Entry, EntryKind } from "../raft/entry.ts";
-import type { Message, MessageKind } from "../raft/message.ts";
-import { BalsaError } from "../sql/errors.ts";
+import type { Entry } from "../raft/entry.ts";
+import type { Message } from "../raft/message.ts";
 import { unreachable } from "../std/invariant.ts";
-import type { MessageReader } from "./message-reader.ts";
+import { RaftMessageCodec, RaftMessagesCodec } from "./generated/codecs.ts";
+import type { RaftMessage, RaftMessageKind, RaftMessages } from "./generated/messages.ts";
+import { RAFT_MESSAGES } from "./generated/tags.ts";
 import type { MessageWriter } from "./message-writer.ts";
-
-/** RaftMessage.kind; numbers are never reused. */
-export const MESSAGE_KIND_NUMBERS: Record<MessageKind, number> = {
-  AppendEntries: 1,
-  AppendEntriesResult: 2,
-  Heartbeat: 3,
-  HeartbeatResult: 4,
-  RequestVote: 5,
-  RequestVoteResult: 6,
-  ReadIndex: 7,
-  ReadIndexResult: 8,
-  TimeoutNow: 9,
-  InstallSnapshot: 10,
-};
-
-/** LogEntry.kind. */
-const ENTRY_KIND_NUMBERS: Record<EntryKind, number> = { command: 0, noop: 1, configuration: 2 };
-const ENTRY_KINDS: readonly EntryKind[] = ["command", "noop", "configuration"];
 
 /** State of the sender, sent with each batch. */
 export interface SenderFacts {
@@ -43,128 +23,135 @@ export interface RaftBatch extends SenderFacts {
 }
 
 const NO_ENTRIES: readonly Entry[] = [];
-const NO_PAYLOAD: Uint8Array = Buffer.alloc(0);
 
-/** The fields of RaftMessage, flat: one shape for all kinds keeps the hot path monomorphic. */
-class Fields {
-  kind = 0;
-  from = 0;
-  to = 0;
-  term = 0;
-  index = 0;
-  logTerm = 0;
-  commit = 0;
-  hintIndex = 0;
-  hintTerm = 0;
-  context = 0;
-  rejected = false;
-  preVote = false;
-  transfer = false;
-  entries: readonly Entry[] = NO_ENTRIES;
+/** Payloads of the entries are views of the received bytes. */
+export function toRaftBatch(batch: RaftMessages): RaftBatch {
+  return { ...batch, messages: batch.messages.map(fromFields) };
 }
 
-function fromFields(fields: Fields): Message {
+function fromFields(fields: RaftMessage): Message {
   const { from, to, term, index, logTerm, context } = fields;
   const { preVote, rejected } = fields;
   switch (fields.kind) {
-    case MESSAGE_KIND_NUMBERS.AppendEntries: {
+    case "appendEntries": {
       const { entries, commit: leaderCommit } = fields;
       const [prevLogIndex, prevLogTerm] = [index, logTerm];
       const kind = "AppendEntries";
       return { kind, from, to, term, prevLogIndex, prevLogTerm, entries, leaderCommit };
     }
-    case MESSAGE_KIND_NUMBERS.AppendEntriesResult: {
+    case "appendEntriesResult": {
       const { hintIndex, hintTerm } = fields;
       return { kind: "AppendEntriesResult", from, to, term, index, rejected, hintIndex, hintTerm };
     }
-    case MESSAGE_KIND_NUMBERS.Heartbeat: {
+    case "heartbeat": {
       const leaderCommit = fields.commit;
       return { kind: "Heartbeat", from, to, term, leaderCommit, readPosition: context };
     }
-    case MESSAGE_KIND_NUMBERS.HeartbeatResult:
+    case "heartbeatResult":
       return { kind: "HeartbeatResult", from, to, term, readPosition: context };
-    case MESSAGE_KIND_NUMBERS.RequestVote: {
+    case "requestVote": {
       const { transfer } = fields;
       const [lastLogIndex, lastLogTerm] = [index, logTerm];
       return { kind: "RequestVote", from, to, term, preVote, lastLogIndex, lastLogTerm, transfer };
     }
-    case MESSAGE_KIND_NUMBERS.RequestVoteResult: {
+    case "requestVoteResult": {
       const [commitIndex, commitTerm] = [fields.commit, logTerm];
       const kind = "RequestVoteResult";
       return { kind, from, to, term, preVote, rejected, commitIndex, commitTerm };
     }
-    case MESSAGE_KIND_NUMBERS.ReadIndex:
+    case "readIndex":
       return { kind: "ReadIndex", from, to, term, context };
-    case MESSAGE_KIND_NUMBERS.ReadIndexResult:
+    case "readIndexResult":
       return { kind: "ReadIndexResult", from, to, term, context, index };
-    case MESSAGE_KIND_NUMBERS.TimeoutNow:
+    case "timeoutNow":
       return { kind: "TimeoutNow", from, to, term };
-    case MESSAGE_KIND_NUMBERS.InstallSnapshot: {
+    case "installSnapshot": {
       const [lastIncludedIndex, lastIncludedTerm] = [index, logTerm];
       return { kind: "InstallSnapshot", from, to, term, lastIncludedIndex, lastIncludedTerm };
     }
     default:
-      throw new BalsaError("PROTOCOL", `unknown Raft message kind ${fields.kind}`);
+      return unreachable(fields.kind);
   }
 }
 
-// --- encoding --------------------------------------------------------------------------------------------------
+const KINDS: { readonly [kind in Message["kind"]]: RaftMessageKind } = {
+  AppendEntries: "appendEntries",
+  AppendEntriesResult: "appendEntriesResult",
+  Heartbeat: "heartbeat",
+  HeartbeatResult: "heartbeatResult",
+  RequestVote: "requestVote",
+  RequestVoteResult: "requestVoteResult",
+  ReadIndex: "readIndex",
+  ReadIndexResult: "readIndexResult",
+  TimeoutNow: "timeoutNow",
+  InstallSnapshot: "installSnapshot",
+};
 
-/** Writes the fields of RaftMessage. */
-function writeMessage(writer: MessageWriter, message: Message): void {
-  writer.uint(1, MESSAGE_KIND_NUMBERS[message.kind]);
-  writer.uint(2, message.from);
-  writer.uint(3, message.to);
-  writer.uint(4, message.term);
+function toFields(message: Message): RaftMessage {
+  const fields = {
+    kind: KINDS[message.kind],
+    from: message.from,
+    to: message.to,
+    term: message.term,
+    index: 0,
+    logTerm: 0,
+    commit: 0,
+    hintIndex: 0,
+    hintTerm: 0,
+    context: 0,
+    rejected: false,
+    preVote: false,
+    transfer: false,
+    entries: NO_ENTRIES,
+  };
   switch (message.kind) {
     case "AppendEntries":
-      writer.uint(5, message.prevLogIndex);
-      writer.uint(6, message.prevLogTerm);
-      writer.uint(7, message.leaderCommit);
-      for (const entry of message.entries) writeEntry(writer, entry);
-      return;
+      fields.index = message.prevLogIndex;
+      fields.logTerm = message.prevLogTerm;
+      fields.commit = message.leaderCommit;
+      fields.entries = message.entries;
+      return fields;
     case "AppendEntriesResult":
-      writer.uint(5, message.index);
-      writer.uint(8, message.hintIndex);
-      writer.uint(9, message.hintTerm);
-      return writer.bool(11, message.rejected);
+      fields.index = message.index;
+      fields.hintIndex = message.hintIndex;
+      fields.hintTerm = message.hintTerm;
+      fields.rejected = message.rejected;
+      return fields;
     case "Heartbeat":
-      writer.uint(7, message.leaderCommit);
-      return writer.uint(10, message.readPosition);
+      fields.commit = message.leaderCommit;
+      fields.context = message.readPosition;
+      return fields;
     case "HeartbeatResult":
-      return writer.uint(10, message.readPosition);
+      fields.context = message.readPosition;
+      return fields;
     case "RequestVote":
-      writer.uint(5, message.lastLogIndex);
-      writer.uint(6, message.lastLogTerm);
-      writer.bool(12, message.preVote);
-      return writer.bool(13, message.transfer);
+      fields.index = message.lastLogIndex;
+      fields.logTerm = message.lastLogTerm;
+      fields.preVote = message.preVote;
+      fields.transfer = message.transfer;
+      return fields;
     case "RequestVoteResult":
-      writer.uint(6, message.commitTerm);
-      writer.uint(7, message.commitIndex);
-      writer.bool(11, message.rejected);
-      return writer.bool(12, message.preVote);
+      fields.logTerm = message.commitTerm;
+      fields.commit = message.commitIndex;
+      fields.rejected = message.rejected;
+      fields.preVote = message.preVote;
+      return fields;
     case "ReadIndex":
-      return writer.uint(10, message.context);
+      fields.context = message.context;
+      return fields;
     case "ReadIndexResult":
-      writer.uint(5, message.index);
-      return writer.uint(10, message.context);
+      fields.index = message.index;
+      fields.context = message.context;
+      return fields;
     case "TimeoutNow":
-      return;
+      return fields;
     case "InstallSnapshot":
-      writer.uint(5, message.lastIncludedIndex);
-      return writer.uint(6, message.lastIncludedTerm);
+      fields.index = message.lastIncludedIndex;
+      fields.logTerm = message.lastIncludedTerm;
+      return fields;
     default:
       return unreachable(message);
   }
-}
-
-function writeEntry(writer: MessageWriter, { index, term, kind, payload }: Entry): void {
-  const begin = writer.beginMessage(14, payload.length);
-  writer.uint(1, index);
-  writer.uint(2, term);
-  writer.uint(3, ENTRY_KIND_NUMBERS[kind]);
-  if (payload.length > 0) writer.bytes(4, payload);
-  writer.endMessage(begin, payload.length);
 }
 
 /** Bytes that a message has at least. */
@@ -187,91 +174,17 @@ export function writeRaftBatch(
   bytesMax: number,
 ): number {
   const begin = writer.length;
-  writer.uint(3, clockMs);
-  writer.bool(4, lowSpace);
+  RaftMessagesCodec.write({ group: 0, messages: [], clockMs, lowSpace }, writer);
   for (let at = from; at < messages.length; at += 1) {
     const message = messages[at] as Message;
     const before = writer.length;
     const atLeast = payloadBytes(message);
-    const body = writer.beginMessage(2, atLeast);
-    writeMessage(writer, message);
+    const body = writer.beginMessage(RAFT_MESSAGES.messages, atLeast);
+    RaftMessageCodec.write(toFields(message), writer);
     writer.endMessage(body, atLeast);
     if (at === from || writer.length - begin <= bytesMax) continue;
     writer.truncate(before);
     return at - from;
   }
   return messages.length - from;
-}
-
-// --- decoding --------------------------------------------------------------------------------------------------
-
-/** Tags of length-delimited fields, where the switch over numbers does not apply. */
-const ENTRY_PAYLOAD = (4 << 3) | 2;
-const MESSAGE_ENTRIES = (14 << 3) | 2;
-const BATCH_MESSAGES = (2 << 3) | 2;
-
-function readEntry(reader: MessageReader): Entry {
-  let index = 0;
-  let term = 0;
-  let kindNumber = 0;
-  let payload: Uint8Array = NO_PAYLOAD;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) index = reader.uint();
-    else if (tag === 2 << 3) term = reader.uint();
-    else if (tag === 3 << 3) kindNumber = reader.uint();
-    else if (tag === ENTRY_PAYLOAD) payload = reader.bytes();
-    else reader.skip(tag);
-  }
-  const kind = ENTRY_KINDS[kindNumber];
-  if (kind === undefined) {
-    throw new BalsaError("PROTOCOL", `unknown kind ${kindNumber} of log entry ${index}`);
-  }
-  return { index, term, kind, payload };
-}
-
-function readMessage(reader: MessageReader): Message {
-  const fields = new Fields();
-  let entries: Entry[] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) fields.kind = reader.uint();
-    else if (tag === 2 << 3) fields.from = reader.uint();
-    else if (tag === 3 << 3) fields.to = reader.uint();
-    else if (tag === 4 << 3) fields.term = reader.uint();
-    else if (tag === 5 << 3) fields.index = reader.uint();
-    else if (tag === 6 << 3) fields.logTerm = reader.uint();
-    else if (tag === 7 << 3) fields.commit = reader.uint();
-    else if (tag === 8 << 3) fields.hintIndex = reader.uint();
-    else if (tag === 9 << 3) fields.hintTerm = reader.uint();
-    else if (tag === 10 << 3) fields.context = reader.uint();
-    else if (tag === 11 << 3) fields.rejected = reader.bool();
-    else if (tag === 12 << 3) fields.preVote = reader.bool();
-    else if (tag === 13 << 3) fields.transfer = reader.bool();
-    else if (tag === MESSAGE_ENTRIES) {
-      entries ??= [];
-      const outer = reader.enter();
-      entries.push(readEntry(reader));
-      reader.leave(outer);
-    } else reader.skip(tag);
-  }
-  if (entries !== null) fields.entries = entries;
-  return fromFields(fields);
-}
-
-/** Throws BalsaError PROTOCOL on anything that is not a RaftMessages of this version. */
-export function readRaftBatch(reader: MessageReader): RaftBatch {
-  let group = 0;
-  let clockMs = 0;
-  let lowSpace = false;
-  const messages: Message[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === BATCH_MESSAGES) {
-      const outer = reader.enter();
-      messages.push(readMessage(reader));
-      reader.leave(outer);
-    } else if (tag === 1 << 3) group = reader.uint();
-    else if (tag === 3 << 3) clockMs = reader.uint();
-    else if (tag === 4 << 3) lowSpace = reader.bool();
-    else reader.skip(tag);
-  }
-  return { group, messages, clockMs, lowSpace };
 }

@@ -3,12 +3,13 @@
  * the bytes.
  */
 
-// The global of this name is a getter, which costs time at each use.
 import { Buffer } from "node:buffer";
 import type { Failure } from "../sql/errors.ts";
 import type { StatementResult } from "../sql/result.ts";
 import type { IntegerMode, Row, Value } from "../sql/value.ts";
-import { readFailure, writeFailure } from "./failure-codec.ts";
+import { decodeFailure, encodeFailure } from "./failure-codec.ts";
+// The global of this name is a getter, which costs time at each use.
+import { BATCH_RESULT, ROW, ROW_CHUNK, STATEMENT_RESULT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 import { TextCache } from "./text-cache.ts";
@@ -40,26 +41,27 @@ export class BatchResultWriter {
   }
 
   beginResult(columns: readonly string[]): void {
-    this.#result = this.#writer.beginMessage(1);
-    for (const column of columns) this.#writer.string(1, column);
+    this.#result = this.#writer.beginMessage(BATCH_RESULT.results);
+    for (const column of columns) this.#writer.uint32(STATEMENT_RESULT.columns).string(column);
   }
 
   row(values: readonly SqliteValue[]): void {
-    writeRow(this.#writer, values);
+    writeRow(this.#writer, STATEMENT_RESULT.rows, values);
   }
 
   endResult(changes: number | bigint, lastInsertRowid: number | bigint): void {
-    if (changes !== 0 && changes !== 0n) this.#writer.int64(3, changes);
-    if (lastInsertRowid !== 0 && lastInsertRowid !== 0n) this.#writer.int64(4, lastInsertRowid);
+    if (changes !== 0 && changes !== 0n)
+      this.#writer.uint32(STATEMENT_RESULT.changes).int64(changes);
+    if (lastInsertRowid !== 0 && lastInsertRowid !== 0n) {
+      this.#writer.uint32(STATEMENT_RESULT.lastInsertRowid).int64(lastInsertRowid);
+    }
     this.#writer.endMessage(this.#result);
   }
 
   /** Adds the failure of a statement, in a batch that continues. */
   failed(failure: Failure): void {
-    const result = this.#writer.beginMessage(1);
-    const begin = this.#writer.beginMessage(5);
-    writeFailure(this.#writer, failure);
-    this.#writer.endMessage(begin);
+    const result = this.#writer.beginMessage(BATCH_RESULT.results);
+    this.#writer.uint32(STATEMENT_RESULT.failure).bytes(encodeFailure(failure));
     this.#writer.endMessage(result);
   }
 
@@ -83,11 +85,12 @@ export function encodePlainResult(changes: number, rowid: number | bigint): Buff
   }
   const begin = plainBegin;
   let end = begin + 2;
-  if (changes !== 0) end = putPlain(24, changes, end);
+  if (changes !== 0) end = putPlain(STATEMENT_RESULT.changes, changes, end);
   if (rowid !== 0 && rowid !== 0n) {
-    end = typeof rowid === "number" ? putPlain(32, rowid, end) : putExact(32, rowid, end);
+    const tag = STATEMENT_RESULT.lastInsertRowid;
+    end = typeof rowid === "number" ? putPlain(tag, rowid, end) : putExact(tag, rowid, end);
   }
-  plainBuffer[begin] = 10;
+  plainBuffer[begin] = BATCH_RESULT.results;
   plainBuffer[begin + 1] = end - begin - 2;
   plainBegin = end;
   return plainBuffer.subarray(begin, end);
@@ -116,14 +119,14 @@ function putExact(tag: number, value: bigint, from: number): number {
 }
 
 /** Result of a query for a transaction's outcome: it was not applied, and never will be. */
-export const NOT_APPLIED: Uint8Array = Uint8Array.of(16, 1);
+export const NOT_APPLIED: Uint8Array = Uint8Array.of(BATCH_RESULT.notApplied, 1);
 
 export function isNotApplied(result: Uint8Array): boolean {
   return Buffer.from(NOT_APPLIED).equals(result);
 }
 
 /** The result of a setting: of one statement, without rows or changes. */
-export const SETTING_DONE: Uint8Array = Uint8Array.of(10, 0);
+export const SETTING_DONE: Uint8Array = Uint8Array.of(BATCH_RESULT.results, 0);
 
 /** Collects the rows of one chunk after another. */
 export class RowChunkWriter {
@@ -135,11 +138,11 @@ export class RowChunkWriter {
 
   start(columns: readonly string[]): void {
     this.#writer.start();
-    for (const column of columns) this.#writer.string(1, column);
+    for (const column of columns) this.#writer.uint32(ROW_CHUNK.columns).string(column);
   }
 
   row(values: readonly SqliteValue[]): void {
-    writeRow(this.#writer, values);
+    writeRow(this.#writer, ROW_CHUNK.rows, values);
   }
 
   finish(): Buffer {
@@ -147,9 +150,9 @@ export class RowChunkWriter {
   }
 }
 
-function writeRow(writer: MessageWriter, values: readonly SqliteValue[]): void {
-  const begin = writer.beginMessage(2);
-  for (let i = 0; i < values.length; i++) writeSqliteValue(writer, 1, values[i] ?? null);
+function writeRow(writer: MessageWriter, tag: number, values: readonly SqliteValue[]): void {
+  const begin = writer.beginMessage(tag);
+  for (let i = 0; i < values.length; i++) writeSqliteValue(writer, ROW.values, values[i] ?? null);
   writer.endMessage(begin);
 }
 
@@ -166,7 +169,7 @@ export function decodeBatchResult(
   const reader = new MessageReader(bytes);
   const results: DecodedResult[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) {
+    if (tag === BATCH_RESULT.results) {
       const outer = reader.enter();
       results.push(readStatementResult(reader, integers, raw));
       reader.leave(outer);
@@ -186,15 +189,13 @@ function readStatementResult(
   let failure: Failure | null = null;
   let lastInsertRowid: number | bigint = integers === "bigint" ? 0n : 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) columns.push(reader.string());
-    else if (tag === 18) rows.push(readRow(reader, integers));
-    else if (tag === 24) changes = reader.int64();
-    else if (tag === 32) lastInsertRowid = toInteger(reader.int64(), integers);
-    else if (tag === 42) {
-      const outer = reader.enter();
-      failure = readFailure(reader);
-      reader.leave(outer);
-    } else reader.skip(tag);
+    if (tag === STATEMENT_RESULT.columns) columns.push(reader.string());
+    else if (tag === STATEMENT_RESULT.rows) rows.push(readRow(reader, integers));
+    else if (tag === STATEMENT_RESULT.changes) changes = reader.int64();
+    else if (tag === STATEMENT_RESULT.lastInsertRowid) {
+      lastInsertRowid = toInteger(reader.int64(), integers);
+    } else if (tag === STATEMENT_RESULT.failure) failure = decodeFailure(reader.bytes());
+    else reader.skip(tag);
   }
   const result = {
     columns,
@@ -213,8 +214,8 @@ export function decodeRowChunk(bytes: Uint8Array, integers: IntegerMode): RowChu
   const columns: string[] = [];
   const rows: Value[][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) columns.push(reader.knownString(names));
-    else if (tag === 18) rows.push(readRow(reader, integers));
+    if (tag === ROW_CHUNK.columns) columns.push(reader.knownString(names));
+    else if (tag === ROW_CHUNK.rows) rows.push(readRow(reader, integers));
     else reader.skip(tag);
   }
   return { columns, rows };
@@ -224,7 +225,7 @@ function readRow(reader: MessageReader, integers: IntegerMode): Value[] {
   const outer = reader.enter();
   const values: Value[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) values.push(readValue(reader, integers));
+    if (tag === ROW.values) values.push(readValue(reader, integers));
     else reader.skip(tag);
   }
   reader.leave(outer);
@@ -264,3 +265,47 @@ function defineCell(row: Row, column: string, value: Value): void {
     writable: true,
   });
 }
+
+/** A bigint only where a number is not exact. */
+export type Rowid = number | bigint;
+
+/** Separates the values of last_insert_rowid() from the rest of an encoded BatchResult. */
+export function splitRowids(result: Uint8Array): {
+  /** Everything else. */
+  readonly content: Uint8Array;
+  /** One for each statement. */
+  readonly rowids: readonly Rowid[];
+} {
+  const reader = new MessageReader(result);
+  const pieces: Uint8Array[] = [];
+  const rowids: Rowid[] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag !== BATCH_RESULT.results) {
+      reader.skip(tag);
+      continue;
+    }
+    const outer = reader.enter();
+    const begin = reader.pos;
+    let end = begin;
+    let rowid: Rowid = 0;
+    for (let field = reader.tag(); field !== 0; field = reader.tag()) {
+      // The last field.
+      if (field === STATEMENT_RESULT.lastInsertRowid) rowid = reader.int64();
+      else {
+        reader.skip(field);
+        end = reader.pos;
+      }
+    }
+    reader.leave(outer);
+    // No field begins with 0: it marks the end of the statement's part.
+    if (pieces.length > 0) pieces.push(SEPARATOR);
+    pieces.push(result.subarray(begin, end));
+    rowids.push(rowid);
+  }
+  // The same batch always has the same number of results.
+  const [only] = pieces;
+  const content = pieces.length === 1 && only !== undefined ? only : Buffer.concat(pieces);
+  return { content, rowids };
+}
+
+const SEPARATOR = Uint8Array.of(0);

@@ -7,6 +7,8 @@ import { BalsaError } from "../sql/errors.ts";
 import { checkStatementText, DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
 import type { OnError, Statement } from "../sql/statement.ts";
 import type { Args, BindValue } from "../sql/value.ts";
+import { unknownValue } from "./codec.ts";
+import { BATCH, ON_ERROR_VALUES, STATEMENT, STATEMENT_NAMED_ENTRY } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 import { TextCache } from "./text-cache.ts";
@@ -26,8 +28,7 @@ export interface BoundBatch {
   readonly statements: readonly BoundStatement[];
   /** The one statement is a script of several, without parameters. */
   readonly script: boolean;
-  /** A statement that fails leaves nothing, and does not stop the ones after it. */
-  readonly goOn: boolean;
+  readonly onError: OnError;
 }
 
 const writer = new MessageWriter();
@@ -52,7 +53,7 @@ export function encodeBatch(
   let index = 0;
   try {
     for (; index < statements.length; index++) {
-      const begin = writer.beginMessage(1);
+      const begin = writer.beginMessage(BATCH.statements);
       writeStatement(statements[index] as Statement, limits);
       writer.endMessage(begin);
       checkRequest(limits);
@@ -60,17 +61,17 @@ export function encodeBatch(
   } catch (error) {
     throw error instanceof BalsaError && index > 0 ? blamed(error, index) : error;
   }
-  writer.bool(3, onError === "continue");
+  if (onError !== "stop") writer.uint32(BATCH.onError).uint32(ON_ERROR_VALUES.indexOf(onError));
   return writer.finish();
 }
 
 /** A script: several statements in one text, without parameters. @throws as encodeStatement. */
 export function encodeScript(sql: string, limits: Limits = DEFAULT_LIMITS): Buffer {
   writer.start();
-  const begin = writer.beginMessage(1);
+  const begin = writer.beginMessage(BATCH.statements);
   writeStatement({ sql }, limits);
   writer.endMessage(begin);
-  writer.bool(2, true);
+  writer.uint32(BATCH.script).bool(true);
   checkRequest(limits);
   return writer.finish();
 }
@@ -83,17 +84,18 @@ export function decodeBatch(bytes: Uint8Array): BoundBatch {
   const reader = new MessageReader(bytes);
   const statements: BoundStatement[] = [];
   let script = false;
-  let goOn = false;
+  let onError: OnError = "stop";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) {
+    if (tag === BATCH.statements) {
       const outer = reader.enter();
       statements.push(readStatement(reader));
       reader.leave(outer);
-    } else if (tag === 16) script = reader.bool();
-    else if (tag === 24) goOn = reader.bool();
-    else reader.skip(tag);
+    } else if (tag === BATCH.script) script = reader.bool();
+    else if (tag === BATCH.onError) {
+      onError = ON_ERROR_VALUES[reader.uint64()] ?? unknownValue("OnError");
+    } else reader.skip(tag);
   }
-  return { statements, script, goOn };
+  return { statements, script, onError };
 }
 
 /** The text of an encoded statement. */
@@ -107,11 +109,22 @@ export function peekBatch(bytes: Uint8Array): { readonly sql: string; readonly c
   let sql = "";
   let count = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) count += 1;
-    if (tag === 10 && count === 1) sql = reader.inside(readText);
+    if (tag === BATCH.statements) count += 1;
+    if (tag === BATCH.statements && count === 1) sql = reader.inside(readText);
     else reader.skip(tag);
   }
   return { sql, count };
+}
+
+/** Splits an encoded batch into the text of its first statement and the bytes after it; null if it has no statement. */
+export function splitBatch(
+  batch: Uint8Array,
+): { readonly sql: Uint8Array; readonly rest: Uint8Array } | null {
+  const reader = new MessageReader(batch);
+  if (reader.tag() !== BATCH.statements) return null;
+  reader.enter();
+  if (reader.tag() !== STATEMENT.sql) return null;
+  return { sql: reader.bytes(), rest: batch.subarray(reader.pos) };
 }
 
 function writeStatement(statement: Statement, limits: Limits): void {
@@ -122,21 +135,27 @@ function writeStatement(statement: Statement, limits: Limits): void {
   if (sql.length > limits.statementBytes || sql.length * 3 > limits.statementBytes) {
     checkStatementText(sql, limits.statementBytes);
   }
-  writer.string(1, sql);
+  writer.uint32(STATEMENT.sql).string(sql);
   if (args !== undefined) writeArgs(args, limits.valueBytes);
 }
 
 function writeArgs(args: Args, valueBytesMax: number): void {
   if (isPositional(args)) {
     for (let i = 0; i < args.length; i++) {
-      writeBindValue(writer, 2, args[i] as BindValue, i + 1, valueBytesMax);
+      writeBindValue(writer, STATEMENT.args, args[i] as BindValue, i + 1, valueBytesMax);
     }
     return;
   }
   for (const name of Object.keys(args)) {
-    const begin = writer.beginMessage(3);
-    writer.string(1, name);
-    writeBindValue(writer, 2, args[name] as BindValue, name, valueBytesMax);
+    const begin = writer.beginMessage(STATEMENT.named);
+    writer.uint32(STATEMENT_NAMED_ENTRY.key).string(name);
+    writeBindValue(
+      writer,
+      STATEMENT_NAMED_ENTRY.value,
+      args[name] as BindValue,
+      name,
+      valueBytesMax,
+    );
     writer.endMessage(begin);
   }
 }
@@ -169,7 +188,7 @@ function tooMany(count: number, countMax: number): BalsaError {
 function readText(reader: MessageReader): string {
   let sql = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) sql = reader.knownString(texts);
+    if (tag === STATEMENT.sql) sql = reader.knownString(texts);
     else reader.skip(tag);
   }
   return sql;
@@ -180,9 +199,9 @@ function readStatement(reader: MessageReader): BoundStatement {
   const positional: SqliteValue[] = [];
   let named: { [name: string]: SqliteValue } | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) sql = reader.knownString(texts);
-    else if (tag === 18) positional.push(readSqliteValue(reader));
-    else if (tag === 26) {
+    if (tag === STATEMENT.sql) sql = reader.knownString(texts);
+    else if (tag === STATEMENT.args) positional.push(readSqliteValue(reader));
+    else if (tag === STATEMENT.named) {
       // No prototype: a parameter may be called "constructor".
       named ??= Object.create(null) as { [name: string]: SqliteValue };
       readNamed(reader, named);
@@ -200,8 +219,8 @@ function readNamed(reader: MessageReader, named: { [name: string]: SqliteValue }
   let name = "";
   let value: SqliteValue = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 10) name = reader.string();
-    else if (tag === 18) value = readSqliteValue(reader);
+    if (tag === STATEMENT_NAMED_ENTRY.key) name = reader.string();
+    else if (tag === STATEMENT_NAMED_ENTRY.value) value = readSqliteValue(reader);
     else reader.skip(tag);
   }
   reader.leave(outer);

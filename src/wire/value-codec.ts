@@ -6,23 +6,18 @@
 import { Buffer } from "node:buffer";
 import { BalsaError } from "../sql/errors.ts";
 import type { BindValue, IntegerMode, Value } from "../sql/value.ts";
+import { VALUE } from "./generated/tags.ts";
 import type { MessageReader } from "./message-reader.ts";
 import type { MessageWriter } from "./message-writer.ts";
 
 /** A value of better-sqlite3 with safe integers on: bigint is INTEGER, number is REAL. */
 export type SqliteValue = null | bigint | number | string | Uint8Array;
 
+// Local constants are faster than properties of an import, and each value needs them.
+const { integer: INTEGER, real: REAL, text: TEXT, blob: BLOB } = VALUE;
+
 const INT64_MIN = -(2n ** 63n);
 const INT64_MAX = 2n ** 63n - 1n;
-
-const INTEGER = 1;
-const REAL = 2;
-const TEXT = 3;
-const BLOB = 4;
-const INTEGER_TAG = 8;
-const REAL_TAG = 17;
-const TEXT_TAG = 26;
-const BLOB_TAG = 34;
 
 /**
  * Writes a parameter. An integral number becomes an INTEGER, any other a REAL (also −0 and ±Infinity); NaN becomes
@@ -30,29 +25,29 @@ const BLOB_TAG = 34;
  */
 export function writeBindValue(
   writer: MessageWriter,
-  field: number,
+  tag: number,
   value: BindValue,
   name: string | number,
   valueBytesMax: number,
 ): void {
-  const begin = writer.beginMessage(field);
+  const begin = writer.beginMessage(tag);
   const before = writer.length;
   switch (typeof value) {
     case "number":
-      if (Number.isSafeInteger(value) && !Object.is(value, -0)) writer.int64(INTEGER, value);
+      if (Number.isSafeInteger(value) && !Object.is(value, -0)) writer.uint32(INTEGER).int64(value);
       else if (!Number.isNaN(value)) writeNumber(writer, value);
       break;
     case "string":
-      writer.string(TEXT, value);
+      writer.uint32(TEXT).string(value);
       break;
     case "bigint":
       if (value < INT64_MIN || value > INT64_MAX) {
         throw invalid(name, "is a bigint beyond 64 bits; store it as text");
       }
-      writer.int64(INTEGER, value);
+      writer.uint32(INTEGER).int64(value);
       break;
     case "boolean":
-      writer.int64(INTEGER, value ? 1 : 0);
+      writer.uint32(INTEGER).int64(value ? 1 : 0);
       break;
     case "object":
       if (value !== null) writeObject(writer, value, name);
@@ -70,18 +65,18 @@ export function writeBindValue(
 /** An integral number beyond 2^53 is an INTEGER if it fits into 64 bits, else a REAL. */
 function writeNumber(writer: MessageWriter, value: number): void {
   if (Number.isInteger(value) && Math.abs(value) < 2 ** 63 && value !== 0) {
-    writer.int64(INTEGER, BigInt(value));
+    writer.uint32(INTEGER).int64(BigInt(value));
   } else {
-    writer.double(REAL, value);
+    writer.uint32(REAL).double(value);
   }
 }
 
 function writeObject(writer: MessageWriter, value: object, name: string | number): void {
   if (value instanceof Uint8Array) {
-    writer.bytes(BLOB, value);
+    writer.uint32(BLOB).bytes(value);
   } else if (value instanceof Date) {
     if (Number.isNaN(value.getTime())) throw invalid(name, "is an invalid Date");
-    writer.string(TEXT, value.toISOString());
+    writer.uint32(TEXT).string(value.toISOString());
   } else {
     const kind = value.constructor?.name ?? "object";
     throw invalid(name, `is of an unsupported type (${kind}); serialize it first`);
@@ -106,12 +101,12 @@ export function checkSize(bytes: number, bytesMax: number, name: string | number
 }
 
 /** Writes what SQLite gave. */
-export function writeSqliteValue(writer: MessageWriter, field: number, value: SqliteValue): void {
-  const begin = writer.beginMessage(field);
-  if (typeof value === "string") writer.string(TEXT, value);
-  else if (typeof value === "bigint") writer.int64(INTEGER, value);
-  else if (typeof value === "number") writer.double(REAL, value);
-  else if (value !== null) writer.bytes(BLOB, value);
+export function writeSqliteValue(writer: MessageWriter, tag: number, value: SqliteValue): void {
+  const begin = writer.beginMessage(tag);
+  if (typeof value === "string") writer.uint32(TEXT).string(value);
+  else if (typeof value === "bigint") writer.uint32(INTEGER).int64(value);
+  else if (typeof value === "number") writer.uint32(REAL).double(value);
+  else if (value !== null) writer.uint32(BLOB).bytes(value);
   writer.endMessage(begin);
 }
 
@@ -120,10 +115,10 @@ export function readSqliteValue(reader: MessageReader): SqliteValue {
   const outer = reader.enter();
   let value: SqliteValue = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === INTEGER_TAG) value = reader.bigint64();
-    else if (tag === TEXT_TAG) value = reader.string();
-    else if (tag === REAL_TAG) value = reader.double();
-    else if (tag === BLOB_TAG) value = reader.bytes();
+    if (tag === INTEGER) value = reader.bigint64();
+    else if (tag === TEXT) value = reader.string();
+    else if (tag === REAL) value = reader.double();
+    else if (tag === BLOB) value = reader.bytes();
     else reader.skip(tag);
   }
   reader.leave(outer);
@@ -135,10 +130,10 @@ export function readValue(reader: MessageReader, integers: IntegerMode): Value {
   const outer = reader.enter();
   let value: Value = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === INTEGER_TAG) value = toInteger(reader.int64(), integers);
-    else if (tag === TEXT_TAG) value = reader.string();
-    else if (tag === REAL_TAG) value = reader.double();
-    else if (tag === BLOB_TAG) value = copyBlob(reader.bytes());
+    if (tag === INTEGER) value = toInteger(reader.int64(), integers);
+    else if (tag === TEXT) value = reader.string();
+    else if (tag === REAL) value = reader.double();
+    else if (tag === BLOB) value = copyBlob(reader.bytes());
     else reader.skip(tag);
   }
   reader.leave(outer);

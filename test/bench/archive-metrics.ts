@@ -112,7 +112,7 @@ class ArchiveWriter {
 async function fillArchive(dir: string, mib: number): Promise<number> {
   const writer = new ArchiveWriter(dir, new Archive(new DirectoryStore(dir), CLUSTER));
   const write = (sql: string, args: (number | string)[] = []) =>
-    writer.write({ kind: "batch", batch: encodeBatch([{ sql, args }]), keysOff: false });
+    writer.write({ kind: "batch", batch: encodeBatch([{ sql, args }]) });
   try {
     await writer.write({ kind: "openSession" });
     await write("CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)");

@@ -14,10 +14,10 @@ import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { Message } from "../../src/raft/message.ts";
 import type { WriteAction } from "../../src/sql/write-action.ts";
+import type { Request } from "../../src/wire/generated/messages.ts";
 import { decodePeerFrame, encodeRaftFrames } from "../../src/wire/peer-codec.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
 import {
-  type ClientRequest,
   decodeClientFrame,
   decodeServerFrame,
   encodeClientFrame,
@@ -73,7 +73,7 @@ function writer(path: string): Uint8Array[] {
     if (core.walSize().uncopied > WAL_BYTES_MAX) core.checkpoint();
   };
   execute({ kind: "openSession" });
-  const write = (batch: Uint8Array) => execute({ kind: "batch", batch, keysOff: false });
+  const write = (batch: Uint8Array) => execute({ kind: "batch", batch });
   write(encodeBatch([{ sql: "CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)" }]));
   const batches = Array.from({ length: 2 * WRITES }, (_, at) => {
     return encodeBatch([{ sql: INSERT, args: [at + 1, TEXT] }]);
@@ -123,7 +123,7 @@ function reader(path: string): void {
 }
 
 function codecs(payloads: readonly Uint8Array[]): void {
-  const requests = (): ClientRequest[] =>
+  const requests = (): Request[] =>
     Array.from({ length: GROUP }, (_, id) => {
       const batch = encodeBatch([{ sql: INSERT, args: [id, TEXT] }]);
       return {

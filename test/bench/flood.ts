@@ -2,11 +2,8 @@
 
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from "node:http2";
 import { Client, type ClientDuplexStream, credentials, Metadata } from "@grpc/grpc-js";
-import {
-  type ClientRequest,
-  decodeServerFrame,
-  encodeClientFrame,
-} from "../../src/wire/sql-codec.ts";
+import type { Request } from "../../src/wire/generated/messages.ts";
+import { decodeServerFrame, encodeClientFrame } from "../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { type Bed, INSERT, TEXT } from "./bed.ts";
 
@@ -128,7 +125,7 @@ export class UnreadStream {
   }
 }
 
-function insertion(id: number, key: number, noForward: boolean): ClientRequest {
+function insertion(id: number, key: number, noForward: boolean): Request {
   const batch = encodeBatch([{ sql: INSERT, args: [key, TEXT] }]);
   const numbers = {
     session: 0,

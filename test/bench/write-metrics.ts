@@ -2,7 +2,7 @@
 
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import type { Database } from "../../src/client/index.ts";
-import { decodeExecuteResponse, encodeExecuteRequest } from "../../src/wire/sql-codec.ts";
+import { ExecuteRequestCodec, ExecuteResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { type Bed, INSERT, TEXT } from "./bed.ts";
 import { closedLoop, windows } from "./measure.ts";
@@ -88,7 +88,13 @@ export async function unaryWrite(bed: Bed): Promise<void> {
     return new Promise<void>((resolve, reject) => {
       const done = (error: ServiceError | null) => (error === null ? resolve() : reject(error));
       const path = "/balsa.v1.Sql/Execute";
-      client.makeUnaryRequest(path, encodeExecuteRequest, decodeExecuteResponse, request, done);
+      client.makeUnaryRequest(
+        path,
+        ExecuteRequestCodec.encode,
+        ExecuteResponseCodec.decode,
+        request,
+        done,
+      );
     });
   };
   try {

@@ -37,7 +37,7 @@ const INSERT = {
 };
 
 function batch(bytes: Uint8Array): LoggedAction {
-  return { kind: "batch", batch: bytes, keysOff: false, failed: [] };
+  return { kind: "batch", batch: bytes, failed: [] };
 }
 
 const PAYLOADS: readonly [Entry["kind"], Uint8Array][] = [

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { formatJson, machineText } from "../../src/cli/commands/status.ts";
 import type { ClusterStatus, NodeStatus } from "../../src/client/index.ts";
-import { LAG_NEVER } from "../../src/wire/cluster-codec.ts";
+import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
 /** `versions`: for each node its own one, and the cluster's as far as it has applied it. */
 function clusterOf(

@@ -8,8 +8,8 @@ import { Readable } from "node:stream";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { cut } from "../../src/client/blob/blob-source.ts";
 import { type BlobSource, connect, type Database } from "../../src/client/index.ts";
+import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, RowChunkWriter } from "../../src/wire/result-codec.ts";
-import type { ClientRequest } from "../../src/wire/sql-codec.ts";
 import { decodeBatch, decodeStatement } from "../../src/wire/statement-codec.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { FakeCluster, type FakeStream, until } from "./fake-cluster.ts";
@@ -95,13 +95,13 @@ describe("an upload", () => {
     cluster.stop();
   });
 
-  const sqlOf = ({ body }: ClientRequest): string[] =>
+  const sqlOf = ({ body }: Request): string[] =>
     body.kind === "execute" ? decodeBatch(body.batch).statements.map(({ sql }) => sql) : [];
-  const isPublish = (request: ClientRequest) =>
+  const isPublish = (request: Request) =>
     sqlOf(request).some((sql) => sql.startsWith("INSERT INTO db_blob("));
-  const isDiscard = (request: ClientRequest) =>
+  const isDiscard = (request: Request) =>
     sqlOf(request).some((sql) => /SET state = 'removed', keep_until = 0/.test(sql));
-  const isChunk = (request: ClientRequest) =>
+  const isChunk = (request: Request) =>
     sqlOf(request).some((sql) => sql.startsWith("INSERT INTO db_blob_chunk"));
   const received = () => cluster.node(0).received;
 

@@ -60,19 +60,3 @@ test.each([
 test("docs/API.md names the banner that a bundle of modules needs", () => {
   expect(readFileSync(join(ROOT, "docs/API.md"), "utf8")).toContain(BANNER);
 });
-
-test("the client has the messages of cluster.proto: `vitest -u` copies a changed one", async () => {
-  const text = readFileSync(join(ROOT, "proto/balsa/v1/cluster.proto"), "utf8");
-  const source = readFileSync(join(ROOT, "src/wire/cluster-proto.ts"), "utf8");
-  const head = source.slice(0, source.indexOf("`") + 1);
-  await expect(`${head}${compact(text)}\`;\n`).toMatchFileSnapshot(
-    "../../src/wire/cluster-proto.ts",
-  );
-});
-
-/** Without comments and services, each message in as few lines as it fits. */
-function compact(proto: string): string {
-  const bare = proto.replaceAll(/ *\/\/.*/g, "").replace(/^service [^}]*\}/m, "");
-  const messages = bare.split(/\n(?=\w)/).map((message) => message.trim().replaceAll(/\s+/g, " "));
-  return messages.map((message) => message.replaceAll(/(.{60,110};) (?!\})/g, "$1\n  ")).join("\n");
-}

@@ -14,10 +14,10 @@ import {
   type sendUnaryData,
 } from "@grpc/grpc-js";
 import type { BalsaCode, Facts, Outcome } from "../../src/sql/errors.ts";
-import { encodeStatusResponse, type StatusResponse } from "../../src/wire/cluster-codec.ts";
+import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
+import type { Request, StatusResponse } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
 import {
-  type ClientRequest,
   decodeClientFrame,
   encodeServerFrame,
   type ResponseBody,
@@ -30,10 +30,7 @@ import {
 import { CLUSTER_ID_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 
-export type Body<K extends ClientRequest["body"]["kind"]> = Extract<
-  ClientRequest["body"],
-  { kind: K }
->;
+export type Body<K extends Request["body"]["kind"]> = Extract<Request["body"], { kind: K }>;
 
 /** One stream of one client, as a test sees it. */
 export class FakeStream {
@@ -74,7 +71,7 @@ export class FakeStream {
 }
 
 /** Answers the request, or returns false to leave it to the cluster's ordinary behaviour. */
-export type Script = (request: ClientRequest, stream: FakeStream) => boolean;
+export type Script = (request: Request, stream: FakeStream) => boolean;
 
 export class FakeNode {
   readonly id: number;
@@ -82,7 +79,7 @@ export class FakeNode {
   #server: Server | null = null;
   port = 0;
   /** All received requests, in order. */
-  readonly received: ClientRequest[] = [];
+  readonly received: Request[] = [];
   readonly streams = new Set<FakeStream>();
   statusAsked = 0;
   /** Accepts all requests and answers none. */
@@ -102,7 +99,7 @@ export class FakeNode {
     return `127.0.0.1:${this.port}`;
   }
 
-  of<K extends ClientRequest["body"]["kind"]>(kind: K): Body<K>[] {
+  of<K extends Request["body"]["kind"]>(kind: K): Body<K>[] {
     const bodies = this.received.map((request) => request.body);
     return bodies.filter((body): body is Body<K> => body.kind === kind);
   }
@@ -134,7 +131,7 @@ export class FakeNode {
         Connect: (stream: ServerDuplexStream<Buffer, Buffer>) => this.#onStream(stream),
         Status: (_call: ServerUnaryCall<Buffer, Buffer>, answer: sendUnaryData<Buffer>) => {
           this.statusAsked += 1;
-          if (!this.isFrozen) answer(null, Buffer.from(encodeStatusResponse(this.#status())));
+          if (!this.isFrozen) answer(null, StatusResponseCodec.encode(this.#status()));
         },
       },
     );
@@ -262,7 +259,7 @@ export class FakeCluster {
     for (const node of this.nodes) node.kill();
   }
 
-  serve({ id, body }: ClientRequest, stream: FakeStream): void {
+  serve({ id, body }: Request, stream: FakeStream): void {
     const mayForward = body.kind === "execute" || body.kind === "openSession";
     if (mayForward && stream.node !== this.leader && body.noForward) {
       if (this.leader === null) stream.fail(id, "NO_LEADER");
@@ -292,7 +289,7 @@ export class FakeCluster {
     const before = session.get(body.sequence);
     if (before !== undefined) return before;
     this.index += 1;
-    if (body.settle === true) {
+    if (body.resolveTransaction === true) {
       const notApplied = { result: Buffer.from(NOT_APPLIED), index: this.index };
       session.set(body.sequence, notApplied);
       return notApplied;
@@ -338,7 +335,7 @@ export class FakeCluster {
     }
   }
 
-  #control(id: number, body: ClientRequest["body"], stream: FakeStream): void {
+  #control(id: number, body: Request["body"], stream: FakeStream): void {
     const key = `${stream.node.id}/${id}`;
     const query = this.queries.get(key);
     if (body.kind === "cancel") this.queries.delete(key);

@@ -101,7 +101,7 @@ test.each([
   for (const node of cluster.nodes) {
     node.script = (request, stream) => {
       const { id, body } = request;
-      if (body.kind !== "execute" || body.settle !== true)
+      if (body.kind !== "execute" || body.resolveTransaction !== true)
         return cluster.serveTransactions(request, stream);
       settled.push(body.sequence);
       stream.send(id, { kind: "execute", result: outcome, index: 9 });

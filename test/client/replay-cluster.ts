@@ -1,9 +1,9 @@
 /** A fake cluster that serves transactions with and without `retries`, as nodes without conflicts do. */
 
 import type { Transaction } from "../../src/client/index.ts";
-import { decodeReplay, encodeReplayResult, type Replay } from "../../src/wire/replay-codec.ts";
+import type { Replay, Request } from "../../src/wire/generated/messages.ts";
+import { decodeReplay, encodeReplayResult } from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter } from "../../src/wire/result-codec.ts";
-import type { ClientRequest } from "../../src/wire/sql-codec.ts";
 import { FakeCluster, type FakeStream, type Script } from "./fake-cluster.ts";
 
 export const CONFLICT = { facts: { reason: "conflict" } };
@@ -28,7 +28,7 @@ export class ReplayCluster extends FakeCluster {
     return this.nodes.flatMap((node) => node.of("begin")).length;
   }
 
-  readonly serveTransactions: Script = ({ id, body }: ClientRequest, stream) => {
+  readonly serveTransactions: Script = ({ id, body }: Request, stream) => {
     if (body.kind === "begin") {
       stream.send(id, {
         kind: "begin",

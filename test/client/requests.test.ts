@@ -2,8 +2,8 @@
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { BalsaError, connect, type Database } from "../../src/client/index.ts";
-import { LAG_NEVER } from "../../src/wire/cluster-codec.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
+import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;

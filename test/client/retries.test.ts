@@ -207,7 +207,7 @@ describe("a repeated write that SQLite refuses", () => {
   const refuseSecond = (arriveLate: (first: Body<"execute">) => void): Script => {
     const attempts: Body<"execute">[] = [];
     return ({ id, body }, stream) => {
-      if (body.kind !== "execute" || body.settle === true) return false;
+      if (body.kind !== "execute" || body.resolveTransaction === true) return false;
       attempts.push(body);
       const [first] = attempts;
       if (first === undefined || attempts.length > 2) return false;
@@ -226,7 +226,7 @@ describe("a repeated write that SQLite refuses", () => {
     const error = { name: "SqlError", code: "SQLITE_CONSTRAINT_UNIQUE" };
     await expect(insert(1)).rejects.toMatchObject(error);
     const [, first, , settle] = leader.of("execute");
-    expect(settle).toMatchObject({ settle: true, sequence: first?.sequence });
+    expect(settle).toMatchObject({ resolveTransaction: true, sequence: first?.sequence });
     const late = cluster.apply(first as Body<"execute">);
     expect(late?.result).toEqual(Buffer.from(NOT_APPLIED));
     expect(cluster.executed).toHaveLength(1);
@@ -243,7 +243,7 @@ describe("a repeated write that SQLite refuses", () => {
     await insert(0);
     const refuse = refuseSecond(() => {});
     leader.script = (request, stream) => {
-      const isSettle = request.body.kind === "execute" && request.body.settle === true;
+      const isSettle = request.body.kind === "execute" && request.body.resolveTransaction === true;
       return isSettle || refuse(request, stream);
     };
     const late = insert(1, db.with({ deadlineMs: 400 }));

@@ -3,8 +3,8 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { WINDOW } from "../../src/client/session.ts";
+import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED } from "../../src/wire/result-codec.ts";
-import type { ClientRequest } from "../../src/wire/sql-codec.ts";
 import { FakeCluster, type FakeNode, type FakeStream, type Script, until } from "./fake-cluster.ts";
 
 const EMPTY = Buffer.alloc(0);
@@ -46,12 +46,12 @@ const serve: Script = ({ id, body }, stream) => {
 };
 
 /** As `serve`, but for what the test does itself. */
-function but(own: (request: ClientRequest, stream: FakeStream) => boolean): Script {
+function but(own: (request: Request, stream: FakeStream) => boolean): Script {
   return (request, stream) => own(request, stream) || serve(request, stream);
 }
 
-const isCommit = ({ body }: ClientRequest) => body.kind === "step" && body.step === "commit";
-const isSettle = ({ body }: ClientRequest) => body.kind === "execute" && body.settle === true;
+const isCommit = ({ body }: Request) => body.kind === "step" && body.step === "commit";
+const isSettle = ({ body }: Request) => body.kind === "execute" && body.resolveTransaction === true;
 const steps = () => cluster.nodes.flatMap((node) => node.of("step").map(({ step }) => step));
 const settles = () => cluster.nodes.flatMap((node) => node.received.filter(isSettle));
 const insert = (tx: Transaction) => tx.prepare("INSERT INTO t VALUES (?)").run(1);

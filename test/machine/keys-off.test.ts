@@ -2,8 +2,9 @@
 
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
+import { decodeCommand } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
-import { actionOf, failureOf, TestLeader } from "./support/machine-harness.ts";
+import { failureOf, TestLeader } from "./support/machine-harness.ts";
 
 const REBUILD = `
   CREATE TABLE new_box (id INTEGER PRIMARY KEY, kind TEXT DEFAULT 'b');
@@ -134,9 +135,7 @@ describe("a transaction that begins without foreign keys", () => {
   function begun(): TestLeader {
     const leader = boxes();
     leader.commit();
-    expect(leader.transact({ kind: "begin", batch: new Uint8Array(0), keysOff: true }).kind).toBe(
-      "answer",
-    );
+    expect(leader.transact("begin", { writeOptions: { foreignKeys: false } }).kind).toBe("answer");
     return leader;
   }
 
@@ -185,7 +184,7 @@ test("a duplicate of a request without foreign keys takes effect once", () => {
   const request = { session, sequence: 1 };
   const first = leader.script(`${OFF}; INSERT INTO box (id) VALUES (3); ${ON}`, request);
   expect(first.kind).toBe("proposal");
-  expect(actionOf(leader.log.at(-1), "batch").keysOff).toBe(true);
+  expect(decodeCommand(leader.log.at(-1)!.payload).writeOptions).toEqual({ foreignKeys: false });
   const again = leader.script(`${OFF}; INSERT INTO box (id) VALUES (3); ${ON}`, request);
   expect(again).toMatchObject({ kind: "answer" });
   expect(leader.all("SELECT count(*) AS n FROM box")).toEqual([{ n: 3 }]);

@@ -63,12 +63,12 @@ describe("a leader that is lost during a write", () => {
       return leader.transact("commit");
     };
     const { next } = fail(at, hasEntry, write);
-    const settled = next.transact("resolve", request);
+    const settled = next.transact("resolveTransaction", request);
     expect(settled.kind).toBe(hasEntry ? "answer" : "proposal");
     const result = settled.kind === "answer" || settled.kind === "proposal" ? settled.result : null;
     expect(Buffer.from(result ?? [])).toEqual(Buffer.from(hasEntry ? [] : NOT_APPLIED));
     // Later requests and a late commit get the same answer.
-    const again = next.transact("resolve", request);
+    const again = next.transact("resolveTransaction", request);
     expect(again.kind === "answer" && Buffer.from(again.result)).toEqual(Buffer.from(result ?? []));
     expect(next.transact("begin", request).kind).toBe("failure");
     expect(next.all("SELECT count(*) AS n FROM a")).toEqual([{ n: hasEntry ? 1 : 0 }]);

@@ -8,12 +8,8 @@ import { BalsaError, toError } from "../../src/sql/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 import type { StatementResult } from "../../src/sql/result.ts";
 import type { BindValue } from "../../src/sql/value.ts";
-import {
-  decodeReplay,
-  decodeReplayResult,
-  encodeReplay,
-  type ReplayStep,
-} from "../../src/wire/replay-codec.ts";
+import type { ReplayStep } from "../../src/wire/generated/messages.ts";
+import { decodeReplay, decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";

@@ -305,7 +305,7 @@ describe("exactly once", () => {
     const index = leader.log.length;
     leader.commit();
     const answer = { kind: "answer", result: Buffer.alloc(0), index };
-    expect(leader.transact("resolve", request)).toMatchObject(answer);
+    expect(leader.transact("resolveTransaction", request)).toMatchObject(answer);
     expect(failureOf(leader.transact("begin", request)).code).toBe("SEQUENCE_EXPIRED");
     expectAgreement(leader);
   });
@@ -314,9 +314,9 @@ describe("exactly once", () => {
     const leader = leaderWith();
     const session = leader.openSession();
     const request = { session, sequence: 1 };
-    const asked = leader.transact("resolve", request);
+    const asked = leader.transact("resolveTransaction", request);
     expect(asked).toMatchObject({ kind: "proposal", result: NOT_APPLIED });
-    const again = leader.transact("resolve", request);
+    const again = leader.transact("resolveTransaction", request);
     expect(again.kind === "answer" && Buffer.from(again.result)).toEqual(Buffer.from(NOT_APPLIED));
     expect(leader.transact("begin", request).kind).toBe("failure");
     expectAgreement(leader);
@@ -326,7 +326,7 @@ describe("exactly once", () => {
     const leader = leaderWith();
     const failure = failureOf(leader.transact("begin", { session: 9, sequence: 1 }));
     expect(failure.code).toBe("SESSION_EXPIRED");
-    expect(failureOf(leader.transact("resolve", { session: 9, sequence: 1 })).code).toBe(
+    expect(failureOf(leader.transact("resolveTransaction", { session: 9, sequence: 1 })).code).toBe(
       "SESSION_EXPIRED",
     );
   });
@@ -342,11 +342,12 @@ test("a follower reports a transaction if one of its steps has another result", 
   const command = decodeCommand(entry?.payload ?? new Uint8Array());
   const action = actionOf(entry, "transaction");
   const steps = action.steps;
+  const empty = { batch: new Uint8Array(0), statement: 0, failed: "" };
   const others = [
     steps.map((step) => (step.kind === "run" ? { ...step, failed: "" } : step)),
     steps.map((step) => (step.kind === "run" ? { ...step, failed: "SQLITE_ERROR" } : step)),
     steps.slice(0, 1),
-    [{ kind: "savepoint" as const }, ...steps, { kind: "release" as const }],
+    [{ ...empty, kind: "savepoint" as const }, ...steps, { ...empty, kind: "release" as const }],
   ];
   for (const other of others) {
     const core = openCore({ path: freshPath() });

@@ -5,10 +5,10 @@ import { contentCodec } from "../../src/machine/state-machine/majority-verdict.t
 import { ContentCheck } from "../../src/node/repair/content-check.ts";
 import type { BeginSink } from "../../src/ports/node-service.ts";
 import type { DigestEvents } from "../../src/ports/snapshot.ts";
-import type { PeerFinding } from "../../src/ports/transport.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type Entry, votersOnly } from "../../src/raft/entry.ts";
 import { failure } from "../../src/sql/errors.ts";
+import type { Finding } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
 const HOUR_MS = 3_600_000;
@@ -22,7 +22,7 @@ const beginning = (index: number): Entry => ({ ...write(index), payload: BEGINNI
 let clock: Clock;
 let events: string[];
 let proposed: Uint8Array[];
-let sent: { readonly to: number; readonly finding: PeerFinding }[];
+let sent: { readonly to: number; readonly finding: Finding }[];
 let reading: DigestEvents | null;
 let transaction: BeginSink | null;
 let role: RaftStatus["role"];

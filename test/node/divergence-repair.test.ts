@@ -5,9 +5,9 @@ import { verdictCodec } from "../../src/machine/state-machine/majority-verdict.t
 import { DivergenceRepair } from "../../src/node/repair/divergence-repair.ts";
 import { countVotes } from "../../src/node/repair/divergence-vote.ts";
 import type { Verdict } from "../../src/ports/machine.ts";
-import type { PeerFinding } from "../../src/ports/transport.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type Entry, votersOnly } from "../../src/raft/entry.ts";
+import type { Finding } from "../../src/wire/generated/messages.ts";
 import { Clock, EMPTY_STATE, FakeLog, silent } from "./fakes.ts";
 
 const AT = { index: 5, term: 1 };
@@ -43,7 +43,7 @@ describe("a node whose effects differ", () => {
   let clock: Clock;
   let log: FakeLog;
   let calls: string[];
-  let sent: { readonly to: number; readonly finding: PeerFinding }[];
+  let sent: { readonly to: number; readonly finding: Finding }[];
   let proposed: Uint8Array[];
   let settled: Verdict[];
   let unavailable: string;
@@ -103,7 +103,7 @@ describe("a node whose effects differ", () => {
     repair.opened(EMPTY_STATE);
   }
 
-  function respond(from: number, kind: PeerFinding["kind"], digest = 0): void {
+  function respond(from: number, kind: Finding["kind"], digest = 0): void {
     repair.received(from, { ...AT, kind, digest, detail: "", asks: false });
   }
 

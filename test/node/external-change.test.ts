@@ -6,10 +6,10 @@ import { CHANGED, DivergenceRepair } from "../../src/node/repair/divergence-repa
 import { checkFileAtStart } from "../../src/node/repair/external-change-at-start.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import type { FileCheck } from "../../src/ports/machine.ts";
-import type { PeerFinding } from "../../src/ports/transport.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type EntryId, votersOnly } from "../../src/raft/entry.ts";
 import { failure } from "../../src/sql/errors.ts";
+import type { Finding } from "../../src/wire/generated/messages.ts";
 import { Clock, EMPTY_STATE, FakeLog, FakeMachine, makeDriver, request, silent } from "./fakes.ts";
 
 const WHAT = "somebody wrote to it";
@@ -17,7 +17,7 @@ const WHAT = "somebody wrote to it";
 describe("a node whose file was changed", () => {
   let clock: Clock;
   let calls: string[];
-  let sent: { readonly to: number; readonly finding: PeerFinding }[];
+  let sent: { readonly to: number; readonly finding: Finding }[];
   let unavailable: string;
   let status: RaftStatus;
   let repair: DivergenceRepair;
@@ -59,7 +59,7 @@ describe("a node whose file was changed", () => {
     });
   }
 
-  function respond(from: number, kind: PeerFinding["kind"], detail = ""): void {
+  function respond(from: number, kind: Finding["kind"], detail = ""): void {
     repair.received(from, { index: 4, term: 1, kind, digest: 0, detail, asks: false });
   }
 

@@ -203,7 +203,7 @@ export interface TestRequest {
 }
 
 let ids = 0;
-const BATCH: WriteAction = { kind: "batch", batch: Uint8Array.of(1), keysOff: false };
+const BATCH: WriteAction = { kind: "batch", batch: Uint8Array.of(1) };
 
 export function request(deadlineAtMs = 1_000_000, action: WriteAction = BATCH): TestRequest {
   ids += 1;

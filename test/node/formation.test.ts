@@ -1,8 +1,9 @@
 import { beforeEach, describe, expect, it } from "vitest";
 import { Formation } from "../../src/node/membership/formation.ts";
 import type { Identity } from "../../src/ports/log.ts";
-import type { FormAnswer, FormRequest } from "../../src/ports/transport.ts";
+import type { FormRequest } from "../../src/ports/transport.ts";
 import type { NodeId } from "../../src/raft/entry.ts";
+import type { FormResult } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
 const MEMBERS = [1, 2, 3];
@@ -64,7 +65,7 @@ describe("forming a cluster", () => {
         sendForm: (to, request: FormRequest) => {
           if (!drop("form", id, to)) later(to, (target) => target.form(id, request));
         },
-        sendFormResult: (to, answer: FormAnswer) => {
+        sendFormResult: (to, answer: FormResult) => {
           if (!drop("result", id, to)) later(to, (target) => target.formResult(id, answer));
         },
       },
@@ -344,7 +345,7 @@ describe("forming a cluster", () => {
         expect(odd.unavailable).toMatch(/balsa import from the same file, or none was/);
         // Also when a node proposes it.
         const request = { clusterId: "c".repeat(32), phase: "forming", members: MEMBERS } as const;
-        odd.formation.form(1, { ...request, admission: null });
+        odd.formation.form(1, request);
         clock.advance(1_000);
         expect(odd.identity.phase).toBe("blank");
       },

@@ -4,7 +4,6 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { Membership } from "../../src/node/membership/membership.ts";
 import { PeerDirectory } from "../../src/node/membership/peer-directory.ts";
 import type { Identity, Phase } from "../../src/ports/log.ts";
-import type { ChangeCall, MemberStep } from "../../src/ports/node-service.ts";
 import type { FormRequest, PeerHello } from "../../src/ports/transport.ts";
 import type { ProposalResult, RaftStatus } from "../../src/raft/effect.ts";
 import { type Configuration, type MemberRecord, votersOnly } from "../../src/raft/entry.ts";
@@ -16,6 +15,7 @@ import {
 import type { ProgressView } from "../../src/raft/progress.ts";
 import type { Failure } from "../../src/sql/errors.ts";
 import { failure } from "../../src/sql/errors.ts";
+import type { ChangeMembersRequest, MemberStep } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
 const CLUSTER = "c".repeat(32);
@@ -312,12 +312,12 @@ describe("a change that an operator asks for", () => {
     outcome = null;
   });
 
-  function ask(step: Partial<MemberStep>[], changes: Partial<ChangeCall> = {}): void {
+  function ask(step: Partial<MemberStep>[], changes: Partial<ChangeMembersRequest> = {}): void {
     const all = step.map((one) => {
-      return { kind: "add" as const, id: 4, address: "h4:1", isLearner: false, ...one };
+      return { kind: "add" as const, id: 4, address: "h4:1", learner: false, ...one };
     });
     membership.change(
-      { steps: all, expected: null, timeoutMs: 5_000, ...changes },
+      { steps: all, timeoutMs: 5_000, ...changes },
       {
         done: (index) => {
           outcome = index;
@@ -346,7 +346,7 @@ describe("a change that an operator asks for", () => {
   });
 
   test("a node added as a permanent learner gets no vote", () => {
-    ask([{ isLearner: true }]);
+    ask([{ learner: true }]);
     sendHello(4, "blank");
     membership.sweep();
     commit();
@@ -418,7 +418,7 @@ describe("a change that an operator asks for", () => {
   });
 
   test("C8: a learner that has not caught up gets no vote", () => {
-    ask([{ isLearner: true }]);
+    ask([{ learner: true }]);
     sendHello(4, "blank");
     membership.sweep();
     commit();

@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it } from "vitest";
 import { ReadGate, type Waiter } from "../../src/node/read/read-gate.ts";
-import type { QueryCall } from "../../src/ports/node-service.ts";
 import type { Failure } from "../../src/sql/errors.ts";
 import { failure } from "../../src/sql/errors.ts";
 import type { Consistency } from "../../src/sql/statement.ts";
+import type { QueryRequest } from "../../src/wire/generated/messages.ts";
 import { Clock } from "./fakes.ts";
 
 interface TestWaiter extends Waiter {
@@ -27,7 +27,7 @@ function waiter(deadlineAtMs = 1_000_000): TestWaiter {
   return waiting;
 }
 
-function read(consistency: Consistency, more: Partial<QueryCall> = {}): QueryCall {
+function read(consistency: Consistency, more: Partial<QueryRequest> = {}): QueryRequest {
   return {
     statement: new Uint8Array(0),
     consistency,

@@ -116,7 +116,6 @@ describe("an interactive transaction", () => {
         ...reading,
         batch: NOTHING,
         maxStalenessMs: 0,
-        keysOff: false,
         idleMs: 0,
         totalMs: 0,
         ...limits,
@@ -137,7 +136,7 @@ describe("an interactive transaction", () => {
   function step(running: RunningTransaction, verb: "run" | "commit" = "run"): StepState {
     const state: StepState = { done: false, failed: null };
     running.step(
-      { verb, batch: NOTHING, timeoutMs: 0 },
+      { step: verb, batch: NOTHING, timeoutMs: 0 },
       {
         done: () => {
           state.done = true;
@@ -313,7 +312,7 @@ describe("an interactive transaction", () => {
     answer();
     const blocked: (Failure | null)[] = [];
     running.step(
-      { verb: "run", batch: NOTHING, timeoutMs: 700 },
+      { step: "run", batch: NOTHING, timeoutMs: 700 },
       { done: () => blocked.push(null), failed: (why) => blocked.push(why) },
     );
     answer({ kind: "needsCommit" });

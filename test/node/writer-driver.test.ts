@@ -128,9 +128,7 @@ describe("the writer driver", () => {
     driver.submit(request().request);
     machine.writer.proposal(0);
     driver.applicable(2);
-    driver.submit(
-      request(1_000_000, { kind: "begin", batch: new Uint8Array(0), keysOff: false }).request,
-    );
+    driver.submit(request(1_000_000, { kind: "begin", batch: new Uint8Array(0) }).request);
     expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(machine.writer.jobs).toHaveLength(2);
   });

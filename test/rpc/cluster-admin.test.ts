@@ -36,14 +36,14 @@ test("a change of the members reaches the node with its steps, and returns the n
     {
       expected: 7,
       steps: [
-        { kind: "add", id: 4, address: "[::1]:4004", isLearner: true },
-        { kind: "remove", id: 2, address: "", isLearner: false },
+        { kind: "add", id: 4, address: "[::1]:4004", learner: true },
+        { kind: "remove", id: 2, address: "", learner: false },
       ],
     },
   ]);
   expect(node.changes[0]?.timeoutMs).toBeGreaterThan(0);
   await admin.changeMembers({ steps: [{ kind: "promote", id: 4 }] });
-  expect(node.changes[1]?.expected).toBeNull();
+  expect(node.changes[1]?.expected).toBeUndefined();
 });
 
 test.each([

@@ -422,7 +422,7 @@ describe("a node that has too much to do", () => {
     stream.send(...requests(2, 100));
     await eventually(() => expect(stream.of(101)).toHaveLength(1));
     for (let id = 201; id <= 203; id += 1) {
-      stream.send({ id, step: { transaction: 1, kind: "RUN", batch: BATCH } });
+      stream.send({ id, step: { transaction: 1, step: "STEP_KIND_RUN", batch: BATCH } });
       await eventually(() => expect(stream.of(id)[0]?.execute).toBeDefined());
     }
   });

@@ -17,20 +17,16 @@ import { expect, vi } from "vitest";
 import type { RunningQuery } from "../../src/ports/machine.ts";
 import type { Monitor } from "../../src/ports/monitor.ts";
 import type {
-  BeginCall,
   BeginSink,
-  ChangeCall,
   ChangeSink,
   ExecuteCall,
   ExecuteSink,
   NodeService,
   NodeStatus,
-  QueryCall,
   QueryCallSink,
   RunningTransaction,
   SetCall,
   StepCall,
-  TransferCall,
   TransferSink,
   UpgradeCall,
   UpgradeSink,
@@ -40,7 +36,13 @@ import { type Address, formatAddress } from "../../src/rpc/addresses.ts";
 import { type RunningServer, type ServerOptions, startServer } from "../../src/rpc/server.ts";
 import type { BalsaCode, Failure, Outcome } from "../../src/sql/errors.ts";
 import { NO_USERS, type Users } from "../../src/sql/users.ts";
-import { messageType, PROTO_DIRECTORY } from "../../src/wire/proto.ts";
+import type {
+  BeginRequest,
+  ChangeMembersRequest,
+  QueryRequest,
+  TransferLeadershipRequest,
+} from "../../src/wire/generated/messages.ts";
+import { messageType, PROTO_DIRECTORY } from "../wire/schema.ts";
 import { closeLater, SILENT } from "./loopback.ts";
 
 const STATUS: NodeStatus = {
@@ -94,7 +96,7 @@ export function batchOf(call: ExecuteCall | undefined): Uint8Array {
 }
 
 /** One read that reached the node: rows of `chunkBytes`, `chunks` of them, as credit allows. */
-export interface SeenQuery extends QueryCall {
+export interface SeenQuery extends QueryRequest {
   produced: number;
   credit: number;
   cancelled: boolean;
@@ -105,7 +107,7 @@ export interface SeenQuery extends QueryCall {
 }
 
 /** One transaction that reached the node. */
-export interface SeenTransaction extends BeginCall {
+export interface SeenTransaction extends BeginRequest {
   readonly steps: StepCall[];
   readonly sink: BeginSink;
   cancelled: boolean;
@@ -149,7 +151,7 @@ export class FakeNode implements NodeService {
     return this.knownUsers;
   }
 
-  begin(call: BeginCall, sink: BeginSink): RunningTransaction {
+  begin(call: BeginRequest, sink: BeginSink): RunningTransaction {
     const seen: SeenTransaction = { ...call, steps: [], cancelled: false, sink };
     this.transactions.push(seen);
     setImmediate(() => this.onBegin(seen));
@@ -165,11 +167,12 @@ export class FakeNode implements NodeService {
     };
   }
 
-  readonly changes: ChangeCall[] = [];
-  onChange: (call: ChangeCall, sink: ChangeSink) => void = (_call, sink) => sink.done(9);
-  onTransfer: (call: TransferCall, sink: TransferSink) => void = ({ to }, sink) => sink.done(to);
+  readonly changes: ChangeMembersRequest[] = [];
+  onChange: (call: ChangeMembersRequest, sink: ChangeSink) => void = (_call, sink) => sink.done(9);
+  onTransfer: (call: TransferLeadershipRequest, sink: TransferSink) => void = ({ to }, sink) =>
+    sink.done(to);
 
-  changeMembers(call: ChangeCall, sink: ChangeSink): void {
+  changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void {
     this.changes.push(call);
     setImmediate(() => this.onChange(call, sink));
   }
@@ -194,7 +197,7 @@ export class FakeNode implements NodeService {
     sink.done(4_096, 2_048);
   }
 
-  transferLeadership(call: TransferCall, sink: TransferSink): void {
+  transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void {
     setImmediate(() => this.onTransfer(call, sink));
   }
 
@@ -207,7 +210,7 @@ export class FakeNode implements NodeService {
     return role === "leader" || leaderAddress === address ? "" : leaderAddress;
   }
 
-  query(call: QueryCall, sink: QueryCallSink): RunningQuery {
+  query(call: QueryRequest, sink: QueryCallSink): RunningQuery {
     const credit = call.window === 0 ? Number.POSITIVE_INFINITY : call.window;
     const { chunks: total, chunkBytes } = this;
     const state = { produced: 0, credit, cancelled: false, holds: [] };

@@ -54,11 +54,27 @@ describe("a write at a follower", () => {
     expect(response.result.results[0]).toMatchObject({ last_insert_rowid: 7 });
     const [seen] = leader.executes;
     expect(seen).toMatchObject({ session: 3, sequence: 8, acknowledgedThrough: 7, user: "" });
-    expect(seen?.action).toEqual({ kind: "batch", batch: expect.anything(), keysOff: false });
+    expect(seen?.action).toEqual({ kind: "batch", batch: expect.anything() });
     expect(decode("Batch", batchOf(seen))).toEqual(BATCH);
     expect(seen?.timeoutMs).toBeGreaterThan(5_000);
     expect(seen?.timeoutMs).toBeLessThanOrEqual(9_000);
     expect(follower.executes).toHaveLength(0);
+  });
+
+  test("a follower forwards the options of a write", async () => {
+    const { leader, client } = await pair();
+    await execute(client, { write_options: { foreign_keys: true } });
+    expect(leader.executes[0]?.writeOptions).toEqual({ foreignKeys: true });
+  });
+
+  test("a write that turns foreign keys off outside a transaction is refused", async () => {
+    const { leader, client } = await pair();
+    const answer = execute(client, { write_options: { foreign_keys: false } });
+    expect(await failed(answer)).toMatchObject({
+      code: "INVALID_ARGUMENT",
+      outcome: "not-applied",
+    });
+    expect(leader.executes).toHaveLength(0);
   });
 
   test("a forwarded write without a deadline gets the default", async () => {

@@ -4,11 +4,8 @@ import { connect, type Socket } from "node:net";
 import { vi } from "vitest";
 import type { Logger } from "../../src/ports/environment.ts";
 import type {
-  FormAnswer,
   FormRequest,
-  IdHolder,
   MessageFacts,
-  PeerFinding,
   PeerHello,
   TransportEvents,
 } from "../../src/ports/transport.ts";
@@ -18,6 +15,7 @@ import { type Address, formatAddress } from "../../src/rpc/addresses.ts";
 import { Listener } from "../../src/rpc/listener.ts";
 import type { PeerTiming } from "../../src/rpc/peer/peer-link.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";
+import type { Finding, FormResult, Taken } from "../../src/wire/generated/messages.ts";
 
 export const SILENT: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 
@@ -30,11 +28,11 @@ export type PeerEvent =
       readonly clockMs: number;
     }
   | { readonly kind: "form"; readonly from: NodeId; readonly request: FormRequest }
-  | { readonly kind: "formResult"; readonly from: NodeId; readonly answer: FormAnswer }
-  | { readonly kind: "finding"; readonly from: NodeId; readonly finding: PeerFinding }
+  | { readonly kind: "formResult"; readonly from: NodeId; readonly answer: FormResult }
+  | { readonly kind: "finding"; readonly from: NodeId; readonly finding: Finding }
   | { readonly kind: "disconnected"; readonly peer: NodeId; readonly how: string }
   | { readonly kind: "unreachable"; readonly peer: NodeId; readonly how: string }
-  | { readonly kind: "taken"; readonly holder: IdHolder };
+  | { readonly kind: "taken"; readonly holder: Taken };
 
 /** Records the events of a transport. */
 export class EventRecorder implements TransportEvents {
@@ -51,10 +49,10 @@ export class EventRecorder implements TransportEvents {
   form(from: NodeId, request: FormRequest): void {
     this.seen.push({ kind: "form", from, request });
   }
-  formResult(from: NodeId, answer: FormAnswer): void {
+  formResult(from: NodeId, answer: FormResult): void {
     this.seen.push({ kind: "formResult", from, answer });
   }
-  finding(from: NodeId, finding: PeerFinding): void {
+  finding(from: NodeId, finding: Finding): void {
     this.seen.push({ kind: "finding", from, finding });
   }
   disconnected(peer: NodeId, how: "crashed" | "goodbye"): void {
@@ -66,7 +64,7 @@ export class EventRecorder implements TransportEvents {
   outranks(_peer: PeerHello, incarnation: string): boolean {
     return this.weak.has(incarnation);
   }
-  taken(holder: IdHolder): void {
+  taken(holder: Taken): void {
     this.seen.push({ kind: "taken", holder });
   }
 

@@ -7,15 +7,15 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";
 import { ownPlatform } from "../../src/rpc/peer/platform.ts";
+import { FRAME_HEADER_BYTES, parseFrames } from "../../src/wire/framing.ts";
+import type { Hello } from "../../src/wire/generated/messages.ts";
+import type { PeerMessage } from "../../src/wire/peer-codec.ts";
 import {
   decodePeerFrame,
   encodePeerFrame,
-  type Hello,
   PEER_MAGIC,
   PEER_VERSION,
-  type PeerFrame,
 } from "../../src/wire/peer-codec.ts";
-import { FRAME_HEADER_BYTES, parseFrames } from "../../src/wire/protobuf.ts";
 import {
   appendEntries,
   bindListener,
@@ -383,7 +383,7 @@ describe("the wrong peer", () => {
 async function claim(node: PeerNode, run: string, answers: boolean, given: Partial<Hello> = {}) {
   const socket = await dial(node.listener.address);
   const hello = { ...helloOf(7), ...ownPlatform(), version: PEER_VERSION, to: 1, run, ...given };
-  const frames: PeerFrame[] = [];
+  const frames: PeerMessage[] = [];
   const parser = parseFrames(
     () => 100_000,
     (bytes) => {

@@ -2,10 +2,11 @@
 
 import { expect, test } from "vitest";
 import { RequestInbox, TurnBudget } from "../../src/rpc/sql/request-inbox.ts";
-import { type ClientRequest, encodeClientFrame } from "../../src/wire/sql-codec.ts";
+import type { Request } from "../../src/wire/generated/messages.ts";
+import { encodeClientFrame } from "../../src/wire/sql-codec.ts";
 
 function frameOf(from: number, count: number): Buffer {
-  const requests = Array.from({ length: count }, (_, at): ClientRequest => {
+  const requests = Array.from({ length: count }, (_, at): Request => {
     return { id: from + at, body: { kind: "fetch", chunks: 1 } };
   });
   return encodeClientFrame(requests);

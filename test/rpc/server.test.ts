@@ -187,8 +187,8 @@ describe("one port", () => {
 });
 
 test("the .proto files describe exactly the methods that are served", async () => {
-  const { CLUSTER_METHODS, SQL_METHODS } = await import("../../src/rpc/grpc-methods.ts");
-  const { loadProto } = await import("../../src/wire/proto.ts");
+  const { CLUSTER_METHODS, SQL_METHODS } = await import("../../src/wire/generated/methods.ts");
+  const { loadProto } = await import("../wire/schema.ts");
   const described = ["balsa.v1.Sql", "balsa.v1.Cluster"].flatMap((name) => {
     const service: protobuf.Service = loadProto().lookupService(name);
     return service.methodsArray.map((method) => {

@@ -7,7 +7,7 @@ import { closeEverything, eventually } from "./loopback.ts";
 
 afterEach(closeEverything);
 
-const RUN = { transaction: 1, kind: "RUN", batch: { statements: [{ sql: "SELECT 1" }] } };
+const RUN = { transaction: 1, step: "STEP_KIND_RUN", batch: { statements: [{ sql: "SELECT 1" }] } };
 const BEGIN = {
   session: 9,
   sequence: 4,
@@ -51,11 +51,14 @@ test("a transaction's begin and steps reach the node, and are answered by their 
     maxStalenessMs: 50,
   });
   const kinds = ["SAVEPOINT", "RELEASE", "ROLLBACK_TO", "COMMIT"];
-  const rest = kinds.map((kind, at) => ({ id: 3 + at, step: { transaction: 1, kind } }));
+  const rest = kinds.map((kind, at) => ({
+    id: 3 + at,
+    step: { transaction: 1, step: `STEP_KIND_${kind}` },
+  }));
   send({ id: 2, step: { ...RUN, timeout_ms: 40 } }, ...rest);
   await eventually(() => expect(of(6)).toHaveLength(1));
   const steps = node.transactions[0]?.steps ?? [];
-  expect(steps.map(({ verb }) => verb)).toEqual([
+  expect(steps.map(({ step }) => step)).toEqual([
     "run",
     "savepoint",
     "release",
@@ -105,5 +108,9 @@ test("a query for the outcome of a commit reaches the node as a write", async ()
   const { node, send, of } = await open();
   send({ id: 1, execute: { session: 3, sequence: 8, resolve_transaction: true } });
   await eventually(() => expect(of(1)).toHaveLength(1));
-  expect(node.executes[0]).toMatchObject({ session: 3, sequence: 8, action: { kind: "resolve" } });
+  expect(node.executes[0]).toMatchObject({
+    session: 3,
+    sequence: 8,
+    action: { kind: "resolveTransaction" },
+  });
 });

@@ -218,9 +218,11 @@ describe("the cluster", () => {
     const node = new FakeNode();
     const { address } = await serve(node);
     const status = await ask((answer) => clusterClient(address).Status({}, answer));
-    expect(status).toMatchObject({ id: 1, role: "leader", term: 3, last_index: 12 });
+    expect(status).toMatchObject({ id: 1, role: "NODE_ROLE_LEADER", term: 3, last_index: 12 });
     expect(status).toMatchObject({ database_bytes: 4096, pid: process.pid, version: "0.1.0" });
-    expect(status.members).toMatchObject([{ id: 1, address: "127.0.0.1:4001", role: "voter" }]);
+    expect(status.members).toMatchObject([
+      { id: 1, address: "127.0.0.1:4001", role: "MEMBER_ROLE_VOTER" },
+    ]);
     expect(status).toMatchObject({ configuration_index: 7 });
     node.current = { ...node.current, lagMs: -1 };
     const fresh = await ask((answer) => clusterClient(address).Status({}, answer));

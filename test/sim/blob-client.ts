@@ -118,7 +118,7 @@ export class BlobClient extends SimSession {
       { sql: REMOVE_CONTENT, args },
     ];
     const rest = { session: 0, sequence: 0, acknowledgedThrough: 0, user: "", timeoutMs: 1_000 };
-    const action = { kind: "batch" as const, batch: encodeBatch(sweep), keysOff: false };
+    const action = { kind: "batch" as const, batch: encodeBatch(sweep) };
     this.ask(
       (node) => node.execute({ action, ...rest }, QUIET),
       () => {},

@@ -23,15 +23,11 @@ import {
   withSetting,
 } from "../../src/sql/settings.ts";
 import type { WriteAction } from "../../src/sql/write-action.ts";
-import {
-  type Command,
-  decodeCommand,
-  encodeCommand,
-  type LoggedAction,
-} from "../../src/wire/log-codec.ts";
-import { decodeReplay, type Replay } from "../../src/wire/replay-codec.ts";
+import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
+import type { Command, Replay } from "../../src/wire/generated/messages.ts";
+import { decodeCommand, encodeCommand, type LoggedAction } from "../../src/wire/log-codec.ts";
+import { decodeReplay } from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
-import { encodeOpenSessionResponse } from "../../src/wire/sql-codec.ts";
 import {
   type BoundStatement,
   decodeBatch,
@@ -260,7 +256,7 @@ export class ModelWriter implements WriterEngine {
     if (end === "rollback") return { kind: "answer", result: NOTHING, index: 0 };
     // Encoded batches one after another are one batch.
     const batch = Buffer.concat(steps.map((step) => step.batch));
-    return this.#propose({ ...job, action: { kind: "batch", batch, keysOff: false } });
+    return this.#propose({ ...job, action: { kind: "batch", batch } });
   }
 
   #propose(job: ExecuteJob): ExecuteOutcome {
@@ -410,9 +406,9 @@ export class ModelWriter implements WriterEngine {
         old.nextSession -= 1;
         old.sessions.delete(session);
       });
-      return encodeOpenSessionResponse({ session, index: 0 });
+      return OpenSessionResponseCodec.encode({ session, index: 0 });
     }
-    if (action.kind === "notApplied") {
+    if (action.kind === "resolveTransaction") {
       this.#remember(command, NOT_APPLIED);
       return NOT_APPLIED;
     }
@@ -513,8 +509,8 @@ function loggedActionOf(action: WriteAction): LoggedAction | null {
     case "openSession":
     case "setting":
       return action;
-    case "resolve":
-      return { kind: "notApplied" };
+    case "resolveTransaction":
+      return { kind: "resolveTransaction" };
     default:
       return null;
   }

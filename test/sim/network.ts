@@ -5,15 +5,14 @@
  */
 
 import type {
-  FormAnswer,
   FormRequest,
-  PeerFinding,
   PeerHello,
   Transport,
   TransportEvents,
 } from "../../src/ports/transport.ts";
 import type { NodeId } from "../../src/raft/entry.ts";
 import type { Message } from "../../src/raft/message.ts";
+import type { Finding, FormResult } from "../../src/wire/generated/messages.ts";
 import type { Coverage } from "./coverage.ts";
 import { type Delivery, Link } from "./link.ts";
 import type { Prng } from "./prng.ts";
@@ -293,13 +292,13 @@ export class SimTransport implements Transport {
     this.#network.carry(this, to, deliver, "barrier");
   }
 
-  sendFormResult(to: NodeId, answer: FormAnswer): void {
+  sendFormResult(to: NodeId, answer: FormResult): void {
     this.#network.carry(this, to, (end) => {
       end.receive((events) => events.formResult(this.id, answer));
     });
   }
 
-  sendFinding(to: NodeId, finding: PeerFinding): void {
+  sendFinding(to: NodeId, finding: Finding): void {
     this.#network.carry(this, to, (end) => {
       end.receive((events) => events.finding(this.id, finding, this.incarnation));
     });

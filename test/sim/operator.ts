@@ -4,9 +4,10 @@
  * It starts nodes before they join, stops them after their removal, and sometimes ends the leader during a change.
  */
 
-import type { MemberStep, NodeService } from "../../src/ports/node-service.ts";
+import type { NodeService } from "../../src/ports/node-service.ts";
 import type { NodeId } from "../../src/raft/entry.ts";
 import { isBalsaCode } from "../../src/sql/errors.ts";
+import type { MemberStep } from "../../src/wire/generated/messages.ts";
 import type { Covered } from "./coverage.ts";
 import type { FaultAtlas } from "./fault-atlas.ts";
 import type { Host } from "./host.ts";
@@ -122,7 +123,7 @@ export class Operator {
   /** It must run to be added. */
   #add(host: Host, isLearner: boolean): MemberStep {
     this.#world.start(host);
-    return { kind: "add", id: host.id, address: `node${host.id}:1`, isLearner };
+    return { kind: "add", id: host.id, address: `node${host.id}:1`, learner: isLearner };
   }
 
   #change(leader: Host, { steps, covers }: Plan): void {
@@ -139,7 +140,7 @@ export class Operator {
       this.#busy = false;
     };
     const service = leader.life?.node as NodeService;
-    const expected = this.#random.chance(0.3) ? this.#configuration.index : null;
+    const expected = this.#random.chance(0.3) ? this.#configuration.index : undefined;
     service.changeMembers(
       { steps, expected, timeoutMs: TIMEOUT_MS },
       {
@@ -199,5 +200,5 @@ function isApart(atlas: FaultAtlas): (step: MemberStep) => boolean {
 }
 
 function step(kind: "promote" | "remove", id: NodeId): MemberStep {
-  return { kind, id, address: "", isLearner: false };
+  return { kind, id, address: "", learner: false };
 }

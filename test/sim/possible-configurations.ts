@@ -1,7 +1,7 @@
 /** All configurations that pending changes may lead to. */
 
-import type { MemberStep } from "../../src/ports/node-service.ts";
 import type { Configuration } from "../../src/raft/entry.ts";
+import type { MemberStep } from "../../src/wire/generated/messages.ts";
 
 /** Intermediate steps: a new member is still a learner, and a removed one has left already. */
 export function intended(before: Configuration, steps: readonly MemberStep[]): Configuration[] {

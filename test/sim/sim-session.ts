@@ -4,8 +4,8 @@
 
 import type { NodeService } from "../../src/ports/node-service.ts";
 import { isBalsaCode } from "../../src/sql/errors.ts";
+import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
-import { decodeOpenSessionResponse } from "../../src/wire/sql-codec.ts";
 import type { Coverage } from "./coverage.ts";
 import type { Prng } from "./prng.ts";
 import type { Scheduler } from "./scheduler.ts";
@@ -128,7 +128,7 @@ export abstract class SimSession {
       node.execute(call, {
         done: (result) =>
           once(() => {
-            this.#session = decodeOpenSessionResponse(result).session;
+            this.#session = OpenSessionResponseCodec.decode(result).session;
             this.opened();
           }),
         failed: () => once(again),
@@ -162,8 +162,8 @@ export abstract class SimSession {
     const call = {
       action:
         batch === null
-          ? { kind: "resolve" as const }
-          : { kind: "batch" as const, batch, keysOff: false },
+          ? { kind: "resolveTransaction" as const }
+          : { kind: "batch" as const, batch },
       session,
       sequence,
       acknowledgedThrough,

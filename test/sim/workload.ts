@@ -1,12 +1,8 @@
 /** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable reads from any node. */
 
 import type { Statement } from "../../src/sql/statement.ts";
-import {
-  decodeReplayResult,
-  encodeReplay,
-  type Replay,
-  type ReplayStep,
-} from "../../src/wire/replay-codec.ts";
+import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
+import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import type { ClientHistory } from "./client-history.ts";
@@ -152,7 +148,7 @@ export class SimClient extends SimSession {
   /** Sends a replay that has no effect. If it fails, the transaction is given up. */
   #repeat(replay: Replay, done: (result: Uint8Array) => void): void {
     const next = (): void => this.later(5, () => this.next());
-    const action = { kind: "batch" as const, batch: encodeReplay(replay), keysOff: false };
+    const action = { kind: "batch" as const, batch: encodeReplay(replay) };
     const call = {
       action,
       session: 0,

@@ -17,13 +17,13 @@ import { openCredentials } from "../../src/client/options.ts";
 import { parseAddress } from "../../src/rpc/addresses.ts";
 import { messageOf } from "../../src/std/error-message.ts";
 import { TlsCredentials } from "../../src/tls/credentials.ts";
+import { FRAME_HEADER_BYTES } from "../../src/wire/framing.ts";
 import {
   decodePeerFrame,
   encodePeerFrame,
   PEER_MAGIC,
   PEER_VERSION,
 } from "../../src/wire/peer-codec.ts";
-import { FRAME_HEADER_BYTES } from "../../src/wire/protobuf.ts";
 import {
   decodeSnapshotFrame,
   encodeSnapshotFrame,

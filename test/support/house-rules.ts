@@ -34,16 +34,19 @@ interface Arrows {
   readonly packages: readonly string[];
 }
 
+/** The message types, which import nothing. */
+const MESSAGES = "wire/generated/messages.ts";
+
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
-  sql: { values: ["std"], types: [], packages: [] },
+  sql: { values: ["std"], types: [MESSAGES], packages: [] },
   tls: { values: ["std", "sql"], types: [], packages: [] },
   raft: { values: ["std"], types: ["sql"], packages: [] },
-  ports: { values: [], types: ["raft", "sql"], packages: [] },
+  ports: { values: [], types: ["raft", "sql", MESSAGES], packages: [] },
   wire: {
     values: ["std", "sql", "tls"],
     types: ["raft", "ports"],
-    packages: ["protobufjs", "@grpc/grpc-js", "@grpc/proto-loader"],
+    packages: ["@grpc/grpc-js"],
   },
   // raft/entry.ts is types and a few constants.
   log: { values: ["std", "sql", "raft/entry.ts"], types: ["raft", "ports"], packages: [] },
@@ -57,7 +60,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: ["raft", "ports"],
     packages: ["aws4fetch"],
   },
-  node: { values: ["std", "sql", "raft"], types: ["ports"], packages: [] },
+  node: { values: ["std", "sql", "raft"], types: ["ports", MESSAGES], packages: [] },
   rpc: {
     // A follower forwards writes over a client's connection.
     values: ["std", "sql", "tls", "wire", "client/connection"],

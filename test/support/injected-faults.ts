@@ -71,7 +71,7 @@ function withoutResults(action: WriteAction): WriteAction {
   const replay = action.kind === "batch" ? decodeReplay(action.batch) : null;
   if (replay === null || replay.end === "open") return action;
   const steps = replay.steps.map((step) => ({ ...step, checksum: new Uint8Array(0), rowids: [] }));
-  return { kind: "batch", batch: encodeReplay({ ...replay, steps }), keysOff: false };
+  return { kind: "batch", batch: encodeReplay({ ...replay, steps }) };
 }
 
 const VARIABLE = "BALSA_TEST_FAULT";

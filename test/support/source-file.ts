@@ -32,13 +32,15 @@ export function sourceFile(path: string, text: string): SourceFile {
   return { path, text, lines: text.split("\n"), program };
 }
 
-/** Every TypeScript file below the given folders of the repository. */
+const SKIPPED = ["data", "generated", "node_modules"];
+
+/** Every hand-written TypeScript file below the given folders of the repository. */
 export function readSourceFiles(root: string, folders: readonly string[]): SourceFile[] {
   const files: SourceFile[] = [];
   for (const folder of folders) {
     const names = readdirSync(join(root, folder), { recursive: true, encoding: "utf8" });
     for (const name of names.filter((name) => name.endsWith(".ts")).sort()) {
-      if (name.split(sep).some((part) => part === "data" || part === "node_modules")) continue;
+      if (name.split(sep).some((part) => SKIPPED.includes(part))) continue;
       const path = relative(root, join(root, folder, name))
         .split(sep)
         .join("/");

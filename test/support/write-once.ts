@@ -1,7 +1,7 @@
 /** One write by a plain gRPC call, without the client library's retries. */
 
 import type { Client, ServiceError } from "@grpc/grpc-js";
-import { decodeExecuteResponse, encodeExecuteRequest } from "../../src/wire/sql-codec.ts";
+import { ExecuteRequestCodec, ExecuteResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 
 /** `noForward`: a follower refuses the write instead of sending it to the leader. */
@@ -15,8 +15,8 @@ export function writeOnce(
   return new Promise((resolve) => {
     client.makeUnaryRequest(
       "/balsa.v1.Sql/Execute",
-      encodeExecuteRequest,
-      decodeExecuteResponse,
+      ExecuteRequestCodec.encode,
+      ExecuteResponseCodec.decode,
       { batch, ...numbers, noForward },
       (error: ServiceError | null) => resolve(error ?? "applied"),
     );

@@ -13,13 +13,13 @@ test("texts of any length and any characters are decoded as they were written", 
       0, 1, 20, 41, 42, 43, 44, 63, 64, 100, 126, 127, 128, 129, 5_000, 6_000,
     ]) {
       const text = unit.repeat(Math.ceil(length / unit.length)).slice(0, length);
-      writer.start().uint(1, 5);
-      writer.string(2, text);
-      writer.uint(3, 6);
+      writer.start().uint32(8).uint64(5);
+      writer.uint32(18).string(text);
+      writer.uint32(24).uint64(6);
       const reader = new MessageReader(writer.finish());
-      expect([reader.tag(), reader.uint(), reader.tag()]).toEqual([8, 5, 18]);
+      expect([reader.tag(), reader.uint64(), reader.tag()]).toEqual([8, 5, 18]);
       expect(reader.string()).toBe(Buffer.from(text).toString());
-      expect([reader.tag(), reader.uint(), reader.tag()]).toEqual([24, 6, 0]);
+      expect([reader.tag(), reader.uint64(), reader.tag()]).toEqual([24, 6, 0]);
     }
   }
 });
@@ -28,15 +28,15 @@ test("texts of any length and any characters are decoded as they were written", 
 function write(writer: MessageWriter, content: Uint8Array): Buffer {
   writer.start();
   // A failed message leaves nothing behind.
-  writer.string(9, "forgotten");
+  writer.uint32(74).string("forgotten");
   writer.start();
-  const outer = writer.beginMessage(1);
-  const inner = writer.beginMessage(2);
-  writer.bytes(3, content);
+  const outer = writer.beginMessage(10);
+  const inner = writer.beginMessage(18);
+  writer.uint32(26).bytes(content);
   writer.endMessage(inner);
-  writer.string(4, "more");
+  writer.uint32(34).string("more");
   const { length } = writer;
-  writer.uint(5, 77);
+  writer.uint32(40).uint64(77);
   writer.truncate(length);
   writer.endMessage(outer);
   return writer.finish();

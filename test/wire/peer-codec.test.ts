@@ -3,17 +3,17 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { BalsaError } from "../../src/sql/errors.ts";
+import { FRAME_HEADER_BYTES } from "../../src/wire/framing.ts";
+import type { Hello } from "../../src/wire/generated/messages.ts";
+import type { PeerMessage } from "../../src/wire/peer-codec.ts";
 import {
   decodePeerFrame,
   encodePeerFrame,
   encodeRaftFrames,
-  type Hello,
   PEER_MAGIC,
-  type PeerFrame,
 } from "../../src/wire/peer-codec.ts";
-import { messageType } from "../../src/wire/proto.ts";
-import { FRAME_HEADER_BYTES } from "../../src/wire/protobuf.ts";
 import { cases } from "../support/cases.ts";
+import { messageType } from "./schema.ts";
 
 const schema = messageType("PeerFrame");
 const members = fc.array(fc.maxSafeNat(), { maxLength: 5 });
@@ -43,7 +43,7 @@ function body(frame: Buffer): Buffer {
 }
 
 /** Through our decoder, and through the schema and back. */
-function bothWays(frame: Buffer): readonly [PeerFrame, PeerFrame] {
+function bothWays(frame: Buffer): readonly [PeerMessage, PeerMessage] {
   const bytes = body(frame);
   const again = schema.encode(schema.decode(bytes)).finish();
   return [decodePeerFrame(bytes), decodePeerFrame(again)];
@@ -62,7 +62,7 @@ describe("frames between nodes", () => {
   test("the frames of formation come back as they were sent", () => {
     fc.assert(
       fc.property(fc.string(), members, phase, (clusterId, ids, at) => {
-        const admission = ids.length > 1 ? { incarnation: "i", votesFrom: ids.length } : null;
+        const admission = ids.length > 1 ? { incarnation: "i", votesFrom: ids.length } : undefined;
         const form = { clusterId, phase: "forming", members: ids, admission } as const;
         for (const got of bothWays(encodePeerFrame("form", form)))
           expect(got).toEqual({ kind: "form", form });

@@ -40,7 +40,7 @@ function compare(reader: PlainBatchReader, bytes: Buffer): boolean {
   expect(decodeBatch(bytes)).toStrictEqual({
     statements: [{ sql, args: { kind: "positional", values: [...values] } }],
     script: false,
-    goOn: false,
+    onError: "stop",
   });
   return true;
 }

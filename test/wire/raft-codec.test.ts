@@ -7,15 +7,11 @@ import { describe, expect, test } from "vitest";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { Message, MessageKind } from "../../src/raft/message.ts";
 import { BalsaError } from "../../src/sql/errors.ts";
+import { RaftMessagesCodec } from "../../src/wire/generated/codecs.ts";
 import { MessageReader } from "../../src/wire/message-reader.ts";
 import { MessageWriter } from "../../src/wire/message-writer.ts";
 import { decodePeerFrame, encodeRaftFrames } from "../../src/wire/peer-codec.ts";
-import {
-  MESSAGE_KIND_NUMBERS,
-  type RaftBatch,
-  readRaftBatch,
-  writeRaftBatch,
-} from "../../src/wire/raft-codec.ts";
+import { type RaftBatch, toRaftBatch, writeRaftBatch } from "../../src/wire/raft-codec.ts";
 import { cases } from "../support/cases.ts";
 
 const uint = fc.oneof(
@@ -106,7 +102,7 @@ function encodeRaftBatch(messages: readonly Message[], clockMs: number, lowSpace
 }
 
 function decodeRaftBatch(bytes: Uint8Array): RaftBatch {
-  return readRaftBatch(new MessageReader(bytes));
+  return toRaftBatch(RaftMessagesCodec.decode(bytes));
 }
 
 describe("Raft messages on the wire", () => {
@@ -121,11 +117,6 @@ describe("Raft messages on the wire", () => {
       );
     });
   }
-
-  test("every kind of Raft message has a different number", () => {
-    const numbers = Object.values(MESSAGE_KIND_NUMBERS);
-    expect(new Set(numbers).size).toBe(numbers.length);
-  });
 
   test("Raft messages are encoded and decoded as in the .proto schema", () => {
     fc.assert(
@@ -198,12 +189,12 @@ describe("Raft messages on the wire", () => {
     const writer = new MessageWriter();
     fc.assert(
       fc.property(fc.maxSafeNat(), (value) => {
-        writer.start().uint(1, value);
+        writer.start().uint32(8).uint64(value);
         const expected = protobuf.Writer.create().uint32(8).uint64(value).finish();
         const bytes = writer.finish();
-        expect(bytes).toEqual(value === 0 ? Buffer.alloc(0) : Buffer.from(expected));
+        expect(bytes).toEqual(Buffer.from(expected));
         const reader = new MessageReader(bytes);
-        expect(reader.tag() === 0 ? 0 : reader.uint()).toBe(value);
+        expect([reader.tag(), reader.uint64()]).toEqual([8, value]);
       }),
     );
   });

@@ -2,16 +2,15 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { messageType } from "../../src/wire/proto.ts";
 import {
   decodeReplay,
   decodeReplayResult,
   encodeReplay,
   encodeReplayResult,
-  splitRowids,
 } from "../../src/wire/replay-codec.ts";
-import { BatchResultWriter } from "../../src/wire/result-codec.ts";
+import { BatchResultWriter, splitRowids } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { messageType } from "./schema.ts";
 
 const ROWID = fc.oneof(fc.maxSafeInteger(), fc.constantFrom(2n ** 62n, -(2n ** 63n)));
 const BYTES = fc.uint8Array({ maxLength: 20 }).map((bytes) => Buffer.from(bytes));
@@ -68,10 +67,10 @@ test("protobufjs decodes a replay as the .proto schema describes it", () => {
   const bytes = encodeReplay({ timeMs: 9, seedHigh: 1, seedLow: 2, steps, end: "commit" });
   expect(type.toObject(type.decode(bytes), { longs: Number, enums: String })).toEqual({
     replay: {
-      ...{ timeMs: 9, seedHigh: 1, seedLow: 2, end: "COMMIT" },
+      ...{ timeMs: 9, seedHigh: 1, seedLow: 2, end: "END_COMMIT" },
       steps: [
         { batch: { statements: [{ sql: "SELECT 1" }] }, checksum: Buffer.of(7), rowids: [5, 6] },
-        { kind: "SAVEPOINT" },
+        { kind: "INNER_STEP_KIND_SAVEPOINT" },
       ],
     },
   });

@@ -1,23 +1,18 @@
-/** The hand-written codecs, compared with protobufjs for generated messages. */
+/** The codecs of statements, results, frames and log entries, compared with protobufjs's reflection. */
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { BalsaError, type Failure } from "../../src/sql/errors.ts";
 import type { BindValue } from "../../src/sql/value.ts";
-import {
-  decodeStatusResponse,
-  encodeStatusResponse,
-  type StatusResponse,
-} from "../../src/wire/cluster-codec.ts";
 import { decodeFailure, encodeFailure } from "../../src/wire/failure-codec.ts";
+import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
+import type { Command, Request, StatusResponse } from "../../src/wire/generated/messages.ts";
 import {
-  type Command,
   decodeCommand,
   decodeNodeAction,
   encodeCommand,
   encodeNodeAction,
 } from "../../src/wire/log-codec.ts";
-import { messageType } from "../../src/wire/proto.ts";
 import {
   BatchResultWriter,
   decodeBatchResult,
@@ -25,7 +20,6 @@ import {
   RowChunkWriter,
 } from "../../src/wire/result-codec.ts";
 import {
-  type ClientRequest,
   decodeClientFrame,
   decodeServerFrame,
   encodeClientFrame,
@@ -41,6 +35,7 @@ import {
 } from "../../src/wire/statement-codec.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { cases } from "../support/cases.ts";
+import { messageType } from "./schema.ts";
 
 const INT64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });
 const INTEGERS = fc.oneof(
@@ -284,7 +279,7 @@ describe("envelopes", () => {
     fc.record({ kind: fc.constant("fetch" as const), chunks: UINT32 }),
     fc.record({ kind: fc.constant("cancel" as const) }),
   );
-  const request: fc.Arbitrary<ClientRequest> = fc.record({ id: UINT32, body });
+  const request: fc.Arbitrary<Request> = fc.record({ id: UINT32, body });
 
   const failure: fc.Arbitrary<Failure> = fc.record({
     code: fc.constantFrom("REFUSED" as const, "SQLITE_CONSTRAINT_UNIQUE" as const),
@@ -377,7 +372,7 @@ describe("envelopes", () => {
       fc.property(failure, (given) => {
         expect(decodeFailure(encodeFailure(given))).toEqual(given);
         const theirs = decodeByReflection("Failure", encodeFailure(given));
-        expect(theirs["message"]).toBe(given.message);
+        expect(theirs["message"] ?? "").toBe(given.message);
       }),
     );
   });
@@ -415,10 +410,10 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
     acknowledgedThrough: UINT,
     user: fc.string({ maxLength: 64 }),
     digest: UINT32,
+    writeOptions: fc.option(fc.record({ foreignKeys: fc.boolean() }), { nil: undefined }),
     action: fc.record({
       kind: fc.constant("batch" as const),
       batch: BYTES,
-      keysOff: fc.boolean(),
       failed: fc.constant([]),
     }),
   });
@@ -428,7 +423,8 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
       const { action } = decoded;
       if (action.kind !== "batch") throw new Error(action.kind);
       const batch = Uint8Array.from(action.batch);
-      expect({ ...decoded, action: { ...action, batch } }).toEqual(command);
+      expect({ ...decoded, action: { ...action, batch } }).toEqual({ ...command, version: 1 });
+      expect(encodeCommand(decoded)).toEqual(encodeCommand(command));
     }),
   );
   const batch = encodeBatch([{ sql: "x" }]);
@@ -441,14 +437,14 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
     acknowledgedThrough: 0,
     user: "",
     digest: 0x8000_0000,
-    action: { kind: "batch", batch, keysOff: false, failed: [] },
+    action: { kind: "batch", batch, failed: [] },
   });
   expect(decodeByReflection("Command", bytes)).toStrictEqual({
     version: 1,
     timeMs: "5",
     seedHigh: 0xffff_ffff,
     seedLow: 1,
-    batch: { statements: [{ sql: "x" }] },
+    batch: { batch: { statements: [{ sql: "x" }] } },
     digest: 0x8000_0000,
   });
 });
@@ -466,19 +462,24 @@ test("a command has its documented bytes", () => {
     action: {
       kind: "batch",
       batch: encodeBatch([{ sql: "INSERT INTO t VALUES (?)", args: [-1] }]),
-      keysOff: false,
       failed: [],
     },
   });
   expect(bytes.toString("hex")).toBe(
     "08011080d095ffbc311d010000002502000000280330043802" +
       "4505000000" +
-      "4a290a270a18494e5345525420494e544f20742056414c55455320283f29120b08ffffffffffffffffff01",
+      "5a2b0a290a270a18494e5345525420494e544f20742056414c55455320283f29120b08ffffffffffffffffff01",
   );
 });
 
 test("a command of another version is refused", () => {
   expect(() => decodeCommand(Buffer.from([0x08, 0x04]))).toThrow(/version 4.*newer program/);
+});
+
+test("a command with an unknown action is refused", () => {
+  // Version 1, and the empty field 30.
+  const bytes = Buffer.from("0801f20100", "hex");
+  expect(() => decodeCommand(bytes)).toThrow(/Command.action is missing.*newer program/);
 });
 
 test("a status is decoded as it was encoded", () => {
@@ -516,8 +517,8 @@ test("a status is decoded as it was encoded", () => {
     settings: ["foreign_keys off"],
     archiveProblem: "the disk is full",
   };
-  expect(decodeStatusResponse(encodeStatusResponse(status))).toStrictEqual(status);
-  expect(() => decodeStatusResponse(Buffer.from([0xff]))).toThrow(BalsaError);
+  expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);
+  expect(() => StatusResponseCodec.decode(Buffer.from([0xff]))).toThrow(BalsaError);
 });
 
 test("a step of a content check is distinguished from other commands", () => {

@@ -9,7 +9,7 @@ import type {
   SlowStatement,
 } from "../../client/index.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { LAG_NEVER } from "../../wire/cluster-codec.ts";
+import { LAG_NEVER } from "../../wire/sql-codec.ts";
 import { cellText } from "../cell.ts";
 import {
   type ConnectionOptions,

@@ -163,8 +163,8 @@ export class Shell implements ShellState {
     const isControl = controlOf(sql).kind !== "none";
     const route = routeOf(sql);
     // Foreign keys are off only for writes on this connection.
-    const hasKeysOff = route !== "read" && !this.#connection.hasForeignKeys;
-    if (this.#connection.isInTransaction || isControl || hasKeysOff) {
+    const isWithoutForeignKeys = route !== "read" && !this.#connection.hasForeignKeys;
+    if (this.#connection.isInTransaction || isControl || isWithoutForeignKeys) {
       const { columns, rows, changes } = await this.#connection.queryRaw(sql);
       printer.all(columns, rows);
       if (columns.length === 0 && !isControl) this.#report(changes);

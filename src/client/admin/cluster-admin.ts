@@ -6,13 +6,10 @@ import type { Setting } from "../../sql/settings.ts";
 import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../sql/users.ts";
 import type { TlsCredentials } from "../../tls/credentials.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
-import {
-  decodeCluster,
-  encodeCluster,
-  type MemberStep,
-  type SlowStatement,
-  type UserToken,
-} from "../../wire/cluster-codec.ts";
+import type { Method } from "../../wire/codec.ts";
+import type { MemberStep, SlowStatement, UserToken } from "../../wire/generated/messages.ts";
+import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
+import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
 import { fromGrpc, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { HOPELESS } from "../connection/retry.ts";
@@ -49,21 +46,13 @@ export interface MemberChange {
   readonly expected?: number;
 }
 
+const STEP_KINDS = MEMBER_STEP_KIND_VALUES.filter((kind) => kind !== null);
 /** Added to a call's timeout, because the node's own error has more detail. */
 const ANSWER_MS = 500;
 /** Pause between two searches for the leader. */
 const PAUSE_MS = 100;
 /** Timeout of one node's status. */
 const STATUS_MS_MAX = 2_000;
-
-type Method =
-  | "ChangeMembers"
-  | "TransferLeadership"
-  | "UpgradeMachine"
-  | "SetSetting"
-  | "Vacuum"
-  | "SlowStatements"
-  | "Users";
 
 /** A user of the cluster. */
 export interface UserStatus {
@@ -131,21 +120,26 @@ export class ClusterAdmin {
    */
   async changeMembers({ steps, expected }: MemberChange): Promise<number> {
     const wire: MemberStep[] = steps.map(({ kind, id, address = "", learner = false }) => {
+      if (!STEP_KINDS.includes(kind)) {
+        throw new BalsaError("INVALID_ARGUMENT", `"${kind}" is no step: ${STEP_KINDS.join(", ")}`);
+      }
       return { kind, id, address, learner };
     });
-    const base = expected === undefined ? { steps: wire } : { steps: wire, expected };
-    const answer = await this.#ask("ChangeMembers", (timeoutMs) =>
-      encodeCluster("ChangeMembersRequest", { ...base, timeoutMs }),
-    );
-    return decodeCluster("ChangeMembersResponse", answer).configurationIndex;
+    const request = { steps: wire, expected };
+    const response = await this.#ask(CLUSTER_METHODS.changeMembers, (timeoutMs) => ({
+      ...request,
+      timeoutMs,
+    }));
+    return response.configurationIndex;
   }
 
   /** Resolves with the id of the node that leads now. `to` 0: the follower that is furthest. @throws BalsaError */
   async transferLeadership(to = 0): Promise<number> {
-    const answer = await this.#ask("TransferLeadership", (timeoutMs) =>
-      encodeCluster("TransferLeadershipRequest", { to, timeoutMs }),
-    );
-    return decodeCluster("TransferLeadershipResponse", answer).leader;
+    const response = await this.#ask(CLUSTER_METHODS.transferLeadership, (timeoutMs) => ({
+      to,
+      timeoutMs,
+    }));
+    return response.leader;
   }
 
   /**
@@ -157,10 +151,11 @@ export class ClusterAdmin {
     options: { readonly version?: string; readonly majority?: boolean } = {},
   ): Promise<{ readonly version: string; readonly before: string }> {
     const { version = "", majority = false } = options;
-    const answer = await this.#ask("UpgradeMachine", (timeoutMs) =>
-      encodeCluster("UpgradeMachineRequest", { version, majority, timeoutMs }),
-    );
-    return decodeCluster("UpgradeMachineResponse", answer);
+    return this.#ask(CLUSTER_METHODS.upgradeMachine, (timeoutMs) => ({
+      version,
+      majority,
+      timeoutMs,
+    }));
   }
 
   /**
@@ -173,8 +168,7 @@ export class ClusterAdmin {
 
   /** All users with their tokens, sorted by name. @throws BalsaError */
   async users(): Promise<readonly UserStatus[]> {
-    const answer = await this.#ask("Users", () => Buffer.alloc(0));
-    const { users, tokens } = decodeCluster("UsersResponse", answer);
+    const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, () => ({}));
     const listed = [{ name: FIRST_ADMIN, role: "admin" }, ...users].map(({ name, role }) => ({
       name,
       role: role as Role,
@@ -209,9 +203,7 @@ export class ClusterAdmin {
   }
 
   async #set({ name, value }: Setting): Promise<void> {
-    await this.#ask("SetSetting", (timeoutMs) =>
-      encodeCluster("SetSettingRequest", { name, value, timeoutMs }),
-    );
+    await this.#ask(CLUSTER_METHODS.setSetting, (timeoutMs) => ({ name, value, timeoutMs }));
   }
 
   /**
@@ -219,15 +211,13 @@ export class ClusterAdmin {
    * bounds all of it. @throws BalsaError REFUSED by a leader, and by a node that is alone
    */
   async vacuum(address: string): Promise<{ readonly before: number; readonly after: number }> {
-    const answer = await this.#call(address, "Vacuum", Buffer.alloc(0), this.#deadlineMs);
-    return decodeCluster("VacuumResponse", answer);
+    return this.#call(address, CLUSTER_METHODS.vacuum, {}, this.#deadlineMs);
   }
 
   /** The slowest statements of the node at this address since its start, without their values. @throws BalsaError */
   async slowStatements(address: string): Promise<readonly SlowStatement[]> {
     const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
-    const answer = await this.#call(address, "SlowStatements", Buffer.alloc(0), timeoutMs);
-    return decodeCluster("SlowStatementsResponse", answer).statements;
+    return (await this.#call(address, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
   }
 
   close(): void {
@@ -236,13 +226,13 @@ export class ClusterAdmin {
   }
 
   /** Calls a method of the leader, and searches for it again if it has changed. */
-  async #ask(method: Method, encode: (timeoutMs: number) => Uint8Array): Promise<Buffer> {
+  async #ask<R, T>(method: Method<R, T>, requestOf: (timeoutMs: number) => R): Promise<T> {
     const deadline = Date.now() + this.#deadlineMs;
     for (;;) {
       const { address } = await this.leader();
       const leftMs = deadline - Date.now();
       try {
-        const request = Buffer.from(encode(Math.max(1, leftMs)));
+        const request = requestOf(Math.max(1, leftMs));
         return await this.#call(address, method, request, leftMs + ANSWER_MS);
       } catch (error) {
         const isElsewhere =
@@ -257,38 +247,36 @@ export class ClusterAdmin {
   async #statusOf(endpoint: string): Promise<EndpointStatus> {
     const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
     try {
-      const bytes = await this.#call(endpoint, "Status", Buffer.alloc(0), timeoutMs);
-      return { endpoint, status: decodeCluster("StatusResponse", bytes), error: null };
+      const status = await this.#call(endpoint, CLUSTER_METHODS.status, {}, timeoutMs);
+      return { endpoint, status, error: null };
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { endpoint, status: null, error };
     }
   }
 
-  #call(
+  async #call<R, T>(
     endpoint: string,
-    method: Method | "Status",
-    request: Buffer,
+    method: Method<R, T>,
+    request: R,
     timeoutMs: number,
-  ): Promise<Buffer> {
+  ): Promise<T> {
     let client = this.#clients.get(endpoint);
     if (client === undefined) {
       client = openChannel(endpoint, this.#tls, {});
       this.#clients.set(endpoint, client);
     }
     const deadline = Date.now() + Math.max(1, timeoutMs);
-    const path = `/balsa.v1.Cluster/${method}`;
-    return new Promise((resolve, reject) => {
+    const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
+    const encoded = method.request.encode(request);
+    const response = await new Promise<Buffer>((resolve, reject) => {
       const done = (error: ServiceError | null, bytes?: Buffer) => {
         if (error === null && bytes !== undefined) resolve(bytes);
-        else
-          reject(
-            toError(fromGrpc(error ?? NOTHING, method === "Status" ? "not-applied" : "unknown")),
-          );
+        else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
       };
-      const options = { deadline };
-      client.makeUnaryRequest(path, same, same, request, new Metadata(), options, done);
+      client.makeUnaryRequest(method.path, same, same, encoded, new Metadata(), { deadline }, done);
     });
+    return method.response.decode(response);
   }
 }
 

@@ -2,7 +2,8 @@
 
 import type { Client, ClientDuplexStream } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
-import { decodeCluster, encodeCluster } from "../../wire/cluster-codec.ts";
+import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
+import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { fromGrpc, isServiceError, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
@@ -55,7 +56,7 @@ export class ContentDigest {
     this.#options = options;
     const { endpoint, deep, silenceMs } = options;
     this.#client = openChannel(endpoint, openCredentials(options), { "grpc.enable_channelz": 0 });
-    this.#call = this.#client.makeBidiStreamRequest("/balsa.v1.Cluster/Digest", same, same);
+    this.#call = this.#client.makeBidiStreamRequest(CLUSTER_METHODS.digest.path, same, same);
     this.#silence = setTimeout(() => {
       this.#isSilent = true;
       this.#call.cancel();
@@ -71,13 +72,13 @@ export class ContentDigest {
       const known = this.#explain(error);
       for (const { reject } of [ready, opened, content]) reject(known);
     });
-    this.#call.write(Buffer.from(encodeCluster("DigestRequest", { deep, open: false })));
+    this.#call.write(DigestRequestCodec.encode({ deep, open: false }));
   }
 
   /** Takes the snapshot: it contains everything acknowledged before. */
   open(): void {
     const { deep } = this.#options;
-    this.#call.write(Buffer.from(encodeCluster("DigestRequest", { deep, open: true })));
+    this.#call.write(DigestRequestCodec.encode({ deep, open: true }));
   }
 
   /** The node stops reading. */
@@ -96,7 +97,7 @@ export class ContentDigest {
     try {
       for await (const message of this.#call) {
         this.#silence.refresh();
-        const response = decodeCluster("DigestResponse", message as Buffer);
+        const response = DigestResponseCodec.decode(message as Buffer);
         const { kind, table: name, rows, hash } = response;
         node = response.node;
         if (kind === "ready") ready();

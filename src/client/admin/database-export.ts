@@ -3,7 +3,9 @@
 import { createHash } from "node:crypto";
 import { type ClientReadableStream, Metadata } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
-import { decodeCluster, type ExportResponse, encodeCluster } from "../../wire/cluster-codec.ts";
+import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
+import type { ExportResponse } from "../../wire/generated/messages.ts";
+import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { fromGrpc, isServiceError, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
@@ -39,8 +41,8 @@ export async function exportDatabase(
     "grpc.keepalive_timeout_ms": 10_000,
     "grpc.enable_channelz": 0,
   });
-  const request = Buffer.from(encodeCluster("ExportRequest", { stale }));
-  const path = "/balsa.v1.Cluster/Export";
+  const request = ExportRequestCodec.encode({ stale });
+  const path = CLUSTER_METHODS.export.path;
   const call = client.makeServerStreamRequest(path, same, same, request, new Metadata(), {});
   const silence = new Silence(call, silenceMs);
   const abort = () => call.cancel();
@@ -73,7 +75,7 @@ async function receive(
   let received = 0;
   for await (const message of call) {
     silence.heard();
-    const response = decodeCluster("ExportResponse", message as Buffer);
+    const response = ExportResponseCodec.decode(message as Buffer);
     facts ??= response;
     if (response.data.length === 0) continue;
     received += response.data.length;

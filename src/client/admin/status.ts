@@ -1,7 +1,7 @@
 /** Status of single nodes and of a whole cluster. */
 
 import { BalsaError } from "../../sql/errors.ts";
-import type { StatusResponse } from "../../wire/cluster-codec.ts";
+import type { StatusResponse } from "../../wire/generated/messages.ts";
 
 /**
  * One node's view of itself and of the cluster. `role` is `leader`, `follower`, `candidate`, `forming`, `blank` or

@@ -5,6 +5,7 @@
 
 import { BalsaError, type Failure, type SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
+import type { WriteOptions } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 
 /** The client, as its calls and connections need it. */
@@ -33,11 +34,15 @@ export interface CallTerms {
   readonly now: number;
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
-  /** The same as in `ResolvedCallOptions`. */
+  /** This field and the next are the same as in `ResolvedCallOptions`. */
   readonly user: string;
+  readonly writeOptions?: WriteOptions | undefined;
   /** Estimated memory while it is pending. */
   readonly bytes: number;
 }
+
+/** The terms that a caller chooses. */
+export type CallerTerms = Omit<CallTerms, "now" | "bytes">;
 
 /** Time between the deadline of the node and that of the client, for the node's answer. */
 export const ANSWER_MS_MAX = 100;
@@ -77,6 +82,7 @@ export abstract class Call implements Carried {
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
   readonly user: string;
+  readonly writeOptions: WriteOptions | undefined;
   readonly bytes: number;
   deadline: number;
 
@@ -106,6 +112,7 @@ export abstract class Call implements Carried {
     this.deadline = terms.now + terms.deadlineMs;
     this.signal = terms.signal;
     this.user = terms.user;
+    this.writeOptions = terms.writeOptions;
     this.bytes = terms.bytes;
   }
 

@@ -15,14 +15,10 @@ import { BalsaError, isBalsaCode } from "../../sql/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { IdTable } from "../../std/id-table.ts";
 import type { TlsCredentials } from "../../tls/credentials.ts";
+import type { Method } from "../../wire/codec.ts";
+import type { Request, StatusResponse } from "../../wire/generated/messages.ts";
+import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
 import {
-  decodeCluster,
-  decodeStatusResponse,
-  encodeCluster,
-  type StatusResponse,
-} from "../../wire/cluster-codec.ts";
-import {
-  type ClientRequest,
   decodeServerFrame,
   encodeClientFrame,
   type RequestBody,
@@ -63,12 +59,6 @@ export interface ConnectionOwner {
 }
 
 type Answer<T> = (error: BalsaError | null, response: T | null) => void;
-
-interface ClusterMethod<T> {
-  readonly name: "Status" | "Archive";
-  readonly request: Buffer;
-  readonly decode: (bytes: Uint8Array) => T;
-}
 
 /** A message about a request that was sent before. */
 type Control = { readonly id: number; readonly body: RequestBody; readonly connection?: never };
@@ -153,7 +143,7 @@ export class Connection {
       this.#end(new BalsaError("UNAVAILABLE", `${this.address}: ${text}`));
     }, this.#connectTimeoutMs);
     const stream: ClientDuplexStream<Buffer, Buffer> = client.makeBidiStreamRequest(
-      "/balsa.v1.Sql/Connect",
+      SQL_METHODS.connect.path,
       same,
       same,
       new Metadata(),
@@ -214,35 +204,28 @@ export class Connection {
 
   /** Requests the node's status, outside the stream. Answers once, never inside this call. */
   status(timeoutMs: number, answer: Answer<StatusResponse>): void {
-    const method = { name: "Status", request: EMPTY, decode: decodeStatusResponse } as const;
-    this.#callCluster(method, timeoutMs, answer);
+    this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer);
   }
 
   /** Waits until the archive contains all log entries up to `index`. Answers like `status`. */
   archive(index: number, timeoutMs: number, answer: Answer<object>): void {
     // The node's own error has more detail than an expired deadline here.
     const nodeMs = Math.ceil(timeoutMs - Math.min(ANSWER_MS_MAX, timeoutMs / 10));
-    const request = Buffer.from(encodeCluster("ArchiveRequest", { index, timeoutMs: nodeMs }));
-    const decode = (bytes: Uint8Array) => decodeCluster("ArchiveResponse", bytes);
-    this.#callCluster({ name: "Archive", request, decode }, timeoutMs, answer);
+    this.#callCluster(CLUSTER_METHODS.archive, { index, timeoutMs: nodeMs }, timeoutMs, answer);
   }
 
   /** Calls a method of balsa.v1.Cluster. */
-  #callCluster<T>(
-    { name, request, decode }: ClusterMethod<T>,
-    timeoutMs: number,
-    answer: Answer<T>,
-  ): void {
+  #callCluster<R, T>(method: Method<R, T>, request: R, timeoutMs: number, answer: Answer<T>): void {
     const client = this.#client;
     if (client === null || this.#state === "lost") {
       process.nextTick(answer, this.#lostBecause, null);
       return;
     }
     client.makeUnaryRequest(
-      `/balsa.v1.Cluster/${name}`,
+      method.path,
       same,
-      decode,
-      request,
+      method.response.decode,
+      method.request.encode(request),
       new Metadata(),
       { deadline: Date.now() + timeoutMs },
       (error, response) => {
@@ -292,7 +275,7 @@ export class Connection {
 
   #nextFrame(now: number): Buffer {
     const outbox = this.#outbox;
-    const requests: ClientRequest[] = [];
+    const requests: Request[] = [];
     let bytes = 0;
     for (let item = outbox.first(); item !== undefined; item = outbox.first()) {
       const body = typeof item.body === "function" ? item.body(now) : item.body;
@@ -408,8 +391,6 @@ export class Connection {
     this.#connectTimer = null;
   }
 }
-
-const EMPTY = Buffer.alloc(0);
 
 function flushConnection(connection: Connection): void {
   connection.flushNow();

@@ -6,8 +6,9 @@
 import { BalsaError, type SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import type { IntegerMode, Row, Value } from "../../sql/value.ts";
+import type { QueryResponse } from "../../wire/generated/messages.ts";
 import { decodeRowChunk, toRows } from "../../wire/result-codec.ts";
-import type { QueryResponse, RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
 import { type Served, servedOf } from "./served.ts";
@@ -17,11 +18,8 @@ const WINDOW_CHUNKS = 8;
 const REFILL_CHUNKS = 4;
 
 export interface ReadTerms extends CallTerms {
-  /** Encoded balsa.v1.Statement. */
-  readonly statement: Uint8Array;
-  readonly consistency: Consistency;
-  readonly atLeast: number;
-  readonly maxStalenessMs: number;
+  /** Its `timeoutMs` and `window` are set for each attempt. */
+  readonly request: Extract<RequestBody, { kind: "query" }>;
   readonly integers: IntegerMode;
   /** Rows are lists of values. */
   readonly raw: boolean;
@@ -39,7 +37,7 @@ export abstract class ReadCall extends Call {
   constructor(owner: CallOwner, terms: ReadTerms) {
     super(owner, terms);
     this.terms = terms;
-    this.consistency = terms.consistency;
+    this.consistency = terms.request.consistency;
   }
 
   /** Chunks that may arrive before any is consumed. */
@@ -52,16 +50,7 @@ export abstract class ReadCall extends Call {
   }
 
   body(now: number): RequestBody {
-    const { statement, consistency, atLeast, maxStalenessMs } = this.terms;
-    return {
-      kind: "query",
-      statement,
-      consistency,
-      atLeast,
-      maxStalenessMs,
-      timeoutMs: this.timeoutMs(now),
-      window: this.window,
-    };
+    return { ...this.terms.request, timeoutMs: this.timeoutMs(now), window: this.window };
   }
 
   receive(response: ResponseBody): Receipt {

@@ -6,7 +6,7 @@
  */
 
 import { BalsaError } from "../../sql/errors.ts";
-import type { StatusResponse } from "../../wire/cluster-codec.ts";
+import type { StatusResponse } from "../../wire/generated/messages.ts";
 import { replacedCluster, type SeenCluster, twoClusters } from "../admin/status.ts";
 import { type ClientOptions, isAddress } from "../options.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";

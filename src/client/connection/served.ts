@@ -1,6 +1,6 @@
 /** The node that served a read, and how fresh it is. */
 
-import { LAG_NEVER } from "../../wire/cluster-codec.ts";
+import { LAG_NEVER } from "../../wire/sql-codec.ts";
 
 export interface Served {
   /** Id of the node. */

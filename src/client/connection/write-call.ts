@@ -1,10 +1,18 @@
 /** Pending writes and requests for a session. */
 
 import type { BalsaError, SqlError } from "../../sql/errors.ts";
-import type { ExecuteResponse, RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+import type { ExecuteResponse } from "../../wire/generated/messages.ts";
+import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { Session } from "../session.ts";
 import { answerOf } from "./answer.ts";
-import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
+import {
+  Call,
+  type CallerTerms,
+  type CallOwner,
+  type CallTerms,
+  type Receipt,
+  unexpected,
+} from "./call.ts";
 
 /** A call with a sequence number in a session, which makes it idempotent. */
 export abstract class NumberedCall extends Call {
@@ -19,7 +27,7 @@ export abstract class NumberedCall extends Call {
 export type Remedy = (
   error: BalsaError | SqlError,
   batch: Uint8Array,
-  terms: Pick<CallTerms, "deadlineMs" | "signal" | "user">,
+  terms: CallerTerms,
 ) => Promise<ExecuteResponse> | null;
 
 /** Encoded statements, executed atomically on the leader, once. Its result stays encoded. */
@@ -55,6 +63,7 @@ export class WriteCall extends NumberedCall {
       timeoutMs: this.timeoutMs(now),
       noForward: !this.owner.isForwarding,
       user: this.user,
+      writeOptions: this.writeOptions,
     };
   }
 

@@ -4,14 +4,9 @@
  */
 
 import { BalsaError, type SqlError, toError } from "../../sql/errors.ts";
-import type { InnerStepKind } from "../../sql/transaction.ts";
-import {
-  decodeReplayResult,
-  encodeReplay,
-  type Replay,
-  type ReplayResult,
-  type ReplayStep,
-} from "../../wire/replay-codec.ts";
+import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/messages.ts";
+import type { DecodedReplayResult } from "../../wire/replay-codec.ts";
+import { decodeReplayResult, encodeReplay } from "../../wire/replay-codec.ts";
 import { Rowids } from "./rowids.ts";
 import { NO_NODE, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
@@ -152,7 +147,7 @@ export class OptimisticSteps implements TransactionSteps {
     return encodeReplay({ timeMs, seedHigh, seedLow, steps: this.#steps, end });
   }
 
-  #take(result: ReplayResult): void {
+  #take(result: DecodedReplayResult): void {
     const { timeMs, seedHigh, seedLow, answers } = result;
     this.#context = { timeMs, seedHigh, seedLow };
     this.#update(result);
@@ -167,7 +162,7 @@ export class OptimisticSteps implements TransactionSteps {
     }
   }
 
-  #update({ rowids }: ReplayResult): void {
+  #update({ rowids }: DecodedReplayResult): void {
     for (const [at, values] of rowids.entries()) {
       if (this.#steps[at]?.allRowids.update(values) === false) throw changedRowid(at);
     }

@@ -2,7 +2,7 @@
 
 import type { StatementResult } from "../../sql/result.ts";
 import type { IntegerMode } from "../../sql/value.ts";
-import type { Rowid } from "../../wire/replay-codec.ts";
+import type { Rowid } from "../../wire/result-codec.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 
 /** Values of last_insert_rowid() after a step. Another transaction may change them, unless the function has read one. */

@@ -6,8 +6,8 @@
  */
 
 import { BalsaError, SqlError } from "../../sql/errors.ts";
+import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { isNotApplied } from "../../wire/result-codec.ts";
-import type { ExecuteResponse } from "../../wire/sql-codec.ts";
 import type { Client } from "../client.ts";
 import type { NumberedCall, WriteCall } from "../connection/write-call.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
@@ -33,7 +33,7 @@ export async function runTransaction<T>(
   checkFunction(run);
   if (options.readOnly) warnInside(client, options.call.consistency);
   else refuseInside(client, "a transaction");
-  let conflicts = options.readOnly || options.keysOff ? CONFLICTS_MAX : 0;
+  let conflicts = options.readOnly || !options.foreignKeys ? CONFLICTS_MAX : 0;
   for (let left = options.call.retries; ; left -= 1) {
     const isOptimistic = left > 0 && conflicts < CONFLICTS_MAX;
     try {
@@ -188,7 +188,7 @@ async function outcomeOf(
     return await commit.promise;
   } catch (error) {
     const isOpen = commit.uncertain || (error instanceof BalsaError && error.outcome === "unknown");
-    if (isOpen) return settle(client, numbered, options, error);
+    if (isOpen) return resolveTransaction(client, numbered, options, error);
     // SQLite's error of a deferred foreign key is reported unchanged.
     if (error instanceof SqlError) throw error;
     throw error instanceof BalsaError ? abortedBy(error) : error;
@@ -196,7 +196,7 @@ async function outcomeOf(
 }
 
 /** The answer to the commit is lost: the nodes know whether it was applied, and see to it that it stays so. */
-async function settle(
+async function resolveTransaction(
   client: Client,
   numbered: NumberedCall,
   options: ResolvedCallOptions,
@@ -204,7 +204,7 @@ async function settle(
 ): Promise<ExecuteResponse> {
   let response: ExecuteResponse;
   try {
-    response = await client.settle(numbered, options);
+    response = await client.resolveTransaction(numbered, options);
   } catch (error) {
     if (!(error instanceof BalsaError)) throw error;
     const message = `the commit of the transaction was not answered, so its outcome is unknown: ${error.message}`;

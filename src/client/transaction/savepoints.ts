@@ -1,7 +1,7 @@
 /** Savepoint statements inside `db.transaction`, as query builders send them. Each becomes a nested transaction. */
 
 import { SqlError } from "../../sql/errors.ts";
-import type { InnerStepKind } from "../../sql/transaction.ts";
+import type { InnerStepKind } from "../../wire/generated/messages.ts";
 
 type Nested = Exclude<InnerStepKind, "run">;
 

@@ -5,8 +5,8 @@
 
 import { BalsaError, type SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
-import type { StepKind } from "../../sql/transaction.ts";
-import type { ExecuteResponse, RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+import type { BeginRequest, ExecuteResponse, StepKind } from "../../wire/generated/messages.ts";
+import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { answerOf } from "../connection/answer.ts";
 import {
   Call,
@@ -19,17 +19,11 @@ import { type Served, servedOf } from "../connection/served.ts";
 import { NumberedCall, WriteCall } from "../connection/write-call.ts";
 
 export interface BeginTerms extends CallTerms {
-  /** The first step: an encoded balsa.v1.Batch, or empty. */
-  readonly batch: Uint8Array;
-  readonly idleMs: number;
-  readonly totalMs: number;
-  readonly keysOff: boolean;
-  /** Null: it writes. */
-  readonly reading: {
-    readonly consistency: Consistency;
-    readonly atLeast: number;
-    readonly maxStalenessMs: number;
-  } | null;
+  /** The fields of the request that are the same in each attempt. */
+  readonly request: Omit<
+    BeginRequest,
+    "session" | "sequence" | "acknowledgedThrough" | "timeoutMs"
+  >;
 }
 
 /**
@@ -60,26 +54,18 @@ export class BeginCall extends NumberedCall {
   }
 
   override get readConsistency(): Consistency | null {
-    return this.#terms.reading?.consistency ?? null;
+    const { readOnly, consistency } = this.#terms.request;
+    return readOnly ? consistency : null;
   }
 
   body(now: number): RequestBody {
-    const { idleMs, totalMs, keysOff, reading, batch } = this.#terms;
     return {
+      ...this.#terms.request,
       kind: "begin",
-      batch,
       session: this.session?.id ?? 0,
       sequence: this.sequence,
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,
       timeoutMs: this.timeoutMs(now),
-      idleMs,
-      totalMs,
-      keysOff,
-      readOnly: reading !== null,
-      consistency: reading?.consistency ?? "linearizable",
-      atLeast: reading?.atLeast ?? 0,
-      maxStalenessMs: reading?.maxStalenessMs ?? 0,
-      user: this.user,
     };
   }
 
@@ -196,6 +182,7 @@ export class ReplayCall extends Call {
       timeoutMs: this.timeoutMs(now),
       noForward: !this.owner.isForwarding,
       user: this.user,
+      writeOptions: this.writeOptions,
     };
   }
 
@@ -212,7 +199,7 @@ export class ReplayCall extends Call {
 }
 
 /** Queries the outcome of a write by its sequence number. If it was not applied, it never will be. */
-export class SettleCall extends WriteCall {
+export class ResolveTransactionCall extends WriteCall {
   override readonly keepsNumber = true;
 
   constructor({ owner, session, sequence }: NumberedCall, terms: CallTerms) {
@@ -223,7 +210,7 @@ export class SettleCall extends WriteCall {
   }
 
   override body(now: number): RequestBody {
-    return { ...this.executeBody(now), settle: true };
+    return { ...this.executeBody(now), resolveTransaction: true };
   }
 }
 

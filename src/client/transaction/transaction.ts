@@ -3,8 +3,8 @@
 import { BalsaError } from "../../sql/errors.ts";
 import type { ExecResult, StatementResult } from "../../sql/result.ts";
 import type { Statement as StatementInput } from "../../sql/statement.ts";
-import type { InnerStepKind } from "../../sql/transaction.ts";
 import type { Row } from "../../sql/value.ts";
+import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import { decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";

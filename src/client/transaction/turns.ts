@@ -3,11 +3,8 @@
  * of them would run again and again while one commits. Only for the transactions of one client: others may still conflict.
  */
 
-import { MessageReader } from "../../wire/message-reader.ts";
+import { splitBatch } from "../../wire/statement-codec.ts";
 
-/** Tags of Batch.statements and Statement.sql. */
-const STATEMENT = 10;
-const SQL = 10;
 /** A step stays contended this long after its last conflict. */
 const CONTENDED_MS = 1_000;
 const STEPS_MAX = 1_000;
@@ -88,16 +85,12 @@ function waitIn({ waiting }: Contended, end: EndTurn): Promise<EndTurn> {
  * alone, because one may read the row that another changes. This need not be exact: the leader finds all conflicts.
  */
 function keyOf(batch: Uint8Array): string {
-  const reader = new MessageReader(batch);
-  if (reader.tag() !== STATEMENT) return latin1(batch);
-  const outer = reader.enter();
-  if (reader.tag() !== SQL) return latin1(batch);
-  const sql = latin1(reader.bytes());
+  const parts = splitBatch(batch);
+  if (parts === null) return latin1(batch);
+  const sql = latin1(parts.sql);
   const insert = /^\s*(?:insert|replace)\s+into\s[^(]*/i.exec(sql);
   if (insert !== null) return insert[0];
-  const values = reader.position;
-  reader.leave(outer);
-  return latin1(batch.subarray(values)) || sql;
+  return latin1(parts.rest) || sql;
 }
 
 function latin1(bytes: Uint8Array): string {

@@ -4,15 +4,11 @@ import { hash } from "node:crypto";
 import type { ExecuteOutcome } from "../../ports/machine.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
-import {
-  encodeReplayResult,
-  type Replay,
-  type ReplayAnswer,
-  type ReplayContext,
-  type ReplayStep,
-  type Rowid,
-  splitRowids,
-} from "../../wire/replay-codec.ts";
+import type { Replay, ReplayStep } from "../../wire/generated/messages.ts";
+import type { DecodedAnswer } from "../../wire/replay-codec.ts";
+import { encodeReplayResult, type ReplayContext } from "../../wire/replay-codec.ts";
+import type { Rowid } from "../../wire/result-codec.ts";
+import { splitRowids } from "../../wire/result-codec.ts";
 
 type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" }>;
 
@@ -50,7 +46,7 @@ export function isCurrent({ timeMs }: Replay, nowMs: number): boolean {
 export class ReplayResults {
   readonly #isOpen: boolean;
   readonly #limits: Limits;
-  readonly #answers: ReplayAnswer[] = [];
+  readonly #answers: DecodedAnswer[] = [];
   readonly #rowids: (readonly Rowid[])[] = [];
   #bytes = 0;
   #statements = 0;

@@ -3,7 +3,7 @@
 import { BalsaError, type Failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { checksum } from "../../std/crc.ts";
-import type { FailedStatement } from "../../wire/transaction-codec.ts";
+import type { FailedStatement } from "../../wire/generated/messages.ts";
 import { limitExceeded } from "../statement/request-limits.ts";
 import { ROWID_REFUSED } from "./max-rowid.ts";
 

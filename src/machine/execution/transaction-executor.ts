@@ -12,16 +12,17 @@ import type { Database, Statement } from "better-sqlite3";
 import type { ExecuteOutcome } from "../../ports/machine.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
-import type { StepAction, WriteContext } from "../../sql/write-action.ts";
+import type { StepAction } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
-import type { Replay } from "../../wire/replay-codec.ts";
-import { BatchResultWriter } from "../../wire/result-codec.ts";
-import { type BoundBatch, type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
 import type {
   FailedStatement,
   LoggedStep,
-  LoggedTransaction,
-} from "../../wire/transaction-codec.ts";
+  Replay,
+  TransactionAction,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import { BatchResultWriter } from "../../wire/result-codec.ts";
+import { type BoundBatch, type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
 import { MachineFault, toStatementFailure } from "../machine-fault.ts";
 import { limitExceeded } from "../statement/request-limits.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
@@ -49,7 +50,7 @@ interface Committed {
   readonly kind: "committed";
   readonly context: WriteContext;
   readonly digest: number;
-  readonly transaction: Omit<LoggedTransaction, "keysOff">;
+  readonly transaction: TransactionAction;
 }
 
 /** A step that was executed on top of writes that SQLite has not committed. */
@@ -250,7 +251,7 @@ export class TransactionExecutor {
     return { kind: "answer", result: outcome.result, index: 0 };
   }
 
-  /** `nowMs` and `result`: see LoggedTransaction. */
+  /** `nowMs` and `result`: see TransactionAction. */
   #commit(context: WriteContext, nowMs = 0, result: Uint8Array = EMPTY): StepOutcome {
     const { steps } = this.#current();
     this.#context = null;
@@ -301,13 +302,13 @@ export class TransactionExecutor {
   }
 
   /** Follower: executes the steps that the leader noted. */
-  replay(context: WriteContext, transaction: LoggedTransaction, limits: Limits): ReplayOutcome {
+  replay(context: WriteContext, transaction: TransactionAction, limits: Limits): ReplayOutcome {
     return this.#runWhole(() => this.#replay(context, transaction, limits));
   }
 
   #replay(
     context: WriteContext,
-    { steps, nowMs }: LoggedTransaction,
+    { steps, nowMs }: TransactionAction,
     limits: Limits,
   ): ReplayOutcome {
     const { timeMs, seedHigh, seedLow } = context;
@@ -413,7 +414,7 @@ export class TransactionExecutor {
       const refused = failure(known.code as Failure["code"], known.message);
       return { kind: "failure", failure: refused, guarded: known.savepoint };
     }
-    const batch = { statements: [statement], script: false, goOn: false };
+    const batch = { statements: [statement], script: false, onError: "stop" } as const;
     const outcome = this.#step(batch, batchBytes, bounds);
     if (outcome.kind === "failure" && !isSqlite(outcome.failure)) this.#reset(false);
     return outcome;
@@ -490,7 +491,7 @@ export class TransactionExecutor {
       if (changed && kind === "rollbackTo") this.#requests.schemaUndone();
       else if (changed) levels[levels.length - 1] = true;
     }
-    this.#keep(open, { kind }, NESTED[kind].digest);
+    this.#keep(open, { kind, batch: EMPTY, statement: 0, failed: "" }, NESTED[kind].digest);
     return null;
   }
 
@@ -547,7 +548,7 @@ export class TransactionExecutor {
   }
 
   /** Notes a step for the log. Reads are left out, unless they ran in a savepoint. */
-  #note(open: Open, step: Extract<LoggedStep, { kind: "run" }>, outcome: Done | Failed): void {
+  #note(open: Open, step: LoggedStep, outcome: Done | Failed): void {
     if (outcome.kind === "failure") {
       const { code } = outcome.failure;
       const batch = isSqlite(outcome.failure) ? step.batch : EMPTY;
@@ -567,8 +568,8 @@ export class TransactionExecutor {
   }
 }
 
-function refuseContinuing({ goOn }: BoundBatch): void {
-  if (!goOn) return;
+function refuseContinuing({ onError }: BoundBatch): void {
+  if (onError === "stop") return;
   const message =
     "a batch that continues after an error is not allowed in a transaction: send its statements one by one, each " +
     "that fails is undone alone";

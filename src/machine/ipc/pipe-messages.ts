@@ -17,7 +17,11 @@ import type { KnownExtension } from "../../sql/extension.ts";
 import type { Limits } from "../../sql/limits.ts";
 import type { AutoVacuum, ClusterSettings, Setting } from "../../sql/settings.ts";
 import type { WriteAction } from "../../sql/write-action.ts";
-import { invariant, unreachable } from "../../std/invariant.ts";
+import { unreachable } from "../../std/invariant.ts";
+import { WriteContextCodec } from "../../wire/generated/codecs.ts";
+import type { WriteContext } from "../../wire/generated/messages.ts";
+import { MessageReader } from "../../wire/message-reader.ts";
+import { MessageWriter } from "../../wire/message-writer.ts";
 
 /**
  * Node to writer, and back. Answers have the order of the requests.
@@ -205,14 +209,11 @@ export function decodeState(bytes: Uint8Array): MachineState {
 
 // --- execute --------------------------------------------------------------------------------------------------
 
-/** Without the user's name, which follows. */
-const JOB_HEAD_BYTES = 43;
-const USER_BYTES_MAX = 64;
 const ACTIONS: readonly WriteAction["kind"][] = [
   "batch",
   "openSession",
   "setting",
-  "resolve",
+  "resolveTransaction",
   "begin",
   "run",
   "savepoint",
@@ -222,55 +223,35 @@ const ACTIONS: readonly WriteAction["kind"][] = [
   "rollback",
 ];
 
-const jobHead = Buffer.alloc(JOB_HEAD_BYTES + USER_BYTES_MAX);
-const headWithoutUser = jobHead.subarray(0, JOB_HEAD_BYTES);
+const jobWriter = new MessageWriter();
 
-/** Parts of an `execute` frame: a head, valid until the next call, and the action's batch or setting. */
+/**
+ * Parts of an `execute` frame. The head is the number of the action and the length-prefixed balsa.v1.WriteContext.
+ * The body is the action's batch, which is not copied, or its setting.
+ */
 export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
   const { action } = job;
-  jobHead[0] = ACTIONS.indexOf(action.kind);
-  jobHead[1] = (action.kind === "batch" || action.kind === "begin") && action.keysOff ? 1 : 0;
-  putF64(jobHead, 2, job.session);
-  putF64(jobHead, 10, job.sequence);
-  putF64(jobHead, 18, job.acknowledgedThrough);
-  putF64(jobHead, 26, job.timeMs);
-  putU32(jobHead, 34, job.seedHigh);
-  putU32(jobHead, 38, job.seedLow);
-  const head = withUser(job.user);
+  WriteContextCodec.write(job, jobWriter.start().uint32(ACTIONS.indexOf(action.kind)).fork());
+  const head = jobWriter.ldelim().finish();
   if ("batch" in action) return [head, action.batch];
   return [head, action.kind === "setting" ? encodeJson(action.setting) : EMPTY];
 }
 
-/** The job's head with the name of its user, which is ASCII. */
-function withUser(user: string): Uint8Array {
-  const { length } = user;
-  jobHead[JOB_HEAD_BYTES - 1] = length;
-  if (length === 0) return headWithoutUser;
-  for (let at = 0; at < length; at += 1) jobHead[JOB_HEAD_BYTES + at] = user.charCodeAt(at);
-  return jobHead.subarray(0, JOB_HEAD_BYTES + length);
-}
-
 export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
-  invariant(payload.length >= JOB_HEAD_BYTES, `an execute frame of ${payload.length} bytes`);
-  const bodyAt = JOB_HEAD_BYTES + (payload[JOB_HEAD_BYTES - 1] as number);
-  return {
-    id,
-    action: decodeAction(payload, payload.subarray(bodyAt)),
-    session: getF64(payload, 2),
-    sequence: getF64(payload, 10),
-    acknowledgedThrough: getF64(payload, 18),
-    timeMs: getF64(payload, 26),
-    seedHigh: getU32(payload, 34),
-    seedLow: getU32(payload, 38),
-    user: bodyAt === JOB_HEAD_BYTES ? "" : decodeText(payload.subarray(JOB_HEAD_BYTES, bodyAt)),
-  };
+  const reader = new MessageReader(payload);
+  const kind = ACTIONS[reader.uint32()] ?? "batch";
+  // Extended in place: a spread or Object.assign is slow in V8.
+  const job: WriteContext & { id?: number; action?: WriteAction } = WriteContextCodec.read(
+    reader,
+    reader.uint32(),
+  );
+  job.id = id;
+  job.action = decodeAction(kind, payload.subarray(reader.pos));
+  return job as ExecuteJob;
 }
 
-function decodeAction(payload: Uint8Array, body: Uint8Array): WriteAction {
-  const kind = ACTIONS[payload[0] ?? 0] ?? "batch";
-  const keysOff = payload[1] === 1;
-  if (kind === "batch" || kind === "begin") return { kind, batch: body, keysOff };
-  if (kind === "run") return { kind, batch: body };
+function decodeAction(kind: WriteAction["kind"], body: Uint8Array): WriteAction {
+  if (kind === "batch" || kind === "begin" || kind === "run") return { kind, batch: body };
   return kind === "setting" ? { kind, setting: decodeJson(body) as Setting } : { kind };
 }
 

@@ -46,9 +46,9 @@ export class ActiveSettings {
     this.#database = database;
   }
 
-  /** Foreign keys are off for the current request, although the cluster has them on. */
-  get keysAreSuspended(): boolean {
-    return this.#violationsBefore !== null;
+  /** The option `foreignKeys` in effect: false while they are off for the current request, whatever the cluster's setting. */
+  get foreignKeys(): boolean {
+    return this.#violationsBefore === null;
   }
 
   /** Violated foreign keys before a request that runs with them off; null for other requests. */

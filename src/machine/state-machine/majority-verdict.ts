@@ -14,12 +14,8 @@ import type {
 } from "../../ports/machine.ts";
 import type { Entry, LogIndex } from "../../raft/entry.ts";
 import { invariant } from "../../std/invariant.ts";
-import {
-  decodeNodeAction,
-  encodeNodeAction,
-  type LoggedVerdict,
-  type NodeAction,
-} from "../../wire/log-codec.ts";
+import type { LoggedVerdict } from "../../wire/generated/messages.ts";
+import { decodeNodeAction, encodeNodeAction, type NodeAction } from "../../wire/log-codec.ts";
 
 /** The verdict in force, and the last one that was applied. */
 export class VerdictState {

@@ -10,8 +10,9 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../sql/errors.ts";
-import type { WriteContext } from "../../sql/write-action.ts";
 import { invariant } from "../../std/invariant.ts";
+import type { WriteContext } from "../../wire/generated/messages.ts";
+import { STORED_ANSWERS } from "../../wire/generated/tags.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
 import { limitExceeded } from "../statement/request-limits.ts";
@@ -410,7 +411,7 @@ function newBlock(session: Session, first: number): Block {
   };
 }
 
-// Answers are encoded as a protobuf message with two alternating fields: 1, a sequence, and 2, the result of that write.
+// Answers are encoded as balsa.v1.StoredAnswers, by hand because its two fields alternate.
 const writer = new MessageWriter();
 
 /** Encodes new answers after those that are encoded already. */
@@ -419,8 +420,8 @@ function encodeAnswers(block: Block): Uint8Array {
   if (encoded !== null && sequences.length === 0) return encoded;
   writer.start().encoded(encoded ?? NO_ANSWERS);
   for (const [at, sequence] of sequences.entries()) {
-    writer.uint(1, sequence);
-    writer.bytes(2, results[at] as Uint8Array);
+    writer.uint32(STORED_ANSWERS.sequences).uint64(sequence);
+    writer.uint32(STORED_ANSWERS.results).bytes(results[at] as Uint8Array);
   }
   block.encoded = writer.finish();
   block.sequences = [];
@@ -431,9 +432,9 @@ function encodeAnswers(block: Block): Uint8Array {
 function* decodeAnswers(encoded: Uint8Array): Generator<[sequence: number, result: Uint8Array]> {
   const reader = new MessageReader(encoded);
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    invariant(tag === 8, `stored answers begin with a field ${tag}`);
-    const sequence = reader.uint();
-    invariant(reader.tag() === 18, "a sequence is followed by its result");
+    invariant(tag === STORED_ANSWERS.sequences, `stored answers begin with a field ${tag}`);
+    const sequence = reader.uint64();
+    invariant(reader.tag() === STORED_ANSWERS.results, "a sequence is followed by its result");
     yield [sequence, reader.bytes()];
   }
 }

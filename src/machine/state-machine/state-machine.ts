@@ -17,20 +17,20 @@ import { BalsaError, failure } from "../../sql/errors.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
 import type { AutoVacuum, Setting } from "../../sql/settings.ts";
-import type { StepAction, WriteContext } from "../../sql/write-action.ts";
+import { type StepAction, withoutForeignKeys } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
-import {
-  type Command,
-  decodeCommand,
-  encodeCommand,
-  type LoggedAction,
-} from "../../wire/log-codec.ts";
-import { decodeReplay, type Replay } from "../../wire/replay-codec.ts";
+import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
+import type {
+  Command,
+  FailedStatement,
+  Replay,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import { decodeCommand, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
+import { decodeReplay } from "../../wire/replay-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
-import { encodeOpenSessionResponse } from "../../wire/sql-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
-import type { FailedStatement } from "../../wire/transaction-codec.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type { StepOutcome } from "../execution/transaction-executor.ts";
 import { MachineFault, orCorruption, toStatementFailure } from "../machine-fault.ts";
@@ -136,8 +136,8 @@ export class StateMachine {
     if (action.kind === "setting") return this.#set(context, action.setting);
     const refusal = this.#on.settings.otherMachine(this.#options.machineVersion ?? "");
     if (refusal !== null) return { kind: "failure", failure: refusal };
-    const keysOff = (action.kind === "batch" || action.kind === "begin") && action.keysOff;
-    if (keysOff) this.#on.settings.suspendKeys();
+    const isFirst = action.kind === "batch" || action.kind === "begin";
+    if (isFirst && job.writeOptions?.foreignKeys === false) this.#on.settings.suspendKeys();
     const isEarly = this.#leading;
     this.#begin();
     this.#leading = true;
@@ -148,7 +148,7 @@ export class StateMachine {
         return this.#proposeSession(context);
       case "begin":
         return this.#beginTransaction(context, action.batch, isEarly);
-      case "resolve":
+      case "resolveTransaction":
         return this.#deduplicate(context) ?? this.#resolveTransaction(context);
       default:
         return this.#continueTransaction(action);
@@ -174,9 +174,14 @@ export class StateMachine {
     }
     const { result, digest, wrote, failed = NONE_FAILED } = outcome;
     if (!wrote) return { kind: "answer", result, index: 0 };
-    const { keysAreSuspended: keysOff } = this.#on.settings;
-    const action: LoggedAction = { kind: "batch", batch, keysOff, failed };
-    return this.#propose(commandOf(context, digest, action), result);
+    const action: LoggedAction = { kind: "batch", batch, failed };
+    return this.#propose(commandOf(this.#asExecuted(context), digest, action), result);
+  }
+
+  /** The context for the log, which must record that foreign keys were off even if an earlier request turned them off. */
+  #asExecuted(context: WriteContext): WriteContext {
+    if (this.#on.settings.foreignKeys) return context;
+    return { ...context, writeOptions: withoutForeignKeys(context.writeOptions) };
   }
 
   /** Changes a setting between transactions; the next one begins with it. */
@@ -302,11 +307,11 @@ export class StateMachine {
       return unknownEntry(entry, 0, error instanceof Error ? error.message : String(error));
     }
     const { action } = command;
-    const keysOff = (action.kind === "batch" || action.kind === "transaction") && action.keysOff;
+    const foreignKeys = command.writeOptions?.foreignKeys ?? true;
     // SQLite changes these pragmas only between transactions.
-    const isApart = keysOff || action.kind === "setting";
+    const isApart = !foreignKeys || action.kind === "setting";
     if (isApart && this.#on.database.inTransaction) this.#commit(before);
-    if (keysOff) this.#on.settings.suspendKeys();
+    if (!foreignKeys) this.#on.settings.suspendKeys();
     const problem = action.kind === "setting" ? this.#on.settings.set(action.setting) : null;
     if (problem !== null) {
       const advice = "start this node with the newer program that the others run";
@@ -318,7 +323,7 @@ export class StateMachine {
     }
     this.#begin();
     const difference = this.#applyCommand(entry, command);
-    if (keysOff && difference === null) this.#commit({ index: entry.index, term: entry.term });
+    if (!foreignKeys && difference === null) this.#commit({ index: entry.index, term: entry.term });
     return difference;
   }
 
@@ -411,11 +416,11 @@ export class StateMachine {
     let batch: BoundBatch;
     try {
       batch = decodeBatch(encoded);
-      if (batch.goOn) checkRequest(batch, length, limits);
+      if (batch.onError === "continue") checkRequest(batch, length, limits);
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0), guarded: false };
     }
-    if (!batch.goOn) return this.#on.requests.run(batch, length, bounds);
+    if (batch.onError === "stop") return this.#on.requests.run(batch, length, bounds);
     return this.#on.transactions.runBatch(batch, length, bounds, expected);
   }
 
@@ -437,7 +442,7 @@ export class StateMachine {
       const failure = toStatementFailure(new BalsaError("INVALID_ARGUMENT", message), 0);
       return { kind: "failure", failure };
     }
-    return this.#propose(commandOf(context, 0, { kind: "notApplied" }), NOT_APPLIED);
+    return this.#propose(commandOf(context, 0, { kind: "resolveTransaction" }), NOT_APPLIED);
   }
 
   #continueTransaction(step: StepAction): ExecuteOutcome {
@@ -448,9 +453,8 @@ export class StateMachine {
     if (outcome.kind === "broken") this.#broken = outcome.failure.message;
     if (outcome.kind !== "committed") return outcome;
     const { context, digest, transaction } = outcome;
-    const { keysAreSuspended: keysOff } = this.#on.settings;
-    const action: LoggedAction = { kind: "transaction", ...transaction, keysOff };
-    return this.#propose(commandOf(context, digest, action), transaction.result);
+    const action: LoggedAction = { kind: "transaction", ...transaction };
+    return this.#propose(commandOf(this.#asExecuted(context), digest, action), transaction.result);
   }
 
   #proposeSession(context: WriteContext): ExecuteOutcome {
@@ -467,7 +471,7 @@ export class StateMachine {
     this.#timeMs = timeMs;
     this.#on.sessions.open(id, timeMs);
     // The node fills in the index, which is not known yet.
-    return { result: encodeOpenSessionResponse({ session: id, index: 0 }), digest: id >>> 0 };
+    return { result: OpenSessionResponseCodec.encode({ session: id, index: 0 }), digest: id >>> 0 };
   }
 
   #applyCommand(entry: Entry, command: Command): Difference | null {
@@ -519,7 +523,7 @@ export class StateMachine {
       }
       case "openSession":
         return { ...this.#openSession(command), wrote: true };
-      case "notApplied":
+      case "resolveTransaction":
         return { digest: 0, result: NOT_APPLIED, wrote: true };
       case "setting":
         return { digest: digestOfSetting(action.setting), result: SETTING_DONE, wrote: true };
@@ -584,6 +588,7 @@ function commandOf(context: WriteContext, digest: number, action: LoggedAction):
     sequence: context.sequence,
     acknowledgedThrough: context.acknowledgedThrough,
     user: context.user,
+    writeOptions: context.writeOptions,
     digest,
     action,
   };

@@ -2,11 +2,9 @@
 
 import type { Environment } from "../../ports/environment.ts";
 import type {
-  ChangeCall,
   ChangeSink,
   ExecuteSink,
   SetCall,
-  TransferCall,
   TransferSink,
   UpgradeCall,
   UpgradeSink,
@@ -16,6 +14,10 @@ import { isVoter } from "../../raft/quorum.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
 import { MACHINE_VERSION } from "../../sql/settings.ts";
+import type {
+  ChangeMembersRequest,
+  TransferLeadershipRequest,
+} from "../../wire/generated/messages.ts";
 import type { Handover } from "../consensus/handover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { notHandedOver } from "../unavailable-errors.ts";
@@ -44,14 +46,14 @@ export class AdminRequests {
     this.#parts = parts;
   }
 
-  changeMembers(call: ChangeCall, sink: ChangeSink): void {
+  changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void {
     const { environment, membership, refusal } = this.#parts;
     const no = refusal();
     if (no === null) membership.change(call, sink);
     else environment.defer(() => sink.failed(no));
   }
 
-  transferLeadership({ to, timeoutMs }: TransferCall, sink: TransferSink): void {
+  transferLeadership({ to, timeoutMs }: TransferLeadershipRequest, sink: TransferSink): void {
     const { id, environment, handover, raft, refusal } = this.#parts;
     const no = refusal() ?? this.#transferProblem(to);
     if (no !== null) return environment.defer(() => sink.failed(no));

@@ -8,15 +8,9 @@
 
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Identity, Log, Phase } from "../../ports/log.ts";
-import type {
-  Admittance,
-  FormAnswer,
-  FormRequest,
-  IdHolder,
-  PeerHello,
-  Transport,
-} from "../../ports/transport.ts";
+import type { FormRequest, PeerHello, Transport } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
+import type { Admission, FormResult, Taken } from "../../wire/generated/messages.ts";
 
 export interface FormationParts {
   readonly environment: Environment;
@@ -86,7 +80,7 @@ export class Formation {
       if (own) this.#answer(from);
       return;
     }
-    if (request.admission !== null) return this.#admitted(from, request, request.admission);
+    if (request.admission !== undefined) return this.#admitted(from, request, request.admission);
     if (identity.phase === "lost" || this.#knowsOtherCluster) return;
     const agrees = this.#peers.get(from)?.agrees === true;
     const proposed = phase === "forming" && from === this.#parts.members[0] && agrees;
@@ -99,7 +93,7 @@ export class Formation {
   }
 
   /** The cluster has made this node a member. It votes once it has the committed entries up to `votesFrom`. */
-  #admitted(from: NodeId, request: FormRequest, { incarnation, votesFrom }: Admittance): void {
+  #admitted(from: NodeId, request: FormRequest, { incarnation, votesFrom }: Admission): void {
     const identity = this.#parts.identity();
     const { clusterId, members } = request;
     const isOther = identity.clusterId !== "" && identity.clusterId !== clusterId;
@@ -115,10 +109,10 @@ export class Formation {
   ask(peer: NodeId): void {
     const { clusterId, phase, members } = this.#parts.identity();
     if (phase !== "formed") return;
-    this.#parts.transport.sendForm(peer, { clusterId, phase, members, admission: null });
+    this.#parts.transport.sendForm(peer, { clusterId, phase, members });
   }
 
-  formResult(from: NodeId, answer: FormAnswer): void {
+  formResult(from: NodeId, answer: FormResult): void {
     const view = { phase: answer.phase, clusterId: answer.clusterId, agrees: true };
     this.#peers.set(from, view);
     this.#advance();
@@ -128,7 +122,7 @@ export class Formation {
    * Another running process has this node's id. If it has the same incarnation as well, one of the two directories is a copy.
    * This one's log may lack entries that the other process has acknowledged since, so it must never be used.
    */
-  taken({ address, incarnation }: IdHolder): void {
+  taken({ address, incarnation }: Taken): void {
     const identity = this.#parts.identity();
     const { nodeId: id } = identity;
     const what = `node ${id} runs already, at ${address}: this second process with the id ${id}`;
@@ -259,7 +253,7 @@ export class Formation {
   /** Sends this node's identity, and repeats it until it is answered. */
   #send(peers: readonly NodeId[], { clusterId, phase, members }: Identity): void {
     if (peers.length === 0 || phase === "blank" || phase === "lost") return;
-    const request = { clusterId, phase, members, admission: null };
+    const request = { clusterId, phase, members };
     for (const peer of peers) this.#parts.transport.sendForm(peer, request);
     this.#timer ??= this.#parts.environment.after(REPEAT_MS, () => {
       this.#timer = null;

@@ -6,7 +6,7 @@
 
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
-import type { ChangeCall, ChangeSink, MemberStep } from "../../ports/node-service.ts";
+import type { ChangeSink } from "../../ports/node-service.ts";
 import type { Transport } from "../../ports/transport.ts";
 import type { RaftStatus } from "../../raft/effect.ts";
 import type { Configuration, LogIndex, MemberRecord, NodeId } from "../../raft/entry.ts";
@@ -14,6 +14,7 @@ import { type ChangeStep, changeConfiguration, isJoint } from "../../raft/member
 import { isLearner, isVoter, memberIds } from "../../raft/quorum.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
+import type { ChangeMembersRequest, MemberStep } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { removedText } from "../unavailable-errors.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
@@ -36,7 +37,7 @@ export interface MembershipParts {
 
 /** A change that an operator has requested. */
 interface Pending {
-  readonly call: ChangeCall;
+  readonly call: ChangeMembersRequest;
   readonly sink: ChangeSink;
   readonly deadlineAtMs: number;
   /** null until it is proposed. */
@@ -109,7 +110,7 @@ export class Membership {
   // --- requests of operators --------------------------------------------------------------------------------------
 
   /** Answers when a majority has stored that the change is in force, and no joint configuration is left (trap C10). */
-  change(call: ChangeCall, sink: ChangeSink): void {
+  change(call: ChangeMembersRequest, sink: ChangeSink): void {
     const { environment, peers } = this.#parts;
     const refuse = (answer: Failure) => environment.defer(() => sink.failed(answer));
     if (this.#parts.raft.status().role !== "leader") return refuse(this.#parts.notLeader());
@@ -122,10 +123,10 @@ export class Membership {
   }
 
   /** @returns why the change is refused at once; null: it can be tried */
-  #problem({ steps, expected }: ChangeCall): string | null {
+  #problem({ steps, expected }: ChangeMembersRequest): string | null {
     const { configuration } = this.#parts.raft.status();
     if (steps.length === 0) return "the change has no steps";
-    if (expected !== null && expected !== configuration.index) {
+    if (expected !== undefined && expected !== configuration.index) {
       return `the members have changed: the configuration is now ${configuration.index}, not ${expected}`;
     }
     if (isJoint(configuration)) return "another change is under way";
@@ -168,7 +169,7 @@ export class Membership {
     return id === this.#parts.id || this.#parts.peers.isConnected(id);
   }
 
-  #step({ kind, id, address, isLearner: stays }: MemberStep): ChangeStep {
+  #step({ kind, id, address, learner: stays }: MemberStep): ChangeStep {
     const { peers } = this.#parts;
     if (kind === "remove") return { kind: "remove", id };
     const record = this.#recordOf(id);
@@ -328,7 +329,7 @@ export class Membership {
     } else if (proposed === null) this.#begin(pending);
   }
 
-  #absent({ steps }: ChangeCall): string {
+  #absent({ steps }: ChangeMembersRequest): string {
     const { peers } = this.#parts;
     const absent = steps.filter(({ kind, id }) => kind === "add" && peers.view(id) === null);
     const names = absent.map(({ id, address }) => `node ${id} at ${address}`);

@@ -4,9 +4,10 @@
  */
 
 import type { Identity, Phase } from "../../ports/log.ts";
-import type { FormAnswer, PeerHello } from "../../ports/transport.ts";
+import type { PeerHello } from "../../ports/transport.ts";
 import type { Configuration, LogIndex, NodeId } from "../../raft/entry.ts";
 import { memberIds } from "../../raft/quorum.ts";
+import type { FormResult } from "../../wire/generated/messages.ts";
 
 /** A connected peer, as of its last hello. */
 export interface PeerView {
@@ -74,7 +75,7 @@ export class PeerDirectory {
   }
 
   /** Updates the phase, which may have changed since the hello. */
-  formResult(peer: NodeId, { phase, clusterId, votesFrom }: FormAnswer): void {
+  formResult(peer: NodeId, { phase, clusterId, votesFrom }: FormResult): void {
     const view = this.#views.get(peer);
     if (view === undefined) return;
     this.#views.set(peer, { ...view, phase, clusterId });

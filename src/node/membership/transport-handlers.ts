@@ -4,9 +4,10 @@
  */
 
 import type { Identity } from "../../ports/log.ts";
-import type { MessageFacts, PeerFinding, TransportEvents } from "../../ports/transport.ts";
+import type { MessageFacts, TransportEvents } from "../../ports/transport.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
+import type { Finding } from "../../wire/generated/messages.ts";
 import type { Failover } from "../consensus/failover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Formation } from "./formation.ts";
@@ -21,7 +22,7 @@ export interface TransportHandlersParts {
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
   /** Another node reports the effects that it found for a log entry. */
-  finding(from: NodeId, finding: PeerFinding): void;
+  finding(from: NodeId, finding: Finding): void;
   /** This node is no member since this entry. */
   removed(index: LogIndex): void;
 }

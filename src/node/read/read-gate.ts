@@ -6,11 +6,11 @@
  */
 
 import type { Environment } from "../../ports/environment.ts";
-import type { QueryCall } from "../../ports/node-service.ts";
 import type { ReadState } from "../../raft/effect.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import type { Facts, Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
+import type { QueryRequest } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 export interface ReadGateParts {
@@ -79,7 +79,7 @@ export class ReadGate {
     this.#parts = parts;
   }
 
-  admit(call: QueryCall, waiter: Waiter): void {
+  admit(call: QueryRequest, waiter: Waiter): void {
     switch (call.consistency) {
       case "linearizable":
         return this.barrier(waiter);

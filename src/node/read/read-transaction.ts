@@ -87,9 +87,9 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     const bytes = bytesOf(call);
     const full = admission.enterRead(bytes);
     const refusal = this.#refusal() ?? full;
-    if (refusal !== null || call.verb !== "run") {
+    if (refusal !== null || call.step !== "run") {
       admission.leaveRead(bytes);
-      const isLast = call.verb === "commit" || call.verb === "rollback";
+      const isLast = call.step === "commit" || call.step === "rollback";
       if (refusal === null && isLast) this.#close(null);
       environment.defer(() => (refusal === null ? sink.done(EMPTY, 0) : sink.failed(refusal)));
       return { cancel: () => {} };

@@ -2,10 +2,11 @@
 
 import type { Environment } from "../../ports/environment.ts";
 import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/machine.ts";
-import type { QueryCall, QueryCallSink, Served } from "../../ports/node-service.ts";
+import type { QueryCallSink, Served } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
+import type { QueryRequest } from "../../wire/generated/messages.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
@@ -30,7 +31,7 @@ export class Reads {
     this.#parts = parts;
   }
 
-  query(call: QueryCall, sink: QueryCallSink): RunningQuery {
+  query(call: QueryRequest, sink: QueryCallSink): RunningQuery {
     const { environment, admission, gate, refuseRead } = this.#parts;
     const query = new PendingQuery(call, sink, this.#parts);
     const full = admission.enterRead(query.bytes);
@@ -51,7 +52,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   readonly bytes: number;
   readonly deadlineAtMs: number;
   cancelled = false;
-  readonly #call: QueryCall;
+  readonly #call: QueryRequest;
   readonly #deadlineMs: number;
   readonly #sink: QueryCallSink;
   readonly #parts: ReadsParts;
@@ -62,7 +63,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   #served: Served | null = null;
   #ended = false;
 
-  constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
+  constructor(call: QueryRequest, sink: QueryCallSink, parts: ReadsParts) {
     const { readDeadlineMs, environment } = parts;
     this.bytes = call.statement.length + 64;
     this.#deadlineMs =

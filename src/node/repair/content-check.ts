@@ -12,16 +12,16 @@
 
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { ContentCodec } from "../../ports/machine.ts";
-import type { BeginCall } from "../../ports/node-service.ts";
 import type {
   ContentReader,
   DigestEvents,
   RunningDigest,
   SnapshotDigests,
 } from "../../ports/snapshot.ts";
-import type { PeerFinding, Transport } from "../../ports/transport.ts";
+import type { Transport } from "../../ports/transport.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
+import type { BeginRequest, Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
 import { countVotes } from "./divergence-vote.ts";
@@ -57,7 +57,7 @@ const ASK_MS = 2_000;
 const RETRY_PART = 1 / 24;
 
 /** An empty transaction: while it is open, no other write is executed. */
-const HOLD: BeginCall = {
+const HOLD: BeginRequest = {
   batch: new Uint8Array(0),
   session: 0,
   sequence: 0,
@@ -65,7 +65,6 @@ const HOLD: BeginCall = {
   timeoutMs: 0,
   idleMs: HOLD_MS_MAX,
   totalMs: HOLD_MS_MAX,
-  keysOff: false,
   readOnly: false,
   consistency: "linearizable",
   atLeast: 0,
@@ -86,7 +85,7 @@ export class ContentCheck {
   #isHeld = false;
   /** The digests that this node computed last, for whichever check. Read them through `#own`. */
   #digests: SnapshotDigests | null = null;
-  readonly #found = new Map<NodeId, PeerFinding>();
+  readonly #found = new Map<NodeId, Finding>();
   #askedAtMs = 0;
   /** A majority has the content of this node. */
   #isConfirmed = false;
@@ -241,7 +240,7 @@ export class ContentCheck {
   // --- comparing --------------------------------------------------------------------------------------------------
 
   /** Another node sends its digest. */
-  received(from: NodeId, finding: PeerFinding): void {
+  received(from: NodeId, finding: Finding): void {
     this.#found.set(from, finding);
     if (finding.asks) this.#send(from, false);
     this.#compare();
@@ -263,7 +262,7 @@ export class ContentCheck {
     this.#parts.transport.sendFinding(to, { ...this.#at, ...effect, asks });
   }
 
-  #isOfThis(finding: PeerFinding | undefined): finding is PeerFinding {
+  #isOfThis(finding: Finding | undefined): finding is Finding {
     return finding?.index === this.#at.index && finding.term === this.#at.term;
   }
 

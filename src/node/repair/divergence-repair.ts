@@ -16,10 +16,11 @@ import type {
   Verdict,
   VerdictCodec,
 } from "../../ports/machine.ts";
-import type { PeerFinding, Transport } from "../../ports/transport.ts";
+import type { Transport } from "../../ports/transport.ts";
 import { type Entry, type EntryId, type LogIndex, NO_NODE, type NodeId } from "../../raft/entry.ts";
 import { isSingleton, isVoter, voterIds } from "../../raft/quorum.ts";
 import { BalsaError } from "../../sql/errors.ts";
+import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import * as messages from "./divergence-messages.ts";
@@ -111,7 +112,7 @@ export class DivergenceRepair {
   readonly #parts: DivergenceRepairParts;
   #current: Divergence | null = null;
   /** The last finding of each voter. */
-  readonly #findings = new Map<NodeId, { readonly finding: PeerFinding; readonly atMs: number }>();
+  readonly #findings = new Map<NodeId, { readonly finding: Finding; readonly atMs: number }>();
   #originIndex: LogIndex = 0;
   #settled: Verdict | null = null;
   /** The term in which this node has proposed a verdict. */
@@ -214,7 +215,7 @@ export class DivergenceRepair {
 
   // --- findings of other nodes ------------------------------------------------------------------------------------
 
-  received(from: NodeId, finding: PeerFinding): void {
+  received(from: NodeId, finding: Finding): void {
     const { environment, transport, raft } = this.#parts;
     const { index, term, asks } = finding;
     if (isVoter(raft.status().configuration, from)) {
@@ -227,7 +228,7 @@ export class DivergenceRepair {
   }
 
   /** This node's finding for an entry. Data that was copied from another node confirms nothing. */
-  #ownFinding(index: LogIndex): Effect & Pick<PeerFinding, "kind"> {
+  #ownFinding(index: LogIndex): Effect & Pick<Finding, "kind"> {
     const none = { digest: 0, detail: "" };
     const current = this.#current;
     if (current?.kind === "externalChange") return { kind: "unknown", digest: 0, detail: CHANGED };

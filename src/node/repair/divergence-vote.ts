@@ -1,9 +1,9 @@
 /** Counts what the voters found for one log entry, and determines whether a majority found the same. */
 
 import type { Effect } from "../../ports/machine.ts";
-import type { PeerFinding } from "../../ports/transport.ts";
 import type { Configuration, NodeId } from "../../raft/entry.ts";
 import { quorumTally } from "../../raft/quorum.ts";
+import type { Finding } from "../../wire/generated/messages.ts";
 
 /** A finding as text, for comparison. */
 export type FindingKey = string;
@@ -26,7 +26,7 @@ export function keyOf({ digest, detail }: Effect): FindingKey {
 }
 
 /** @returns null if the node has not applied the entry yet */
-export function keyOfPeer(finding: PeerFinding): FindingKey | null {
+export function keyOfPeer(finding: Finding): FindingKey | null {
   switch (finding.kind) {
     case "agrees":
       return AS_LOGGED;

@@ -6,7 +6,6 @@
 
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
-  BeginCall,
   BeginSink,
   ExecuteSink,
   RunningTransaction,
@@ -17,6 +16,7 @@ import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
 import type { WriteAction } from "../../sql/write-action.ts";
 import { Deque } from "../../std/deque.ts";
+import type { BeginRequest } from "../../wire/generated/messages.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import {
@@ -44,7 +44,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   readonly waiting = new Deque<WriteRequest>();
   readonly #parts: TransactionParts;
   readonly #sink: BeginSink;
-  readonly #call: BeginCall;
+  readonly #call: BeginRequest;
   readonly #begin: WriteRequest;
   readonly #startedAtMs: number;
   /** Steps without an answer. */
@@ -54,18 +54,17 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   #idle: Timer | null = null;
   #total: Timer | null = null;
 
-  constructor(call: BeginCall, deadlineAtMs: number, sink: BeginSink, parts: TransactionParts) {
+  constructor(call: BeginRequest, deadlineAtMs: number, sink: BeginSink, parts: TransactionParts) {
     this.#parts = parts;
     this.#sink = sink;
     this.#call = call;
     this.#startedAtMs = parts.metrics.nowMs();
-    const { batch, keysOff } = call;
-    this.#begin = this.#request({ kind: "begin", batch, keysOff }, deadlineAtMs, {
+    this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
       done: (result, index) => this.#opened(index, result),
       failed: (why) => this.#fail(why),
     });
-    // The switch works only between SQLite's transactions.
-    this.#begin.isApart = keysOff;
+    // Foreign keys can be turned off only between SQLite's transactions.
+    this.#begin.isApart = call.writeOptions?.foreignKeys === false;
   }
 
   /** Waits for its turn among the writes. */
@@ -82,9 +81,9 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
     const timeoutMs =
       call.timeoutMs > 0 ? Math.min(call.timeoutMs, writeDeadlineMs) : writeDeadlineMs;
     const deadlineAtMs = environment.monotonicMs() + timeoutMs;
-    const { verb, batch } = call;
-    const isLast = verb === "commit" || verb === "rollback";
-    const action = verb === "run" ? { kind: verb, batch } : { kind: verb };
+    const { step, batch } = call;
+    const isLast = step === "commit" || step === "rollback";
+    const action = step === "run" ? { kind: step, batch } : { kind: step };
     const request = this.#request(action, deadlineAtMs, sink);
     const full = admission.enterWrite(request.bytes);
     const refusal = this.#refusal() ?? full;
@@ -129,8 +128,16 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   }
 
   #request(action: WriteAction, deadlineAtMs: number, sink: ExecuteSink): WriteRequest {
-    const { session, sequence, acknowledgedThrough, user } = this.#call;
-    const call = { action, session, sequence, acknowledgedThrough, timeoutMs: 0, user };
+    const { session, sequence, acknowledgedThrough, user, writeOptions } = this.#call;
+    const call = {
+      action,
+      session,
+      sequence,
+      acknowledgedThrough,
+      timeoutMs: 0,
+      user,
+      writeOptions,
+    };
     const answered: WriteOwner["answered"] = (request, why) => this.#answered(request, why);
     const { nextId, metrics } = this.#parts;
     const owner = { ...NO_OWNER, answered };

@@ -4,7 +4,7 @@ import type { Environment } from "../../ports/environment.ts";
 import type { ExecuteJob } from "../../ports/machine.ts";
 import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import { type Failure, failure, isBalsaCode } from "../../sql/errors.ts";
-import { batchBytes, type WriteAction } from "../../sql/write-action.ts";
+import { batchBytes, withoutForeignKeys } from "../../sql/write-action.ts";
 import type { Deque } from "../../std/deque.ts";
 
 /** An interactive transaction that holds the writer. */
@@ -106,22 +106,20 @@ export function jobOf(
   timeMs: number,
   environment: Environment,
 ): ExecuteJob {
+  // A batch needs a transaction of its own only to turn foreign keys off.
+  const isOwnTransaction = isApart && call.action.kind === "batch";
   return {
     id,
-    action: isApart ? withKeysOff(call.action) : call.action,
+    action: call.action,
     session: call.session,
     sequence: call.sequence,
     acknowledgedThrough: call.acknowledgedThrough,
     user: call.user,
+    writeOptions: isOwnTransaction ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
     timeMs,
     seedHigh: Math.floor(environment.random() * 2 ** 32),
     seedLow: Math.floor(environment.random() * 2 ** 32),
   };
-}
-
-/** A batch in a transaction of its own runs with foreign keys off, which are checked at its end. */
-function withKeysOff(action: WriteAction): WriteAction {
-  return action.kind === "batch" ? { ...action, keysOff: true } : action;
 }
 
 export function lateInLine(): Failure {

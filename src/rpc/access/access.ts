@@ -11,6 +11,7 @@ import { type Failure, failure } from "../../sql/errors.ts";
 import { FIRST_ADMIN, includesRole, type Role, roleOf, userOfToken } from "../../sql/users.ts";
 import { invariant } from "../../std/invariant.ts";
 import { roleOf as certificateRole, identityOf } from "../../tls/identity.ts";
+import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
 import { toGrpc } from "../../wire/status.ts";
 import { currentIndex } from "../admin/export-stream.ts";
 import type { NodeTls } from "../node-tls.ts";
@@ -20,13 +21,13 @@ import { type Credentials, credentialsOf } from "./credentials.ts";
 
 /** What each method needs; null: no credentials. A method that is not listed needs an administrator. */
 const NEEDED: { readonly [path: string]: Role | null } = {
-  "/balsa.v1.Sql/Connect": "read",
-  "/balsa.v1.Sql/Query": "read",
-  "/balsa.v1.Sql/Execute": "write",
-  "/balsa.v1.Sql/OpenSession": "write",
-  "/balsa.v1.Cluster/Status": "read",
-  "/balsa.v1.Cluster/SlowStatements": "read",
-  "/balsa.v1.Cluster/Archive": "write",
+  [SQL_METHODS.connect.path]: "read",
+  [SQL_METHODS.query.path]: "read",
+  [SQL_METHODS.execute.path]: "write",
+  [SQL_METHODS.openSession.path]: "write",
+  [CLUSTER_METHODS.status.path]: "read",
+  [CLUSTER_METHODS.slowStatements.path]: "read",
+  [CLUSTER_METHODS.archive.path]: "write",
   "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": "read",
   "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": "read",
   "/grpc.health.v1.Health/Check": null,

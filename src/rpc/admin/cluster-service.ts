@@ -4,20 +4,32 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
 import type { Monitor } from "../../ports/monitor.ts";
-import type { ChangeCall, MemberStep, NodeService, NodeStatus } from "../../ports/node-service.ts";
+import type { NodeService, NodeStatus } from "../../ports/node-service.ts";
 import type { SnapshotFiles } from "../../ports/snapshot.ts";
 import { BalsaError, type Failure } from "../../sql/errors.ts";
 import { NO_USERS, type Users } from "../../sql/users.ts";
 import {
-  type ChangeMembersRequest,
-  decodeCluster,
-  encodeCluster,
-  encodeStatusResponse,
-  lagOnWire,
-} from "../../wire/cluster-codec.ts";
+  ArchiveRequestCodec,
+  ArchiveResponseCodec,
+  ChangeMembersRequestCodec,
+  ChangeMembersResponseCodec,
+  SetSettingRequestCodec,
+  SetSettingResponseCodec,
+  SlowStatementsResponseCodec,
+  StatusResponseCodec,
+  TransferLeadershipRequestCodec,
+  TransferLeadershipResponseCodec,
+  UpgradeMachineRequestCodec,
+  UpgradeMachineResponseCodec,
+  UsersResponseCodec,
+  VacuumResponseCodec,
+} from "../../wire/generated/codecs.ts";
+import type { ChangeMembersRequest } from "../../wire/generated/messages.ts";
+import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { Access } from "../access/access.ts";
 import { formatAddress, parseAddress } from "../addresses.ts";
-import { refuse, remainingMs, type UnaryCall, type UnaryCallback } from "../grpc-methods.ts";
+import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
+import { refuse, remainingMs } from "../grpc-calls.ts";
 import { type DigestCall, serveDigest } from "./digest-stream.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
 
@@ -26,7 +38,6 @@ const PACKAGE_FILE = fileURLToPath(new URL("../../../package.json", import.meta.
 
 /** Time limit of a call without one. */
 const DEFAULT_TIMEOUT_MS = 10_000;
-const STEP_KINDS: readonly string[] = ["add", "promote", "remove"] satisfies MemberStep["kind"][];
 /** No cluster has so many members; a longer list is a mistake. */
 const STEPS_MAX = 64;
 const NO_ARCHIVE = "the node has no archive: start all nodes of the cluster with --archive URL";
@@ -58,61 +69,59 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       const archiveProblem = archiver?.state.problem ?? "";
       const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid, archiveProblem };
       const shown = { ...status, ...own };
-      callback(null, Buffer.from(encodeStatusResponse(shown)));
+      callback(null, StatusResponseCodec.encode(shown));
     },
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
       const statements = monitor.slowStatements();
-      callback(null, Buffer.from(encodeCluster("SlowStatementsResponse", { statements })));
+      callback(null, SlowStatementsResponseCodec.encode({ statements }));
     },
     users: (_call: UnaryCall, callback: UnaryCallback) => {
-      callback(null, Buffer.from(encodeUsers(node.users() ?? NO_USERS)));
+      callback(null, encodeUsers(node.users() ?? NO_USERS));
     },
     digest: (call: DigestCall) => serveDigest(call, node, files()),
     export: (call: ExportCall) => serveExport(call, node, files()),
     changeMembers: (call: UnaryCall, callback: UnaryCallback) => {
       answer(callback, () => {
-        const request = checkChange(decodeCluster("ChangeMembersRequest", call.request));
+        const request = checkChange(ChangeMembersRequestCodec.decode(call.request));
         const timeoutMs = timeoutOf(call, request.timeoutMs);
         node.changeMembers(
           { ...request, timeoutMs },
           sinkOf(callback, (configurationIndex: number) =>
-            encodeCluster("ChangeMembersResponse", { configurationIndex }),
+            ChangeMembersResponseCodec.encode({ configurationIndex }),
           ),
         );
       });
     },
     upgradeMachine: (call: UnaryCall, callback: UnaryCallback) => {
       answer(callback, () => {
-        const request = decodeCluster("UpgradeMachineRequest", call.request);
+        const request = UpgradeMachineRequestCodec.decode(call.request);
         const timeoutMs = timeoutOf(call, request.timeoutMs);
         const sink = sinkOf(callback, (version: string, before: string) =>
-          encodeCluster("UpgradeMachineResponse", { version, before }),
+          UpgradeMachineResponseCodec.encode({ version, before }),
         );
         node.upgrade({ ...request, timeoutMs, user: access.callerOf(call).user }, sink);
       });
     },
     setSetting: (call: UnaryCall, callback: UnaryCallback) => {
       answer(callback, () => {
-        const request = decodeCluster("SetSettingRequest", call.request);
+        const request = SetSettingRequestCodec.decode(call.request);
         const timeoutMs = timeoutOf(call, request.timeoutMs);
-        const sink = sinkOf(callback, () => encodeCluster("SetSettingResponse", {}));
+        const sink = sinkOf(callback, () => SetSettingResponseCodec.encode({}));
         node.set({ ...request, timeoutMs, user: access.callerOf(call).user }, sink);
       });
     },
     archive: archiveMethod(archiver),
     vacuum: (_call: UnaryCall, callback: UnaryCallback) => {
       const encode = (before: number, after: number) =>
-        encodeCluster("VacuumResponse", { before, after });
+        VacuumResponseCodec.encode({ before, after });
       node.vacuum(sinkOf(callback, encode));
     },
     transferLeadership: (call: UnaryCall, callback: UnaryCallback) => {
       answer(callback, () => {
-        const { to, timeoutMs } = decodeCluster("TransferLeadershipRequest", call.request);
+        const request = TransferLeadershipRequestCodec.decode(call.request);
         node.transferLeadership(
-          { to, timeoutMs: timeoutOf(call, timeoutMs) },
-          sinkOf(callback, (leader: number) =>
-            encodeCluster("TransferLeadershipResponse", { leader }),
-          ),
+          { ...request, timeoutMs: timeoutOf(call, request.timeoutMs) },
+          sinkOf(callback, (leader: number) => TransferLeadershipResponseCodec.encode({ leader })),
         );
       });
     },
@@ -123,17 +132,17 @@ function archiveMethod(archiver: ServedArchiver | null) {
   return (call: UnaryCall, callback: UnaryCallback): void => {
     answer(callback, () => {
       if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
-      const { index, timeoutMs } = decodeCluster("ArchiveRequest", call.request);
+      const { index, timeoutMs } = ArchiveRequestCodec.decode(call.request);
       archiver.archived(index, timeoutOf(call, timeoutMs)).then(
-        () => callback(null, Buffer.from(encodeCluster("ArchiveResponse", {}))),
+        () => callback(null, ArchiveResponseCodec.encode({})),
         (error: unknown) => refuse(callback, error),
       );
     });
   };
 }
 
-function encodeUsers({ roles, tokens }: Users): Uint8Array {
-  return encodeCluster("UsersResponse", {
+function encodeUsers({ roles, tokens }: Users): Buffer {
+  return UsersResponseCodec.encode({
     users: Object.entries(roles).map(([name, role]) => ({ name, role })),
     tokens: Object.entries(tokens).map(([sha256, token]) => ({ sha256, ...token })),
   });
@@ -147,12 +156,9 @@ function answer(callback: UnaryCallback, run: () => void): void {
   }
 }
 
-function sinkOf<A extends unknown[]>(
-  callback: UnaryCallback,
-  encode: (...answer: A) => Uint8Array,
-) {
+function sinkOf<A extends unknown[]>(callback: UnaryCallback, encode: (...answer: A) => Buffer) {
   return {
-    done: (...answer: A) => callback(null, Buffer.from(encode(...answer))),
+    done: (...answer: A) => callback(null, encode(...answer)),
     failed: (why: Failure) => refuse(callback, why),
   };
 }
@@ -165,15 +171,14 @@ function timeoutOf(call: UnaryCall, timeoutMs: number): number {
 }
 
 /** @throws BalsaError INVALID_ARGUMENT */
-function checkChange({ steps, expected, timeoutMs }: ChangeMembersRequest): ChangeCall {
-  if (steps.length > STEPS_MAX) throw invalid(`a change of more than ${STEPS_MAX} steps`);
-  const checked = steps.map(({ kind, id, address, learner }) => {
-    if (!STEP_KINDS.includes(kind)) throw invalid(`"${kind}" is no step: ${STEP_KINDS.join(", ")}`);
+function checkChange(request: ChangeMembersRequest): ChangeMembersRequest {
+  if (request.steps.length > STEPS_MAX) throw invalid(`a change of more than ${STEPS_MAX} steps`);
+  const steps = request.steps.map((step) => {
+    const { kind, id, address } = step;
     if (id < 1 || id > 2 ** 32) throw invalid(`${id} is no node's id`);
-    const where = kind === "add" ? formatAddress(parseAddress(address)) : "";
-    return { kind: kind as MemberStep["kind"], id, address: where, isLearner: learner };
+    return { ...step, address: kind === "add" ? formatAddress(parseAddress(address)) : "" };
   });
-  return { steps: checked, expected: expected ?? null, timeoutMs };
+  return { ...request, steps };
 }
 
 function invalid(message: string): BalsaError {

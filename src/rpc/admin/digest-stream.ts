@@ -7,15 +7,15 @@ import type { ServerDuplexStream } from "@grpc/grpc-js";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { RunningDigest, SnapshotFiles } from "../../ports/snapshot.ts";
 import { BalsaError } from "../../sql/errors.ts";
-import { type DigestResponse, decodeCluster, encodeCluster } from "../../wire/cluster-codec.ts";
+import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
+import type { DigestResponse } from "../../wire/generated/messages.ts";
 import { toGrpc } from "../../wire/status.ts";
-import { asFailure } from "../grpc-methods.ts";
+import { asFailure } from "../grpc-calls.ts";
 import { currentIndex } from "./export-stream.ts";
 
 export type DigestCall = ServerDuplexStream<Buffer, Buffer>;
 
-const EMPTY: DigestResponse = {
-  kind: "",
+const EMPTY: Omit<DigestResponse, "kind"> = {
   node: 0,
   index: 0,
   term: 0,
@@ -34,11 +34,9 @@ export function serveDigest(
   let isOpening = false;
   let isOver = false;
   const { id } = node.status();
-  const send = (kind: string, facts: Partial<DigestResponse>) => {
+  const send = (kind: DigestResponse["kind"], facts: Partial<DigestResponse>) => {
     if (isOver) return;
-    call.write(
-      Buffer.from(encodeCluster("DigestResponse", { ...EMPTY, kind, node: id, ...facts })),
-    );
+    call.write(DigestResponseCodec.encode({ ...EMPTY, kind, node: id, ...facts }));
   };
   const end = (error: unknown) => {
     if (isOver) return;
@@ -65,7 +63,7 @@ export function serveDigest(
   call.on("data", (message: Buffer) => {
     if (isOver) return;
     try {
-      const { deep, open } = decodeCluster("DigestRequest", message);
+      const { deep, open } = DigestRequestCodec.decode(message);
       if (running === null) start(deep);
       if (!open || isOpening) return;
       isOpening = true;

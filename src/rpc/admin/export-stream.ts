@@ -4,10 +4,10 @@ import type { ServerWritableStream } from "@grpc/grpc-js";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import { BalsaError } from "../../sql/errors.ts";
-import { decodeCluster, encodeCluster } from "../../wire/cluster-codec.ts";
+import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
-import { asFailure } from "../grpc-methods.ts";
+import { asFailure } from "../grpc-calls.ts";
 
 export type ExportCall = ServerWritableStream<Buffer, Buffer>;
 
@@ -26,7 +26,7 @@ export async function serveExport(
   let copy: OutgoingSnapshot | null = null;
   try {
     if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready, or stopping");
-    const { stale } = decodeCluster("ExportRequest", call.request);
+    const { stale } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const atLeast = stale ? appliedIndex : await currentIndex(node);
     copy = await offer(files, atLeast);
@@ -71,11 +71,11 @@ function offer(files: SnapshotFiles, atLeast: number): Promise<OutgoingSnapshot>
 async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Promise<void> {
   const { index, term, bytes, digest } = copy.manifest;
   const facts = { index, term, bytes, digest, node };
-  await write(call, encodeCluster("ExportResponse", { ...facts, data: new Uint8Array(0) }));
+  await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));
   const none = { index: 0, term: 0, bytes: 0, digest: "", node: 0 };
   for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {
     const data = await read(copy, offset, Math.min(PIECE_BYTES, bytes - offset));
-    await write(call, encodeCluster("ExportResponse", { ...none, data }));
+    await write(call, ExportResponseCodec.encode({ ...none, data }));
   }
 }
 

@@ -2,19 +2,18 @@
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
-import type { IdHolder } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import { Histogram } from "../../std/metrics.ts";
+import type { Hello, Taken } from "../../wire/generated/messages.ts";
+import type { PeerMessage } from "../../wire/peer-codec.ts";
 import {
   decodePeerFrame,
   encodePeerFrame,
   encodeRaftFrames,
   FRAME_BYTES_MAX,
-  type Hello,
   PEER_MAGIC,
   PEER_VERSION,
-  type PeerFrame,
   type RaftFrame,
 } from "../../wire/peer-codec.ts";
 import { type Address, formatAddress } from "../addresses.ts";
@@ -23,7 +22,7 @@ import { FrameConnection, type FrameConnectionEvents } from "../frame-connection
 import type { NodeTls } from "../node-tls.ts";
 import { type Platform, platformConflict } from "./platform.ts";
 
-export type PeerConnection = FrameConnection<PeerFrame>;
+export type PeerConnection = FrameConnection<PeerMessage>;
 
 /** Largest frame before a peer has identified itself. */
 const HELLO_BYTES_MAX = 64 * 1024;
@@ -50,7 +49,7 @@ export interface PeerLinkEvents {
   /** Connected at this address, and the peer's identity is confirmed. */
   established(hello: Hello, route: string): void;
   /** The peer knows another process by this node's id. */
-  taken(holder: IdHolder): void;
+  taken(holder: Taken): void;
   /** An established connection ended. */
   lost(how: "crashed" | "goodbye"): void;
   failed(how: "refused" | "other"): void;
@@ -287,7 +286,7 @@ export class PeerLink {
     return connection;
   }
 
-  #receive(frame: PeerFrame): void {
+  #receive(frame: PeerMessage): void {
     const state = this.#state;
     if (state.kind === "dialing") {
       if (frame.kind === "hello") this.#greet(frame.hello);
@@ -307,7 +306,7 @@ export class PeerLink {
     if (frame.kind === "goodbye") this.#lose("goodbye", "");
   }
 
-  #refused(holder: IdHolder): void {
+  #refused(holder: Taken): void {
     this.#reject(`this node's id is taken by the process at ${holder.address}`);
     this.#parts.events.taken(holder);
   }
@@ -427,7 +426,7 @@ export class PeerLink {
 
 export function peerConnection(
   socket: Socket,
-  events: FrameConnectionEvents<PeerFrame>,
+  events: FrameConnectionEvents<PeerMessage>,
 ): PeerConnection {
   return new FrameConnection(socket, decodePeerFrame, HELLO_BYTES_MAX, events);
 }

@@ -7,25 +7,14 @@
 import { randomBytes } from "node:crypto";
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
-import type {
-  FormAnswer,
-  FormRequest,
-  PeerFinding,
-  PeerHello,
-  Transport,
-  TransportEvents,
-} from "../../ports/transport.ts";
+import type { FormRequest, PeerHello, Transport, TransportEvents } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Histogram } from "../../std/metrics.ts";
 import { type Identity, identityOf, mismatchOf } from "../../tls/identity.ts";
-import {
-  encodePeerFrame,
-  FRAME_BYTES_MAX,
-  type Hello,
-  PEER_VERSION,
-  type PeerFrame,
-} from "../../wire/peer-codec.ts";
+import type { Finding, FormResult, Hello } from "../../wire/generated/messages.ts";
+import type { PeerMessage } from "../../wire/peer-codec.ts";
+import { encodePeerFrame, FRAME_BYTES_MAX, PEER_VERSION } from "../../wire/peer-codec.ts";
 import type { RaftBatch } from "../../wire/raft-codec.ts";
 import { parseAddress } from "../addresses.ts";
 import type { NodeTls } from "../node-tls.ts";
@@ -158,11 +147,11 @@ export class PeerTransport implements Transport {
     this.#links.get(to)?.sendFrame(encodePeerFrame("form", request));
   }
 
-  sendFormResult(to: NodeId, answer: FormAnswer): void {
+  sendFormResult(to: NodeId, answer: FormResult): void {
     this.#links.get(to)?.sendFrame(encodePeerFrame("formResult", answer));
   }
 
-  sendFinding(to: NodeId, finding: PeerFinding): void {
+  sendFinding(to: NodeId, finding: Finding): void {
     this.#links.get(to)?.sendFrame(encodePeerFrame("finding", finding));
   }
 
@@ -279,7 +268,7 @@ export class PeerTransport implements Transport {
 
   // --- incoming ------------------------------------------------------------------------------------------------
 
-  #receive(incoming: Incoming, frame: PeerFrame): void {
+  #receive(incoming: Incoming, frame: PeerMessage): void {
     const { connection, hello, isHeard } = incoming;
     if (hello === null) {
       if (frame.kind === "hello") this.#greet(incoming, frame.hello);

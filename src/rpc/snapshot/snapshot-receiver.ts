@@ -7,13 +7,12 @@ import { createHash } from "node:crypto";
 import type { Socket } from "node:net";
 import { crc32 } from "node:zlib";
 import type { IncomingSnapshot, SnapshotManifest } from "../../ports/snapshot.ts";
+import type { ChunkData, GetSnapshot } from "../../wire/generated/messages.ts";
+import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
-  type ChunkData,
   decodeSnapshotFrame,
   encodeSnapshotFrame,
   SNAPSHOT_FRAME_BYTES_MAX,
-  type SnapshotFrame,
-  type SnapshotRequest,
 } from "../../wire/snapshot-codec.ts";
 import {
   PAGE_HASH_BYTES,
@@ -64,8 +63,8 @@ interface Work {
 
 export class SnapshotReceiver {
   readonly #parts: SnapshotReceiverParts;
-  readonly #connection: FrameConnection<SnapshotFrame>;
-  readonly #request: SnapshotRequest;
+  readonly #connection: FrameConnection<SnapshotMessage>;
+  readonly #request: GetSnapshot;
   readonly #counts: SnapshotCounts = { chunks: 0, kept: 0, bytes: 0 };
   #manifest: SnapshotManifest | null = null;
   #incoming: IncomingSnapshot | null = null;
@@ -74,7 +73,7 @@ export class SnapshotReceiver {
   #waiting: NodeJS.Timeout | null = null;
   #over = false;
 
-  constructor(socket: Socket, request: SnapshotRequest, parts: SnapshotReceiverParts) {
+  constructor(socket: Socket, request: GetSnapshot, parts: SnapshotReceiverParts) {
     this.#parts = parts;
     this.#request = request;
     this.#connection = new FrameConnection(socket, decodeSnapshotFrame, SNAPSHOT_FRAME_BYTES_MAX, {
@@ -96,11 +95,11 @@ export class SnapshotReceiver {
     this.#incoming?.abandon();
   }
 
-  #send(frame: SnapshotFrame): void {
+  #send(frame: SnapshotMessage): void {
     this.#connection.write(encodeSnapshotFrame(frame));
   }
 
-  #receive(frame: SnapshotFrame): void {
+  #receive(frame: SnapshotMessage): void {
     switch (frame.kind) {
       case "keepAlive":
         return;
@@ -195,7 +194,8 @@ export class SnapshotReceiver {
     this.#send({ kind: "getPages", getPages: { chunk, pages } });
   }
 
-  #complete({ chunk, data: bytes }: ChunkData): void {
+  #complete({ chunk, data }: ChunkData): void {
+    const bytes = Buffer.from(data.buffer, data.byteOffset, data.length);
     const work = this.#work.get(chunk);
     const manifest = this.#manifest;
     const incoming = this.#incoming;

@@ -4,13 +4,13 @@ import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
+import type { GetSnapshot } from "../../wire/generated/messages.ts";
+import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
   decodeSnapshotFrame,
   encodeSnapshotFrame,
   SNAPSHOT_FRAME_BYTES_MAX,
   SNAPSHOT_VERSION,
-  type SnapshotFrame,
-  type SnapshotRequest,
 } from "../../wire/snapshot-codec.ts";
 import {
   PAGES_IN_CHUNK,
@@ -46,7 +46,7 @@ const FINISH_MS = 2_000;
 
 export class SnapshotSource {
   readonly #parts: SnapshotSourceParts;
-  readonly #connection: FrameConnection<SnapshotFrame>;
+  readonly #connection: FrameConnection<SnapshotMessage>;
   readonly #requests: ChunkRequest[] = [];
   #snapshot: OutgoingSnapshot | null = null;
   #wanted = false;
@@ -83,7 +83,7 @@ export class SnapshotSource {
     this.#end();
   }
 
-  #receive(frame: SnapshotFrame): void {
+  #receive(frame: SnapshotMessage): void {
     if (frame.kind === "getHashes") this.#add(frame.getHashes);
     else if (frame.kind === "getPages") this.#add(frame.getPages);
     else if (frame.kind === "request" && !this.#wanted) {
@@ -98,7 +98,7 @@ export class SnapshotSource {
     this.#answerNext();
   }
 
-  #consider(want: SnapshotRequest, untilMs: number): void {
+  #consider(want: GetSnapshot, untilMs: number): void {
     const { status, mayBegin } = this.#parts;
     const now = status();
     const refusal = refuse(want, now);
@@ -134,7 +134,7 @@ export class SnapshotSource {
     this.#end();
   }
 
-  #send(frame: SnapshotFrame, taken?: () => void): void {
+  #send(frame: SnapshotMessage, taken?: () => void): void {
     this.#connection.write(encodeSnapshotFrame(frame), taken);
   }
 
@@ -146,7 +146,7 @@ export class SnapshotSource {
     const { chunk, pages } = request;
     if (chunk >= snapshot.manifest.chunks.length) return this.destroy();
     this.#answering = true;
-    const answer = (frame: SnapshotFrame): void => {
+    const answer = (frame: SnapshotMessage): void => {
       // The next one is read when the kernel has accepted this one: no more than one is in memory.
       this.#send(frame, () => {
         this.#answering = false;
@@ -181,7 +181,7 @@ export class SnapshotSource {
 }
 
 /** Empty: it may have one. */
-function refuse(want: SnapshotRequest, status: NodeStatus): string {
+function refuse(want: GetSnapshot, status: NodeStatus): string {
   if (want.version !== SNAPSHOT_VERSION) return `it speaks version ${SNAPSHOT_VERSION}`;
   if (want.to !== status.id) return `it is node ${status.id}`;
   if (want.clusterId !== status.clusterId) return `it belongs to cluster ${status.clusterId}`;

@@ -7,27 +7,21 @@
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { Metadata } from "@grpc/grpc-js";
 import type { RunningQuery } from "../../ports/machine.ts";
-import type {
-  BeginCall,
-  ExecuteSink,
-  NodeService,
-  QueryCallSink,
-  Served,
-} from "../../ports/node-service.ts";
+import type { ExecuteSink, NodeService, QueryCallSink, Served } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../sql/errors.ts";
 import { batchBytes } from "../../sql/write-action.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { unreachable } from "../../std/invariant.ts";
 import { AnswerFrames } from "../../wire/answer-frames.ts";
-import { lagOnWire } from "../../wire/cluster-codec.ts";
 import { keepEncoded } from "../../wire/failure-codec.ts";
-import {
-  type ClientRequest,
-  decodeOpenSessionResponse,
-  type QueryRequest,
-  type ResponseBody,
-  type StepRequest,
-} from "../../wire/sql-codec.ts";
+import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
+import type {
+  BeginRequest,
+  QueryRequest,
+  Request,
+  StepRequest,
+} from "../../wire/generated/messages.ts";
+import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import { CLUSTER_ID_KEY, toGrpc } from "../../wire/status.ts";
 import { type Access, type Caller, senderOf } from "../access/access.ts";
 import type { RunningWrite } from "./forwarder.ts";
@@ -63,7 +57,7 @@ class StreamWrite implements ExecuteSink {
 
   done(result: Uint8Array, index: number): void {
     if (!this.#openSession) this.#settle(this, { kind: "execute", result, index });
-    else this.#settle(this, { kind: "openSession", ...decodeOpenSessionResponse(result) });
+    else this.#settle(this, { kind: "openSession", ...OpenSessionResponseCodec.decode(result) });
   }
 
   failed(failure: Failure): void {
@@ -217,7 +211,7 @@ export class ConnectStream implements QueryOwner {
     this.#regulate();
   }
 
-  #dispatch({ id, body }: ClientRequest): void {
+  #dispatch({ id, body }: Request): void {
     switch (body.kind) {
       case "execute":
         return this.#execute(id, toWrite(body, this.#parts.caller));
@@ -274,12 +268,12 @@ export class ConnectStream implements QueryOwner {
     write.running = gate.execute(request, write);
   }
 
-  #begin(id: number, terms: BeginCall): void {
+  #begin(id: number, request: BeginRequest): void {
     const { access, caller } = this.#parts;
-    const user = senderOf(caller, terms);
+    const user = senderOf(caller, request);
     if (!this.#admit(id)) return;
-    if (!terms.readOnly && this.#isRefused(id, access.writeDenial(caller, user))) return;
-    this.#transactions.begin(id, { ...terms, user });
+    if (!request.readOnly && this.#isRefused(id, access.writeDenial(caller, user))) return;
+    this.#transactions.begin(id, { ...request, user });
   }
 
   #step(id: number, request: StepRequest): void {
@@ -313,9 +307,7 @@ export class ConnectStream implements QueryOwner {
     const query = new StreamQuery(id, asked - first, first, this);
     this.#granted += first;
     this.#queries.add(query);
-    const { statement, consistency, atLeast, maxStalenessMs, timeoutMs } = request;
-    const call = { statement, consistency, atLeast, maxStalenessMs, timeoutMs, window: first };
-    query.running = node.query(call, query);
+    query.running = node.query({ ...request, window: first }, query);
     if (this.#congested) query.running.hold?.(true);
   }
 

@@ -12,11 +12,8 @@ import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
-import {
-  encodeOpenSessionResponse,
-  type RequestBody,
-  type ResponseBody,
-} from "../../wire/sql-codec.ts";
+import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
+import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { NodeTls } from "../node-tls.ts";
 
 const NO_BATCH = new Uint8Array(0);
@@ -220,7 +217,7 @@ class ForwardedWrite implements Carried, RunningWrite {
     const response = this.#response;
     if (response?.kind === "execute") this.sink.done(response.result, response.index);
     else if (response?.kind === "openSession") {
-      this.sink.done(encodeOpenSessionResponse(response), response.index);
+      this.sink.done(OpenSessionResponseCodec.encode(response), response.index);
     }
   }
 
@@ -243,7 +240,8 @@ function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
     timeoutMs,
     noForward: true,
     user,
-    settle: action.kind === "resolve",
+    resolveTransaction: action.kind === "resolveTransaction" ? true : undefined,
+    writeOptions: call.writeOptions,
   };
 }
 

@@ -4,7 +4,8 @@
  * leadership.
  */
 
-import { ClientFrameReader, type ClientRequest } from "../../wire/sql-codec.ts";
+import type { Request } from "../../wire/generated/messages.ts";
+import { ClientFrameReader } from "../../wire/sql-codec.ts";
 
 const TURN_MS = 5;
 /** Requests that each stream starts in each turn without checking the time, which has a cost too. */
@@ -29,7 +30,7 @@ export class TurnBudget {
 }
 
 export interface InboxOwner {
-  begin(request: ClientRequest): void;
+  begin(request: Request): void;
   /** Whether to continue; if not, it calls `goOn` later. */
   mayBegin(): boolean;
   /** All received requests have begun. */

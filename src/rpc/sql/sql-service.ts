@@ -8,23 +8,18 @@ import type {
 import type { RunningQuery } from "../../ports/machine.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
-import { lagOnWire } from "../../wire/cluster-codec.ts";
 import {
-  decodeExecuteRequest,
-  decodeOpenSessionRequest,
-  decodeQueryRequest,
-  encodeExecuteResponse,
-  encodeQueryResponse,
-} from "../../wire/sql-codec.ts";
+  ExecuteRequestCodec,
+  ExecuteResponseCodec,
+  OpenSessionRequestCodec,
+  QueryRequestCodec,
+  QueryResponseCodec,
+} from "../../wire/generated/codecs.ts";
+import { lagOnWire } from "../../wire/sql-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
 import type { Access } from "../access/access.ts";
-import {
-  asFailure,
-  refuse,
-  remainingMs,
-  type UnaryCall,
-  type UnaryCallback,
-} from "../grpc-methods.ts";
+import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
+import { asFailure, refuse, remainingMs } from "../grpc-calls.ts";
 import { ConnectStream } from "./connect-stream.ts";
 import { RefusalPace } from "./refusal-pace.ts";
 import { TurnBudget } from "./request-inbox.ts";
@@ -86,11 +81,11 @@ export class SqlService {
       (reason) => refuse(callback, reason),
       () => {
         const request = toWrite(
-          decodeExecuteRequest(call.request),
+          ExecuteRequestCodec.decode(call.request),
           this.#parts.access.callerOf(call),
         );
         this.#write(call, request, callback, (result, index) => {
-          return encodeExecuteResponse({ result, index });
+          return ExecuteResponseCodec.encode({ result, index });
         });
       },
     );
@@ -101,7 +96,7 @@ export class SqlService {
       (reason) => refuse(callback, reason),
       () => {
         const request = toOpenSession(
-          decodeOpenSessionRequest(call.request),
+          OpenSessionRequestCodec.decode(call.request),
           this.#parts.access.callerOf(call),
         );
         this.#write(call, request, callback, (result) => Buffer.from(result));
@@ -143,7 +138,7 @@ export class SqlService {
   #query(call: ServerWritableStream<Buffer, Buffer>): void {
     const fail = (reason: unknown) => call.emit("error", toGrpc(asFailure(reason)));
     guarded(fail, () => {
-      const request = decodeQueryRequest(call.request);
+      const request = QueryRequestCodec.decode(call.request);
       const timeoutMs = remainingMs(request.timeoutMs, call.getDeadline());
       if (timeoutMs === null) {
         fail(tooLate());
@@ -158,7 +153,7 @@ export class SqlService {
             settled = done;
             // The next one is requested when this one was sent: a client that does not read stops the reader.
             call.write(
-              encodeQueryResponse({ chunk, done, ...served, lagMs: lagOnWire(served.lagMs) }),
+              QueryResponseCodec.encode({ chunk, done, ...served, lagMs: lagOnWire(served.lagMs) }),
               () => {
                 if (!done && !call.cancelled) running.fetch(1);
               },

@@ -1,14 +1,10 @@
 /** The interactive transactions of one client's stream, by id. They are rolled back when the stream ends. */
 
-import type {
-  BeginCall,
-  ExecuteSink,
-  NodeService,
-  RunningTransaction,
-} from "../../ports/node-service.ts";
+import type { ExecuteSink, NodeService, RunningTransaction } from "../../ports/node-service.ts";
 import { failure } from "../../sql/errors.ts";
-import { lagOnWire } from "../../wire/cluster-codec.ts";
-import type { ResponseBody, StepRequest } from "../../wire/sql-codec.ts";
+import type { BeginRequest, StepRequest } from "../../wire/generated/messages.ts";
+import type { ResponseBody } from "../../wire/sql-codec.ts";
+import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningWrite } from "./forwarder.ts";
 
 export interface StreamTransactionsParts {
@@ -34,7 +30,7 @@ export class StreamTransactions {
     return this.#open.has(id);
   }
 
-  begin(id: number, request: BeginCall): void {
+  begin(id: number, request: BeginRequest): void {
     const { node, most, answer } = this.#parts;
     if (this.#open.size >= most) {
       const message = `${most} transactions are open or waiting on this stream; end some, then try again`;
@@ -55,7 +51,8 @@ export class StreamTransactions {
   }
 
   /** The sink is called once, never inside this call. */
-  step({ transaction, step, batch, timeoutMs }: StepRequest, sink: ExecuteSink): RunningWrite {
+  step(request: StepRequest, sink: ExecuteSink): RunningWrite {
+    const { transaction, step } = request;
     const running = this.#open.get(transaction);
     if (running === undefined) {
       const message = `no transaction ${transaction} is open on this stream`;
@@ -63,7 +60,7 @@ export class StreamTransactions {
       return { cancel: () => clearImmediate(timer) };
     }
     if (step === "commit" || step === "rollback") this.#open.delete(transaction);
-    return running.step({ verb: step, batch, timeoutMs }, sink);
+    return running.step(request, sink);
   }
 
   /** Rolls it back, if it is one. */

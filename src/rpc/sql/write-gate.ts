@@ -7,9 +7,14 @@ import type { ExecuteCall, ExecuteSink, NodeService } from "../../ports/node-ser
 import { type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
-import type { ExecuteRequest, OpenSessionRequest } from "../../wire/sql-codec.ts";
+import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
 import { type Caller, senderOf } from "../access/access.ts";
 import type { Forwarder, RunningWrite } from "./forwarder.ts";
+
+const ONLY_IN_TRANSACTIONS = failure(
+  "INVALID_ARGUMENT",
+  "foreign_keys can be false only for an interactive transaction; set it in a BeginRequest",
+);
 
 export interface WriteRequest extends ExecuteCall {
   /** Answer NOT_LEADER instead of forwarding it. */
@@ -20,15 +25,16 @@ export interface WriteRequest extends ExecuteCall {
 export function toWrite(request: ExecuteRequest, caller: Caller): WriteRequest {
   return {
     action:
-      request.settle === true
-        ? { kind: "resolve" }
-        : { kind: "batch", batch: request.batch, keysOff: false },
+      request.resolveTransaction === true
+        ? { kind: "resolveTransaction" }
+        : { kind: "batch", batch: request.batch },
     session: request.session,
     sequence: request.sequence,
     acknowledgedThrough: request.acknowledgedThrough,
     timeoutMs: request.timeoutMs,
     noForward: request.noForward,
     user: senderOf(caller, request),
+    writeOptions: request.writeOptions,
   };
 }
 
@@ -69,6 +75,7 @@ export class WriteGate {
     const { node, limits, forwarder, defaultTimeoutMs } = this.#parts;
     const excess = requestTooLarge(batchBytes(request.action), limits);
     if (excess !== null) return failSoon(excess, sink);
+    if (request.writeOptions?.foreignKeys === false) return failSoon(ONLY_IN_TRANSACTIONS, sink);
     if (request.noForward) return node.execute(request, sink);
     const allowedMs = request.timeoutMs === 0 ? defaultTimeoutMs : request.timeoutMs;
     const elsewhere = node.leaderElsewhere();

@@ -2,7 +2,8 @@
 
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
-import type { Monitor, SlowStatement } from "../../ports/monitor.ts";
+import type { Monitor } from "../../ports/monitor.ts";
+import type { SlowStatement } from "../../wire/generated/messages.ts";
 import type { RunningNode } from "../open-node.ts";
 import { METRICS, type MetricSources } from "./metric-list.ts";
 import { ProcessUsageReader } from "./process-usage.ts";

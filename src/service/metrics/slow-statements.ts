@@ -1,9 +1,9 @@
 /** The slowest statements of a node since its start, without their values. */
 
 import type { SlowRequest } from "../../node/node-metrics.ts";
-import type { SlowStatement } from "../../ports/monitor.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import { tokenize } from "../../sql/tokenizer.ts";
+import type { SlowStatement } from "../../wire/generated/messages.ts";
 import { peekBatch, peekStatement } from "../../wire/statement-codec.ts";
 
 const STATEMENTS_MAX = 100;

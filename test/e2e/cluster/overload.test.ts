@@ -4,11 +4,8 @@ import { connect } from "node:http2";
 import { Client, credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import {
-  type ClientRequest,
-  decodeServerFrame,
-  encodeClientFrame,
-} from "../../../src/wire/sql-codec.ts";
+import type { Request } from "../../../src/wire/generated/messages.ts";
+import { decodeServerFrame, encodeClientFrame } from "../../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { writeOnce } from "../../support/write-once.ts";
 
@@ -38,7 +35,7 @@ function flood(endpoint: string, writes: number, enough: number, noForward = tru
       user: "",
       timeoutMs: 100_000,
     };
-    const requests = Array.from({ length: count }, (_, at): ClientRequest => {
+    const requests = Array.from({ length: count }, (_, at): Request => {
       return { id: nextId + at, body: { kind: "execute", batch, ...numbers, noForward } };
     });
     nextId += count;
@@ -91,7 +88,7 @@ async function stopReading(endpoint: string, requests: number): Promise<() => vo
   const statement = encodeStatement({ sql: WIDE, args: [] });
   const read = { kind: "query" as const, statement, consistency: "stale" as const, ...bounds };
   const frame = encodeClientFrame(
-    Array.from({ length: 2 * requests }, (_, at): ClientRequest => {
+    Array.from({ length: 2 * requests }, (_, at): Request => {
       return { id: at + 1, body: at < requests ? write : read };
     }),
   );

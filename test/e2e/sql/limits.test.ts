@@ -7,7 +7,7 @@ import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { BalsaError, Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { encodeExecuteRequest, encodeQueryRequest } from "../../../src/wire/sql-codec.ts";
+import { ExecuteRequestCodec, QueryRequestCodec } from "../../../src/wire/generated/codecs.ts";
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { fromGrpc } from "../../../src/wire/status.ts";
 import { RunningCommand } from "../../cli/command.ts";
@@ -127,13 +127,13 @@ describe("limits of requests", () => {
         timeoutMs: 5_000,
       };
       const batch = encodeBatch([{ sql, args }], { ...HUGE });
-      const request = encodeExecuteRequest({ batch, ...numbers, noForward: true });
+      const request = ExecuteRequestCodec.encode({ batch, ...numbers, noForward: true });
       const written = await new Promise<ServiceError | null>((resolve) => {
         unary.makeUnaryRequest("/balsa.v1.Sql/Execute", same, same, request, resolve);
       });
       expect(written && fromGrpc(written, "unknown")).toMatchObject(refused(limit));
       const statement = encodeStatement({ sql, args }, { ...HUGE });
-      const read = encodeQueryRequest({
+      const read = QueryRequestCodec.encode({
         ...{ statement, consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 },
         ...{ timeoutMs: 5_000, window: 1 },
       });

@@ -64,7 +64,7 @@ test("a transaction of a client whose session has expired begins in a new one, a
 });
 
 const EXPIRED = { session: 4_000_000_000, sequence: 1 };
-const COMMIT = { transaction: 1, kind: "COMMIT" };
+const COMMIT = { transaction: 1, step: "STEP_KIND_COMMIT" };
 
 test.each([
   ["is refused", [{ id: 1, begin: EXPIRED }]],

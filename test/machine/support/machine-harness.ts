@@ -16,9 +16,10 @@ import type { StatementResult } from "../../../src/sql/result.ts";
 import type { Statement } from "../../../src/sql/statement.ts";
 import type { Row } from "../../../src/sql/value.ts";
 import type { WriteAction } from "../../../src/sql/write-action.ts";
+import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
+import type { WriteOptions } from "../../../src/wire/generated/messages.ts";
 import { decodeCommand, type LoggedAction } from "../../../src/wire/log-codec.ts";
 import { decodeBatchResult, decodeRowChunk, toRows } from "../../../src/wire/result-codec.ts";
-import { decodeOpenSessionResponse } from "../../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../../src/wire/statement-codec.ts";
 
 /** A file system in memory, if there is one, because these tests do not depend on disks. */
@@ -60,6 +61,7 @@ export interface Request {
   readonly acknowledgedThrough?: number;
   readonly timeMs?: number;
   readonly seed?: number;
+  readonly writeOptions?: WriteOptions;
 }
 
 type PlainAction = Exclude<WriteAction["kind"], "batch" | "run" | "setting">;
@@ -93,6 +95,7 @@ export class TestLeader {
       sequence: request.sequence ?? 0,
       acknowledgedThrough: request.acknowledgedThrough ?? 0,
       user: "",
+      writeOptions: request.writeOptions,
       timeMs: request.timeMs ?? this.timeMs,
       seedHigh: request.seed ?? this.#id,
       seedLow: 77,
@@ -100,19 +103,17 @@ export class TestLeader {
   }
 
   execute(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
-    const job = this.#job({ kind: "batch", batch, keysOff: false }, request);
+    const job = this.#job({ kind: "batch", batch }, request);
     const outcome = this.core.execute(job);
     if (outcome.kind !== "needsOwnTransaction") return this.#take(outcome);
     // As a node does: between transactions, followed by another commit.
     this.commit();
-    const apart = this.#take(
-      this.core.execute({ ...job, action: { kind: "batch", batch, keysOff: true } }),
-    );
+    const apart = this.#take(this.core.execute({ ...job, writeOptions: { foreignKeys: false } }));
     if (apart.kind !== "broken") this.commit();
     return apart;
   }
 
-  /** Executes any action; a name stands for one without a batch, and with foreign keys on. */
+  /** Executes any action; a name stands for one without a batch. */
   transact(action: WriteAction | PlainAction, request: Request = {}): ExecuteOutcome {
     if (action === "begin") return this.begin(new Uint8Array(0), request);
     if (typeof action === "string") return this.transact({ kind: action }, request);
@@ -127,7 +128,7 @@ export class TestLeader {
 
   /** Begins a transaction. `batch`: its first step, or empty. */
   begin(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
-    return this.transact({ kind: "begin", batch, keysOff: false }, request);
+    return this.transact({ kind: "begin", batch }, request);
   }
 
   /** Executes one statement in the transaction. */
@@ -149,7 +150,7 @@ export class TestLeader {
   openSession(timeMs = this.timeMs, seed = 0): number {
     const outcome = this.transact("openSession", { timeMs, seed });
     if (outcome.kind !== "proposal") throw new Error(`no session: ${outcome.kind}`);
-    return decodeOpenSessionResponse(outcome.result).session;
+    return OpenSessionResponseCodec.decode(outcome.result).session;
   }
 
   #take(outcome: ExecuteOutcome): ExecuteOutcome {

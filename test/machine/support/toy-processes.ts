@@ -15,7 +15,7 @@ export const TOY = [
 export function job(id: number, batch: string | Uint8Array): ExecuteJob {
   return {
     id,
-    action: { kind: "batch", batch: Buffer.from(batch), keysOff: false },
+    action: { kind: "batch", batch: Buffer.from(batch) },
     session: 0,
     sequence: 0,
     acknowledgedThrough: 0,

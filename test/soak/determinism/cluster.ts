@@ -11,8 +11,8 @@ import { DEFAULT_LIMITS } from "../../../src/sql/limits.ts";
 import type { AutoVacuum, Setting } from "../../../src/sql/settings.ts";
 import type { Statement } from "../../../src/sql/statement.ts";
 import type { WriteAction } from "../../../src/sql/write-action.ts";
+import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
 import { decodeCommand } from "../../../src/wire/log-codec.ts";
-import { decodeOpenSessionResponse } from "../../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeScript } from "../../../src/wire/statement-codec.ts";
 import type { Coverage, Plan, Step } from "./plan.ts";
 import { RandomChoices } from "./random-choices.ts";
@@ -192,7 +192,7 @@ export class Leader {
   /** Runs without other writes, after a commit, as on a node. */
   #transaction({ parts, commits }: Extract<Step, { kind: "transaction" }>): void {
     this.commit();
-    this.#act({ kind: "begin", batch: new Uint8Array(0), keysOff: false });
+    this.#act({ kind: "begin", batch: new Uint8Array(0) });
     const analyzed: boolean[] = [];
     for (const part of parts) {
       const { kind } = part;
@@ -244,14 +244,12 @@ export class Leader {
 
   #execute(batch: Uint8Array, session: boolean): ExecuteOutcome {
     if (session && this.#session === 0) this.#openSession();
-    const job = this.#job({ kind: "batch", batch, keysOff: false }, session);
+    const job = this.#job({ kind: "batch", batch }, session);
     let outcome = this.#core.execute(job);
     if (outcome.kind === "needsOwnTransaction") {
       this.#coverage.add("event: request without foreign keys");
       this.commit();
-      outcome = this.#keep(
-        this.#core.execute({ ...job, action: { kind: "batch", batch, keysOff: true } }),
-      );
+      outcome = this.#keep(this.#core.execute({ ...job, writeOptions: { foreignKeys: false } }));
       if (outcome.kind !== "broken") this.commit();
       this.#outcomes.push(outcome);
       return outcome;
@@ -264,7 +262,7 @@ export class Leader {
   #openSession(): void {
     const outcome = this.#keep(this.#core.execute(this.#job({ kind: "openSession" })));
     if (outcome.kind !== "proposal") throw new Error(`no session: ${outcome.kind}`);
-    this.#session = decodeOpenSessionResponse(outcome.result).session;
+    this.#session = OpenSessionResponseCodec.decode(outcome.result).session;
     this.#sequence = 0;
   }
 

@@ -6,8 +6,6 @@ import { openChannel } from "../../../src/client/connection/channel.ts";
 import type { SecurityOptions } from "../../../src/client/index.ts";
 import { openCredentials } from "../../../src/client/options.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
-import { loadProto, messageType } from "../../../src/wire/proto.ts";
-import { encodeMessage } from "../../../src/wire/protobuf.ts";
 import {
   encodeSnapshotFrame,
   SNAPSHOT_MAGIC,
@@ -15,6 +13,7 @@ import {
 } from "../../../src/wire/snapshot-codec.ts";
 import { same } from "../../../src/wire/status.ts";
 import { helloOf } from "../../rpc/loopback.ts";
+import { encodeMessage, loadProto, messageType } from "../../wire/schema.ts";
 import {
   clientHello,
   closed,
@@ -187,8 +186,8 @@ function requestsOf(random: () => number): { readonly [type: string]: object } {
     { id: 2, query },
     { id: 3, openSession: { user: "admin" } },
     { id: 4, begin: { readOnly, batch } },
-    { id: 5, step: { transaction: 4, kind: integer(random, 6), batch } },
-    { id: 6, step: { transaction: 4, kind: 4 } },
+    { id: 5, step: { transaction: 4, step: integer(random, 6), batch } },
+    { id: 6, step: { transaction: 4, step: 4 } },
   ];
   return {
     ClientFrame: { requests: requests.filter(() => random() < 0.8) },
@@ -196,7 +195,7 @@ function requestsOf(random: () => number): { readonly [type: string]: object } {
     OpenSessionRequest: { user: "admin" },
     QueryRequest: query,
     SetSettingRequest: { name: "user.intruder", value: "admin" },
-    ChangeMembersRequest: { steps: [{ kind: "remove", id: 1 + integer(random, 3) }] },
+    ChangeMembersRequest: { steps: [{ kind: "KIND_REMOVE", id: 1 + integer(random, 3) }] },
     TransferLeadershipRequest: { to: 1 + integer(random, 3) },
   };
 }

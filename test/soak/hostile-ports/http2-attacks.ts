@@ -3,8 +3,6 @@
 import type { Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import type { SecurityOptions } from "../../../src/client/index.ts";
-import { messageType } from "../../../src/wire/proto.ts";
-import { encodeMessage } from "../../../src/wire/protobuf.ts";
 import {
   callHeaders,
   END_HEADERS,
@@ -17,6 +15,7 @@ import {
   TYPES,
   uint32,
 } from "../../support/http2-frames.ts";
+import { encodeMessage, messageType } from "../../wire/schema.ts";
 import {
   closed,
   inspectAll,

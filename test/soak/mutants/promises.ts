@@ -161,7 +161,7 @@ const TRANSACTIONS: readonly Mutant[] = [
   {
     guards: ["P12"],
     effect: "a commit without an answer counts as rolled back",
-    function: "transaction.ts settle",
+    function: "transaction.ts resolveTransaction",
     change: { begin: 'throw new BalsaError("TRANSACTION_ABORTED", "no answer", { cause });' },
     killedBy: ["client/transactions"],
   },

@@ -1,14 +1,13 @@
-/** Loads the .proto files. Not for clients: bundled ones have no such files. */
+/** The schema as protobufjs reflects it at run time: an independent reference for Balsa's codecs. */
 
-import { existsSync, readdirSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import protobuf from "protobufjs";
-import { invariant } from "../std/invariant.ts";
 
 const PACKAGE = "balsa.v1";
 
-/** The directory that imports are relative to; the same from src/ and from dist/. */
+/** The directory that imports are relative to. */
 export const PROTO_DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), "..", "..", "proto");
 
 /** Paths of all .proto files, relative to PROTO_DIRECTORY. */
@@ -26,7 +25,6 @@ let loaded: protobuf.Root | null = null;
 /** All of balsa.v1; read once. */
 export function loadProto(): protobuf.Root {
   if (loaded !== null) return loaded;
-  invariant(existsSync(PROTO_DIRECTORY), `no protocol files in ${PROTO_DIRECTORY}`);
   const root = new protobuf.Root();
   root.resolvePath = (_origin, target) =>
     target.startsWith(PROTO_DIRECTORY) ? target : join(PROTO_DIRECTORY, target);
@@ -39,4 +37,9 @@ export function loadProto(): protobuf.Root {
 /** A message's type by its short name, for example `StatusResponse`. */
 export function messageType(name: string): protobuf.Type {
   return loadProto().lookupType(`${PACKAGE}.${name}`);
+}
+
+/** Encodes a message from a plain object; missing fields are left out. */
+export function encodeMessage(type: protobuf.Type, message: object): Uint8Array {
+  return type.encode(type.fromObject(message)).finish();
 }

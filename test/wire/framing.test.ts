@@ -1,7 +1,7 @@
 /** Frames with a length of four bytes, as between nodes. */
 
 import { expect, test } from "vitest";
-import { parseFrames } from "../../src/wire/protobuf.ts";
+import { parseFrames } from "../../src/wire/framing.ts";
 
 test("length-prefixed frames are parsed from chunks of any size", () => {
   const stream = Buffer.from("\0\0\0\x01a\0\0\0\0\0\0\0\x02bc");

@@ -1,46 +1,26 @@
-/**
- * The methods of balsa.v1 for grpc-js, with messages as bytes. The handlers decode them, so that they can refuse
- * malformed ones.
- */
+/** Parts that all gRPC handlers use: service definitions, failures and deadlines. */
 
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
 import { type Failure, toFailure } from "../sql/errors.ts";
+import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 
-function method(path: string, streams: { readonly request: boolean; readonly response: boolean }) {
-  return {
-    path,
-    requestStream: streams.request,
-    responseStream: streams.response,
+/** Defines a service for grpc-js with messages as bytes. The handlers decode them, so that they can refuse malformed ones. */
+export function serviceOf(methods: {
+  readonly [name: string]: Omit<Method<unknown, unknown>, "request" | "response">;
+}): ServiceDefinition {
+  const asBytes = {
     requestSerialize: same,
     requestDeserialize: same,
     responseSerialize: same,
     responseDeserialize: same,
   };
+  const entries = Object.entries(methods).map(([name, method]) => [
+    name,
+    { ...method, ...asBytes },
+  ]);
+  return Object.fromEntries(entries);
 }
-
-const UNARY = { request: false, response: false };
-
-export const SQL_METHODS = {
-  connect: method("/balsa.v1.Sql/Connect", { request: true, response: true }),
-  execute: method("/balsa.v1.Sql/Execute", UNARY),
-  query: method("/balsa.v1.Sql/Query", { request: false, response: true }),
-  openSession: method("/balsa.v1.Sql/OpenSession", UNARY),
-} satisfies ServiceDefinition;
-
-export const CLUSTER_METHODS = {
-  status: method("/balsa.v1.Cluster/Status", UNARY),
-  changeMembers: method("/balsa.v1.Cluster/ChangeMembers", UNARY),
-  transferLeadership: method("/balsa.v1.Cluster/TransferLeadership", UNARY),
-  digest: method("/balsa.v1.Cluster/Digest", { request: true, response: true }),
-  vacuum: method("/balsa.v1.Cluster/Vacuum", UNARY),
-  slowStatements: method("/balsa.v1.Cluster/SlowStatements", UNARY),
-  upgradeMachine: method("/balsa.v1.Cluster/UpgradeMachine", UNARY),
-  setSetting: method("/balsa.v1.Cluster/SetSetting", UNARY),
-  users: method("/balsa.v1.Cluster/Users", UNARY),
-  archive: method("/balsa.v1.Cluster/Archive", UNARY),
-  export: method("/balsa.v1.Cluster/Export", { request: false, response: true }),
-} satisfies ServiceDefinition;
 
 export type UnaryCall = ServerUnaryCall<Buffer, Buffer>;
 export type UnaryCallback = sendUnaryData<Buffer>;

@@ -1,0 +1,110 @@
+/** Loads the schema, and defines how its messages, fields and enums are represented in TypeScript. */
+
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import protobuf from "protobufjs";
+
+export interface Schema {
+  /** All messages. */
+  readonly messages: readonly protobuf.Type[];
+  /** The messages that get a type and a codec. */
+  readonly generated: readonly protobuf.Type[];
+  readonly enums: readonly protobuf.Enum[];
+  readonly services: readonly protobuf.Service[];
+}
+
+/** Messages that get only tags, because their codecs are hand-written (docs/decisions/wire-code.md). */
+const HAND_WRITTEN: ReadonlySet<string> = new Set([
+  "Value",
+  "Statement",
+  "Batch",
+  "Row",
+  "RowChunk",
+  "StatementResult",
+  "BatchResult",
+  "StoredAnswers",
+]);
+
+/** Reads balsa/v1/*.proto below `directory`. Lazy fields become `bytes`, which have the same wire format. */
+export function loadSchema(directory: string): Schema {
+  const root = new protobuf.Root();
+  root.resolvePath = (_origin, target) => join(directory, target);
+  const files = readdirSync(join(directory, "balsa/v1")).filter((name) => name.endsWith(".proto"));
+  const options = { alternateCommentMode: true, preferTrailingComment: true };
+  root.loadSync(
+    files.sort().map((name) => `balsa/v1/${name}`),
+    options,
+  );
+  const all = descendants(root);
+  const messages = all.filter((each) => each instanceof protobuf.Type);
+  for (const field of messages.flatMap(({ fieldsArray }) => fieldsArray).filter(isLazy)) {
+    field.comment = `Encoded balsa.v1.${field.type}${field.comment ? `: ${field.comment}` : ""}`;
+    Object.assign(field, { type: "bytes", bytes: true, resolved: false, resolvedType: null });
+  }
+  root.resolveAll();
+  return {
+    messages,
+    generated: messages.filter(({ name }) => !HAND_WRITTEN.has(name)),
+    enums: all.filter((each) => each instanceof protobuf.Enum),
+    services: all.filter((each) => each instanceof protobuf.Service),
+  };
+}
+
+function descendants(parent: protobuf.ReflectionObject): protobuf.ReflectionObject[] {
+  const { nestedArray = [] } = parent as Partial<protobuf.Namespace>;
+  return nestedArray.flatMap((child) => [child, ...descendants(child)]);
+}
+
+/** The name in TypeScript. A nested declaration is prefixed with its message: `FindingKind`. */
+export function nameOf({ name, parent }: protobuf.ReflectionObject): string {
+  return parent instanceof protobuf.Type ? `${parent.name}${name}` : name;
+}
+
+export function isLazy(field: protobuf.Field): boolean {
+  return field.options?.["lazy"] === true;
+}
+
+export function isDeclaredOptional(field: protobuf.Field): boolean {
+  return field.options?.["proto3_optional"] === true;
+}
+
+/** Whether the field is `undefined` when it is absent. An absent lazy field is empty instead. */
+export function mayBeUndefined(field: protobuf.Field): boolean {
+  if (field.repeated || field.map || isLazy(field)) return false;
+  return isDeclaredOptional(field) || field.resolvedType instanceof protobuf.Type;
+}
+
+/** The name of the `oneof` that the field is a member of; null if there is none. */
+export function oneofOf(field: protobuf.Field): string | null {
+  return isDeclaredOptional(field) ? null : (field.partOf?.name ?? null);
+}
+
+/**
+ * Whether the fields of a `oneof` member are next to its `kind`, as in `{ kind: "fetch", chunks }`. Other members have a
+ * property of their own, as in `{ kind: "ping", ping }`.
+ */
+export function isInlined(member: protobuf.Field): boolean {
+  return /(Request|Response|Action)$/.test(member.type);
+}
+
+/** An enum's values in camel case and without its prefix, indexed by number. Null for UNSPECIFIED, which is invalid. */
+export function valuesOf(type: protobuf.Enum): (string | null)[] {
+  const prefix = `${constantCase(type.name)}_`;
+  const names = Array.from<string | null>({ length: Math.max(...Object.values(type.values)) + 1 });
+  for (const [value, number] of Object.entries(type.values)) {
+    const name = protobuf.util.camelCase(value.slice(prefix.length).toLowerCase());
+    names[number] = name === "unspecified" ? null : name;
+  }
+  return names.map((name) => name ?? null);
+}
+
+/** A field's tag: its number and wire type. */
+export function tagOf(field: protobuf.Field): number {
+  const wireTypes: { readonly [type: string]: number } = protobuf.types.basic;
+  const type = field.resolvedType instanceof protobuf.Enum ? "int32" : field.type;
+  return field.id * 8 + (field.map ? 2 : (wireTypes[type] ?? 2));
+}
+
+export function constantCase(name: string): string {
+  return name.replaceAll(/(?<=.)[A-Z]/g, "_$&").toUpperCase();
+}

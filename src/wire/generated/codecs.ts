@@ -1,0 +1,5179 @@
+// Code generated from proto/ by `npm run generate`. DO NOT EDIT.
+
+// @ts-nocheck: protobufjs generates JavaScript. The exports have types.
+import { Codec, missing, NO_BYTES, unknownValue } from "../codec.ts";
+import { malformed } from "../message-reader.ts";
+import type * as messages from "./messages.ts";
+import * as tags from "./tags.ts";
+
+// Replacements for the names that protobufjs provides to its generated code.
+const RangeError = () => malformed("a field longer than its message");
+const Error = malformed;
+const Reader = { recursionLimit: 100 };
+const util = { recursionLimit: 100, emptyObject: {}, makeProp() {} };
+
+export const StatusRequestCodec: Codec<messages.StatusRequest> = new Codec(StatusRequest$encode, StatusRequest$decode);
+function StatusRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function StatusRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const StatusResponseCodec: Codec<messages.StatusResponse> = new Codec(StatusResponse$encode, StatusResponse$decode);
+function StatusResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint64(m.id)
+  if(m.role!==undefined)
+    w.uint32(16).uint32(tags.NODE_ROLE_VALUES.indexOf(m.role))
+  if(m.term)
+    w.uint32(24).uint64(m.term)
+  if(m.leader)
+    w.uint32(32).uint64(m.leader)
+  if(m.leaderAddress)
+    w.uint32(42).string(m.leaderAddress)
+  if(m.lastIndex)
+    w.uint32(48).uint64(m.lastIndex)
+  if(m.commitIndex)
+    w.uint32(56).uint64(m.commitIndex)
+  if(m.appliedIndex)
+    w.uint32(64).uint64(m.appliedIndex)
+  if(m.lagMs)
+    w.uint32(72).uint64(m.lagMs)
+  if(m.databaseBytes)
+    w.uint32(80).uint64(m.databaseBytes)
+  if(m.clusterId)
+    w.uint32(90).string(m.clusterId)
+  if(m.version)
+    w.uint32(98).string(m.version)
+  if(m.address)
+    w.uint32(106).string(m.address)
+  if(m.members!=null&&m.members.length){
+    for(var i=0;i<m.members.length;++i)
+      MemberStatus$encode(m.members[i],w.uint32(114).fork(),q+1).ldelim()
+  }
+  if(m.unavailableReason)
+    w.uint32(122).string(m.unavailableReason)
+  if(m.pid)
+    w.uint32(128).uint64(m.pid)
+  if(m.configurationIndex)
+    w.uint32(136).uint64(m.configurationIndex)
+  if(m.machineVersion)
+    w.uint32(146).string(m.machineVersion)
+  if(m.ownMachineVersion)
+    w.uint32(154).string(m.ownMachineVersion)
+  if(m.settings!=null&&m.settings.length){
+    for(var i=0;i<m.settings.length;++i)
+      w.uint32(162).string(m.settings[i])
+  }
+  if(m.archiveProblem)
+    w.uint32(170).string(m.archiveProblem)
+  return w
+}
+function StatusResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],archiveProblem:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint64()
+        break
+      }
+      case 16:{
+        m.role=tags.NODE_ROLE_VALUES[r.uint64()]??unknownValue("NodeRole")
+        break
+      }
+      case 24:{
+        m.term=r.uint64()
+        break
+      }
+      case 32:{
+        m.leader=r.uint64()
+        break
+      }
+      case 42:{
+        m.leaderAddress=r.string()
+        break
+      }
+      case 48:{
+        m.lastIndex=r.uint64()
+        break
+      }
+      case 56:{
+        m.commitIndex=r.uint64()
+        break
+      }
+      case 64:{
+        m.appliedIndex=r.uint64()
+        break
+      }
+      case 72:{
+        m.lagMs=r.uint64()
+        break
+      }
+      case 80:{
+        m.databaseBytes=r.uint64()
+        break
+      }
+      case 90:{
+        m.clusterId=r.string()
+        break
+      }
+      case 98:{
+        m.version=r.string()
+        break
+      }
+      case 106:{
+        m.address=r.string()
+        break
+      }
+      case 114:{
+        if(!(m.members&&m.members.length))
+          m.members=[]
+        m.members.push(MemberStatus$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 122:{
+        m.unavailableReason=r.string()
+        break
+      }
+      case 128:{
+        m.pid=r.uint64()
+        break
+      }
+      case 136:{
+        m.configurationIndex=r.uint64()
+        break
+      }
+      case 146:{
+        m.machineVersion=r.string()
+        break
+      }
+      case 154:{
+        m.ownMachineVersion=r.string()
+        break
+      }
+      case 162:{
+        if(!(m.settings&&m.settings.length))
+          m.settings=[]
+        m.settings.push(r.string())
+        break
+      }
+      case 170:{
+        m.archiveProblem=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.role===undefined)
+    throw missing("StatusResponse.role")
+  return m
+}
+
+export const MemberStatusCodec: Codec<messages.MemberStatus> = new Codec(MemberStatus$encode, MemberStatus$decode);
+function MemberStatus$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint64(m.id)
+  if(m.address)
+    w.uint32(18).string(m.address)
+  if(m.role!==undefined)
+    w.uint32(24).uint32(tags.MEMBER_ROLE_VALUES.indexOf(m.role))
+  if(m.awaitsVote)
+    w.uint32(32).bool(m.awaitsVote)
+  if(m.connected)
+    w.uint32(40).bool(m.connected)
+  if(m.matchIndex)
+    w.uint32(48).uint64(m.matchIndex)
+  if(m.caughtUp)
+    w.uint32(56).bool(m.caughtUp)
+  if(m.machineVersion)
+    w.uint32(66).string(m.machineVersion)
+  return w
+}
+function MemberStatus$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,address:"",role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,machineVersion:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint64()
+        break
+      }
+      case 18:{
+        m.address=r.string()
+        break
+      }
+      case 24:{
+        m.role=tags.MEMBER_ROLE_VALUES[r.uint64()]??unknownValue("MemberRole")
+        break
+      }
+      case 32:{
+        m.awaitsVote=r.bool()
+        break
+      }
+      case 40:{
+        m.connected=r.bool()
+        break
+      }
+      case 48:{
+        m.matchIndex=r.uint64()
+        break
+      }
+      case 56:{
+        m.caughtUp=r.bool()
+        break
+      }
+      case 66:{
+        m.machineVersion=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.role===undefined)
+    throw missing("MemberStatus.role")
+  return m
+}
+
+export const MemberStepCodec: Codec<messages.MemberStep> = new Codec(MemberStep$encode, MemberStep$decode);
+function MemberStep$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.kind!==undefined)
+    w.uint32(8).uint32(tags.MEMBER_STEP_KIND_VALUES.indexOf(m.kind))
+  if(m.id)
+    w.uint32(16).uint64(m.id)
+  if(m.address)
+    w.uint32(26).string(m.address)
+  if(m.learner)
+    w.uint32(32).bool(m.learner)
+  return w
+}
+function MemberStep$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={kind:undefined,id:0,address:"",learner:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.kind=tags.MEMBER_STEP_KIND_VALUES[r.uint64()]??unknownValue("MemberStepKind")
+        break
+      }
+      case 16:{
+        m.id=r.uint64()
+        break
+      }
+      case 26:{
+        m.address=r.string()
+        break
+      }
+      case 32:{
+        m.learner=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.kind===undefined)
+    throw missing("MemberStep.kind")
+  return m
+}
+
+export const ChangeMembersRequestCodec: Codec<messages.ChangeMembersRequest> = new Codec(ChangeMembersRequest$encode, ChangeMembersRequest$decode);
+function ChangeMembersRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.steps!=null&&m.steps.length){
+    for(var i=0;i<m.steps.length;++i)
+      MemberStep$encode(m.steps[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  if(m.expected!==undefined)
+    w.uint32(16).uint64(m.expected)
+  if(m.timeoutMs)
+    w.uint32(24).uint32(m.timeoutMs)
+  return w
+}
+function ChangeMembersRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={steps:[],expected:undefined,timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.steps&&m.steps.length))
+          m.steps=[]
+        m.steps.push(MemberStep$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 16:{
+        m.expected=r.uint64()
+        break
+      }
+      case 24:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ChangeMembersResponseCodec: Codec<messages.ChangeMembersResponse> = new Codec(ChangeMembersResponse$encode, ChangeMembersResponse$decode);
+function ChangeMembersResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.configurationIndex)
+    w.uint32(8).uint64(m.configurationIndex)
+  return w
+}
+function ChangeMembersResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={configurationIndex:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.configurationIndex=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const TransferLeadershipRequestCodec: Codec<messages.TransferLeadershipRequest> = new Codec(TransferLeadershipRequest$encode, TransferLeadershipRequest$decode);
+function TransferLeadershipRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.to)
+    w.uint32(8).uint64(m.to)
+  if(m.timeoutMs)
+    w.uint32(16).uint32(m.timeoutMs)
+  return w
+}
+function TransferLeadershipRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={to:0,timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.to=r.uint64()
+        break
+      }
+      case 16:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const TransferLeadershipResponseCodec: Codec<messages.TransferLeadershipResponse> = new Codec(TransferLeadershipResponse$encode, TransferLeadershipResponse$decode);
+function TransferLeadershipResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.leader)
+    w.uint32(8).uint64(m.leader)
+  return w
+}
+function TransferLeadershipResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={leader:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.leader=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const VacuumRequestCodec: Codec<messages.VacuumRequest> = new Codec(VacuumRequest$encode, VacuumRequest$decode);
+function VacuumRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function VacuumRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const VacuumResponseCodec: Codec<messages.VacuumResponse> = new Codec(VacuumResponse$encode, VacuumResponse$decode);
+function VacuumResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.before)
+    w.uint32(8).uint64(m.before)
+  if(m.after)
+    w.uint32(16).uint64(m.after)
+  return w
+}
+function VacuumResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={before:0,after:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.before=r.uint64()
+        break
+      }
+      case 16:{
+        m.after=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UpgradeMachineRequestCodec: Codec<messages.UpgradeMachineRequest> = new Codec(UpgradeMachineRequest$encode, UpgradeMachineRequest$decode);
+function UpgradeMachineRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.version)
+    w.uint32(10).string(m.version)
+  if(m.majority)
+    w.uint32(16).bool(m.majority)
+  if(m.timeoutMs)
+    w.uint32(24).uint32(m.timeoutMs)
+  return w
+}
+function UpgradeMachineRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={version:"",majority:false,timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.version=r.string()
+        break
+      }
+      case 16:{
+        m.majority=r.bool()
+        break
+      }
+      case 24:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UpgradeMachineResponseCodec: Codec<messages.UpgradeMachineResponse> = new Codec(UpgradeMachineResponse$encode, UpgradeMachineResponse$decode);
+function UpgradeMachineResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.version)
+    w.uint32(10).string(m.version)
+  if(m.before)
+    w.uint32(18).string(m.before)
+  return w
+}
+function UpgradeMachineResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={version:"",before:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.version=r.string()
+        break
+      }
+      case 18:{
+        m.before=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SetSettingRequestCodec: Codec<messages.SetSettingRequest> = new Codec(SetSettingRequest$encode, SetSettingRequest$decode);
+function SetSettingRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.name)
+    w.uint32(10).string(m.name)
+  if(m.value)
+    w.uint32(18).string(m.value)
+  if(m.timeoutMs)
+    w.uint32(24).uint32(m.timeoutMs)
+  return w
+}
+function SetSettingRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={name:"",value:"",timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.name=r.string()
+        break
+      }
+      case 18:{
+        m.value=r.string()
+        break
+      }
+      case 24:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SetSettingResponseCodec: Codec<messages.SetSettingResponse> = new Codec(SetSettingResponse$encode, SetSettingResponse$decode);
+function SetSettingResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function SetSettingResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UsersRequestCodec: Codec<messages.UsersRequest> = new Codec(UsersRequest$encode, UsersRequest$decode);
+function UsersRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function UsersRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UsersResponseCodec: Codec<messages.UsersResponse> = new Codec(UsersResponse$encode, UsersResponse$decode);
+function UsersResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.users!=null&&m.users.length){
+    for(var i=0;i<m.users.length;++i)
+      User$encode(m.users[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  if(m.tokens!=null&&m.tokens.length){
+    for(var i=0;i<m.tokens.length;++i)
+      UserToken$encode(m.tokens[i],w.uint32(18).fork(),q+1).ldelim()
+  }
+  return w
+}
+function UsersResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={users:[],tokens:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.users&&m.users.length))
+          m.users=[]
+        m.users.push(User$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 18:{
+        if(!(m.tokens&&m.tokens.length))
+          m.tokens=[]
+        m.tokens.push(UserToken$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UserCodec: Codec<messages.User> = new Codec(User$encode, User$decode);
+function User$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.name)
+    w.uint32(10).string(m.name)
+  if(m.role)
+    w.uint32(18).string(m.role)
+  return w
+}
+function User$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={name:"",role:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.name=r.string()
+        break
+      }
+      case 18:{
+        m.role=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UserTokenCodec: Codec<messages.UserToken> = new Codec(UserToken$encode, UserToken$decode);
+function UserToken$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.sha256)
+    w.uint32(10).string(m.sha256)
+  if(m.user)
+    w.uint32(18).string(m.user)
+  if(m.expiresMs)
+    w.uint32(24).uint64(m.expiresMs)
+  return w
+}
+function UserToken$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={sha256:"",user:"",expiresMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.sha256=r.string()
+        break
+      }
+      case 18:{
+        m.user=r.string()
+        break
+      }
+      case 24:{
+        m.expiresMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ArchiveRequestCodec: Codec<messages.ArchiveRequest> = new Codec(ArchiveRequest$encode, ArchiveRequest$decode);
+function ArchiveRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.timeoutMs)
+    w.uint32(16).uint32(m.timeoutMs)
+  return w
+}
+function ArchiveRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ArchiveResponseCodec: Codec<messages.ArchiveResponse> = new Codec(ArchiveResponse$encode, ArchiveResponse$decode);
+function ArchiveResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function ArchiveResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ExportRequestCodec: Codec<messages.ExportRequest> = new Codec(ExportRequest$encode, ExportRequest$decode);
+function ExportRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.stale)
+    w.uint32(8).bool(m.stale)
+  return w
+}
+function ExportRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={stale:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.stale=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ExportResponseCodec: Codec<messages.ExportResponse> = new Codec(ExportResponse$encode, ExportResponse$decode);
+function ExportResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.term)
+    w.uint32(16).uint64(m.term)
+  if(m.bytes)
+    w.uint32(24).uint64(m.bytes)
+  if(m.digest)
+    w.uint32(34).string(m.digest)
+  if(m.node)
+    w.uint32(40).uint64(m.node)
+  if(m.data.length>0)
+    w.uint32(50).bytes(m.data)
+  return w
+}
+function ExportResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.term=r.uint64()
+        break
+      }
+      case 24:{
+        m.bytes=r.uint64()
+        break
+      }
+      case 34:{
+        m.digest=r.string()
+        break
+      }
+      case 40:{
+        m.node=r.uint64()
+        break
+      }
+      case 50:{
+        m.data=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SlowStatementsRequestCodec: Codec<messages.SlowStatementsRequest> = new Codec(SlowStatementsRequest$encode, SlowStatementsRequest$decode);
+function SlowStatementsRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function SlowStatementsRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SlowStatementsResponseCodec: Codec<messages.SlowStatementsResponse> = new Codec(SlowStatementsResponse$encode, SlowStatementsResponse$decode);
+function SlowStatementsResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.statements!=null&&m.statements.length){
+    for(var i=0;i<m.statements.length;++i)
+      SlowStatement$encode(m.statements[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  return w
+}
+function SlowStatementsResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={statements:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.statements&&m.statements.length))
+          m.statements=[]
+        m.statements.push(SlowStatement$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SlowStatementCodec: Codec<messages.SlowStatement> = new Codec(SlowStatement$encode, SlowStatement$decode);
+function SlowStatement$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.text)
+    w.uint32(10).string(m.text)
+  if(m.count)
+    w.uint32(16).uint64(m.count)
+  if(m.totalMs)
+    w.uint32(24).uint64(m.totalMs)
+  if(m.slowestMs)
+    w.uint32(32).uint64(m.slowestMs)
+  return w
+}
+function SlowStatement$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={text:"",count:0,totalMs:0,slowestMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.text=r.string()
+        break
+      }
+      case 16:{
+        m.count=r.uint64()
+        break
+      }
+      case 24:{
+        m.totalMs=r.uint64()
+        break
+      }
+      case 32:{
+        m.slowestMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const DigestRequestCodec: Codec<messages.DigestRequest> = new Codec(DigestRequest$encode, DigestRequest$decode);
+function DigestRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.deep)
+    w.uint32(8).bool(m.deep)
+  if(m.open)
+    w.uint32(16).bool(m.open)
+  return w
+}
+function DigestRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={deep:false,open:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.deep=r.bool()
+        break
+      }
+      case 16:{
+        m.open=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const DigestResponseCodec: Codec<messages.DigestResponse> = new Codec(DigestResponse$encode, DigestResponse$decode);
+function DigestResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.kind!==undefined)
+    w.uint32(8).uint32(tags.DIGEST_RESPONSE_KIND_VALUES.indexOf(m.kind))
+  if(m.node)
+    w.uint32(16).uint64(m.node)
+  if(m.index)
+    w.uint32(24).uint64(m.index)
+  if(m.term)
+    w.uint32(32).uint64(m.term)
+  if(m.table)
+    w.uint32(42).string(m.table)
+  if(m.rows)
+    w.uint32(48).uint64(m.rows)
+  if(m.hash)
+    w.uint32(58).string(m.hash)
+  if(m.damage)
+    w.uint32(66).string(m.damage)
+  return w
+}
+function DigestResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={kind:undefined,node:0,index:0,term:0,table:"",rows:0,hash:"",damage:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.kind=tags.DIGEST_RESPONSE_KIND_VALUES[r.uint64()]??unknownValue("DigestResponseKind")
+        break
+      }
+      case 16:{
+        m.node=r.uint64()
+        break
+      }
+      case 24:{
+        m.index=r.uint64()
+        break
+      }
+      case 32:{
+        m.term=r.uint64()
+        break
+      }
+      case 42:{
+        m.table=r.string()
+        break
+      }
+      case 48:{
+        m.rows=r.uint64()
+        break
+      }
+      case 58:{
+        m.hash=r.string()
+        break
+      }
+      case 66:{
+        m.damage=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.kind===undefined)
+    throw missing("DigestResponse.kind")
+  return m
+}
+
+export const CommandCodec: Codec<messages.Command> = new Codec(Command$encode, Command$decode);
+function Command$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.version!==undefined)
+    w.uint32(8).uint32(m.version)
+  if(m.timeMs)
+    w.uint32(16).uint64(m.timeMs)
+  if(m.seedHigh)
+    w.uint32(29).fixed32(m.seedHigh)
+  if(m.seedLow)
+    w.uint32(37).fixed32(m.seedLow)
+  if(m.session)
+    w.uint32(40).uint64(m.session)
+  if(m.sequence)
+    w.uint32(48).uint64(m.sequence)
+  if(m.acknowledgedThrough)
+    w.uint32(56).uint64(m.acknowledgedThrough)
+  if(m.digest)
+    w.uint32(69).fixed32(m.digest)
+  if(m.user)
+    w.uint32(74).string(m.user)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(82).fork(),q+1).ldelim()
+  if(m.action.kind==="batch")
+    BatchAction$encode(m.action,w.uint32(90).fork(m.action.batch.length),q+1).ldelim()
+  if(m.action.kind==="openSession")
+    OpenSessionAction$encode(m.action,w.uint32(98).fork(),q+1).ldelim()
+  if(m.action.kind==="resolveTransaction")
+    ResolveTransactionAction$encode(m.action,w.uint32(106).fork(),q+1).ldelim()
+  if(m.action.kind==="transaction")
+    TransactionAction$encode(m.action,w.uint32(114).fork(m.action.result.length),q+1).ldelim()
+  if(m.action.kind==="setting")
+    Setting$encode(m.action.setting,w.uint32(122).fork(),q+1).ldelim()
+  if(m.action.kind==="verdict")
+    LoggedVerdict$encode(m.action.verdict,w.uint32(130).fork(),q+1).ldelim()
+  if(m.action.kind==="content")
+    LoggedContent$encode(m.action.content,w.uint32(138).fork(),q+1).ldelim()
+  return w
+}
+function Command$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={version:undefined,timeMs:0,seedHigh:0,seedLow:0,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,action:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.version=r.uint32()
+        break
+      }
+      case 16:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 29:{
+        m.seedHigh=r.fixed32()
+        break
+      }
+      case 37:{
+        m.seedLow=r.fixed32()
+        break
+      }
+      case 40:{
+        m.session=r.uint64()
+        break
+      }
+      case 48:{
+        m.sequence=r.uint64()
+        break
+      }
+      case 56:{
+        m.acknowledgedThrough=r.uint64()
+        break
+      }
+      case 69:{
+        m.digest=r.fixed32()
+        break
+      }
+      case 74:{
+        m.user=r.string()
+        break
+      }
+      case 82:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 90:{
+        m.action=BatchAction$decode(r,r.uint64(),undefined,n+1)
+        m.action.kind="batch"
+        break
+      }
+      case 98:{
+        m.action=OpenSessionAction$decode(r,r.uint64(),undefined,n+1)
+        m.action.kind="openSession"
+        break
+      }
+      case 106:{
+        m.action=ResolveTransactionAction$decode(r,r.uint64(),undefined,n+1)
+        m.action.kind="resolveTransaction"
+        break
+      }
+      case 114:{
+        m.action=TransactionAction$decode(r,r.uint64(),undefined,n+1)
+        m.action.kind="transaction"
+        break
+      }
+      case 122:{
+        m.action={kind:"setting",setting:Setting$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 130:{
+        m.action={kind:"verdict",verdict:LoggedVerdict$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 138:{
+        m.action={kind:"content",content:LoggedContent$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.action===undefined)
+    throw missing("Command.action")
+  return m
+}
+
+export const WriteContextCodec: Codec<messages.WriteContext> = new Codec(WriteContext$encode, WriteContext$decode);
+function WriteContext$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeMs)
+    w.uint32(8).uint64(m.timeMs)
+  if(m.seedHigh)
+    w.uint32(21).fixed32(m.seedHigh)
+  if(m.seedLow)
+    w.uint32(29).fixed32(m.seedLow)
+  if(m.session)
+    w.uint32(32).uint64(m.session)
+  if(m.sequence)
+    w.uint32(40).uint64(m.sequence)
+  if(m.acknowledgedThrough)
+    w.uint32(48).uint64(m.acknowledgedThrough)
+  if(m.user)
+    w.uint32(58).string(m.user)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(66).fork(),q+1).ldelim()
+  return w
+}
+function WriteContext$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeMs:0,seedHigh:0,seedLow:0,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 21:{
+        m.seedHigh=r.fixed32()
+        break
+      }
+      case 29:{
+        m.seedLow=r.fixed32()
+        break
+      }
+      case 32:{
+        m.session=r.uint64()
+        break
+      }
+      case 40:{
+        m.sequence=r.uint64()
+        break
+      }
+      case 48:{
+        m.acknowledgedThrough=r.uint64()
+        break
+      }
+      case 58:{
+        m.user=r.string()
+        break
+      }
+      case 66:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const BatchActionCodec: Codec<messages.BatchAction> = new Codec(BatchAction$encode, BatchAction$decode);
+function BatchAction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.batch)
+  if(m.failed!=null&&m.failed.length){
+    for(var i=0;i<m.failed.length;++i)
+      FailedStatement$encode(m.failed[i],w.uint32(18).fork(),q+1).ldelim()
+  }
+  return w
+}
+function BatchAction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={batch:NO_BYTES,failed:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.batch=r.bytes()
+        break
+      }
+      case 18:{
+        if(!(m.failed&&m.failed.length))
+          m.failed=[]
+        m.failed.push(FailedStatement$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const OpenSessionActionCodec: Codec<messages.OpenSessionAction> = new Codec(OpenSessionAction$encode, OpenSessionAction$decode);
+function OpenSessionAction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function OpenSessionAction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ResolveTransactionActionCodec: Codec<messages.ResolveTransactionAction> = new Codec(ResolveTransactionAction$encode, ResolveTransactionAction$decode);
+function ResolveTransactionAction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function ResolveTransactionAction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SettingCodec: Codec<messages.Setting> = new Codec(Setting$encode, Setting$decode);
+function Setting$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.name)
+    w.uint32(10).string(m.name)
+  if(m.value)
+    w.uint32(18).string(m.value)
+  return w
+}
+function Setting$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={name:"",value:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.name=r.string()
+        break
+      }
+      case 18:{
+        m.value=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const LoggedContentCodec: Codec<messages.LoggedContent> = new Codec(LoggedContent$encode, LoggedContent$decode);
+function LoggedContent$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.digest)
+    w.uint32(18).string(m.digest)
+  return w
+}
+function LoggedContent$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,digest:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 18:{
+        m.digest=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const LoggedVerdictCodec: Codec<messages.LoggedVerdict> = new Codec(LoggedVerdict$encode, LoggedVerdict$decode);
+function LoggedVerdict$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.digest)
+    w.uint32(21).fixed32(m.digest)
+  if(m.detail)
+    w.uint32(26).string(m.detail)
+  return w
+}
+function LoggedVerdict$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,digest:0,detail:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 21:{
+        m.digest=r.fixed32()
+        break
+      }
+      case 26:{
+        m.detail=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const TransactionActionCodec: Codec<messages.TransactionAction> = new Codec(TransactionAction$encode, TransactionAction$decode);
+function TransactionAction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.steps!=null&&m.steps.length){
+    for(var i=0;i<m.steps.length;++i)
+      LoggedStep$encode(m.steps[i],w.uint32(10).fork(m.steps[i].batch.length),q+1).ldelim()
+  }
+  if(m.nowMs)
+    w.uint32(16).uint64(m.nowMs)
+  if(true)
+    w.uint32(26).bytes(m.result)
+  return w
+}
+function TransactionAction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={steps:[],nowMs:0,result:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.steps&&m.steps.length))
+          m.steps=[]
+        m.steps.push(LoggedStep$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 16:{
+        m.nowMs=r.uint64()
+        break
+      }
+      case 26:{
+        m.result=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const LoggedStepCodec: Codec<messages.LoggedStep> = new Codec(LoggedStep$encode, LoggedStep$decode);
+function LoggedStep$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.kind!=="run")
+    w.uint32(8).uint32(tags.INNER_STEP_KIND_VALUES.indexOf(m.kind))
+  if(m.batch.length>0)
+    w.uint32(18).bytes(m.batch)
+  if(m.statement)
+    w.uint32(24).uint32(m.statement)
+  if(m.failed)
+    w.uint32(34).string(m.failed)
+  return w
+}
+function LoggedStep$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={kind:"run",batch:NO_BYTES,statement:0,failed:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.kind=tags.INNER_STEP_KIND_VALUES[r.uint64()]??unknownValue("InnerStepKind")
+        break
+      }
+      case 18:{
+        m.batch=r.bytes()
+        break
+      }
+      case 24:{
+        m.statement=r.uint32()
+        break
+      }
+      case 34:{
+        m.failed=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const FailedStatementCodec: Codec<messages.FailedStatement> = new Codec(FailedStatement$encode, FailedStatement$decode);
+function FailedStatement$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint32(m.index)
+  if(m.code)
+    w.uint32(18).string(m.code)
+  if(m.message)
+    w.uint32(26).string(m.message)
+  if(m.savepoint)
+    w.uint32(32).bool(m.savepoint)
+  return w
+}
+function FailedStatement$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,code:"",message:"",savepoint:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint32()
+        break
+      }
+      case 18:{
+        m.code=r.string()
+        break
+      }
+      case 26:{
+        m.message=r.string()
+        break
+      }
+      case 32:{
+        m.savepoint=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const WriteOptionsCodec: Codec<messages.WriteOptions> = new Codec(WriteOptions$encode, WriteOptions$decode);
+function WriteOptions$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.foreignKeys!==undefined)
+    w.uint32(8).bool(m.foreignKeys)
+  return w
+}
+function WriteOptions$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={foreignKeys:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.foreignKeys=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ReplayCodec: Codec<messages.Replay> = new Codec(Replay$encode, Replay$decode);
+function Replay$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeMs)
+    w.uint32(8).uint64(m.timeMs)
+  if(m.seedHigh)
+    w.uint32(21).fixed32(m.seedHigh)
+  if(m.seedLow)
+    w.uint32(29).fixed32(m.seedLow)
+  if(m.steps!=null&&m.steps.length){
+    for(var i=0;i<m.steps.length;++i)
+      ReplayStep$encode(m.steps[i],w.uint32(34).fork(m.steps[i].batch.length+m.steps[i].checksum.length),q+1).ldelim()
+  }
+  if(m.end!=="open")
+    w.uint32(40).uint32(tags.REPLAY_END_VALUES.indexOf(m.end))
+  return w
+}
+function Replay$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeMs:0,seedHigh:0,seedLow:0,steps:[],end:"open"}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 21:{
+        m.seedHigh=r.fixed32()
+        break
+      }
+      case 29:{
+        m.seedLow=r.fixed32()
+        break
+      }
+      case 34:{
+        if(!(m.steps&&m.steps.length))
+          m.steps=[]
+        m.steps.push(ReplayStep$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 40:{
+        m.end=tags.REPLAY_END_VALUES[r.uint64()]??unknownValue("ReplayEnd")
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ReplayStepCodec: Codec<messages.ReplayStep> = new Codec(ReplayStep$encode, ReplayStep$decode);
+function ReplayStep$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.kind!=="run")
+    w.uint32(8).uint32(tags.INNER_STEP_KIND_VALUES.indexOf(m.kind))
+  if(m.batch.length>0)
+    w.uint32(18).bytes(m.batch)
+  if(m.checksum.length>0)
+    w.uint32(26).bytes(m.checksum)
+  if(m.rowids!=null&&m.rowids.length){
+    for(var i=0;i<m.rowids.length;++i)
+      w.uint32(32).int64(m.rowids[i])
+  }
+  return w
+}
+function ReplayStep$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={kind:"run",batch:NO_BYTES,checksum:NO_BYTES,rowids:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.kind=tags.INNER_STEP_KIND_VALUES[r.uint64()]??unknownValue("InnerStepKind")
+        break
+      }
+      case 18:{
+        m.batch=r.bytes()
+        break
+      }
+      case 26:{
+        m.checksum=r.bytes()
+        break
+      }
+      case 34:case 32:{
+        if(!(m.rowids&&m.rowids.length))
+          m.rowids=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.rowids.push(r.int64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.rowids.push(r.int64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ReplayResultCodec: Codec<messages.ReplayResult> = new Codec(ReplayResult$encode, ReplayResult$decode);
+function ReplayResult$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeMs)
+    w.uint32(8).uint64(m.timeMs)
+  if(m.seedHigh)
+    w.uint32(21).fixed32(m.seedHigh)
+  if(m.seedLow)
+    w.uint32(29).fixed32(m.seedLow)
+  if(m.answers!=null&&m.answers.length){
+    for(var i=0;i<m.answers.length;++i)
+      ReplayAnswer$encode(m.answers[i],w.uint32(34).fork(m.answers[i].result.length+m.answers[i].checksum.length+m.answers[i].failure.length),q+1).ldelim()
+  }
+  if(m.rowids!=null&&m.rowids.length){
+    for(var i=0;i<m.rowids.length;++i)
+      Rowids$encode(m.rowids[i],w.uint32(42).fork(),q+1).ldelim()
+  }
+  return w
+}
+function ReplayResult$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeMs:0,seedHigh:0,seedLow:0,answers:[],rowids:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 21:{
+        m.seedHigh=r.fixed32()
+        break
+      }
+      case 29:{
+        m.seedLow=r.fixed32()
+        break
+      }
+      case 34:{
+        if(!(m.answers&&m.answers.length))
+          m.answers=[]
+        m.answers.push(ReplayAnswer$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 42:{
+        if(!(m.rowids&&m.rowids.length))
+          m.rowids=[]
+        m.rowids.push(Rowids$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ReplayAnswerCodec: Codec<messages.ReplayAnswer> = new Codec(ReplayAnswer$encode, ReplayAnswer$decode);
+function ReplayAnswer$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.result)
+  if(m.checksum.length>0)
+    w.uint32(18).bytes(m.checksum)
+  if(m.failure.length>0)
+    w.uint32(26).bytes(m.failure)
+  return w
+}
+function ReplayAnswer$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={result:NO_BYTES,checksum:NO_BYTES,failure:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.result=r.bytes()
+        break
+      }
+      case 18:{
+        m.checksum=r.bytes()
+        break
+      }
+      case 26:{
+        m.failure=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RowidsCodec: Codec<messages.Rowids> = new Codec(Rowids$encode, Rowids$decode);
+function Rowids$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.rowids!=null&&m.rowids.length){
+    for(var i=0;i<m.rowids.length;++i)
+      w.uint32(8).int64(m.rowids[i])
+  }
+  return w
+}
+function Rowids$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={rowids:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:case 8:{
+        if(!(m.rowids&&m.rowids.length))
+          m.rowids=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.rowids.push(r.int64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.rowids.push(r.int64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ExecuteRequestCodec: Codec<messages.ExecuteRequest> = new Codec(ExecuteRequest$encode, ExecuteRequest$decode);
+function ExecuteRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.batch)
+  if(m.session)
+    w.uint32(16).uint64(m.session)
+  if(m.sequence)
+    w.uint32(24).uint64(m.sequence)
+  if(m.acknowledgedThrough)
+    w.uint32(32).uint64(m.acknowledgedThrough)
+  if(m.timeoutMs)
+    w.uint32(40).uint32(m.timeoutMs)
+  if(m.noForward)
+    w.uint32(48).bool(m.noForward)
+  if(m.resolveTransaction!==undefined)
+    w.uint32(56).bool(m.resolveTransaction)
+  if(m.user)
+    w.uint32(66).string(m.user)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(74).fork(),q+1).ldelim()
+  return w
+}
+function ExecuteRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,user:"",writeOptions:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.batch=r.bytes()
+        break
+      }
+      case 16:{
+        m.session=r.uint64()
+        break
+      }
+      case 24:{
+        m.sequence=r.uint64()
+        break
+      }
+      case 32:{
+        m.acknowledgedThrough=r.uint64()
+        break
+      }
+      case 40:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 48:{
+        m.noForward=r.bool()
+        break
+      }
+      case 56:{
+        m.resolveTransaction=r.bool()
+        break
+      }
+      case 66:{
+        m.user=r.string()
+        break
+      }
+      case 74:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ExecuteResponseCodec: Codec<messages.ExecuteResponse> = new Codec(ExecuteResponse$encode, ExecuteResponse$decode);
+function ExecuteResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.result)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  return w
+}
+function ExecuteResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={result:NO_BYTES,index:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.result=r.bytes()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const OpenSessionRequestCodec: Codec<messages.OpenSessionRequest> = new Codec(OpenSessionRequest$encode, OpenSessionRequest$decode);
+function OpenSessionRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeoutMs)
+    w.uint32(8).uint32(m.timeoutMs)
+  if(m.noForward)
+    w.uint32(16).bool(m.noForward)
+  if(m.user)
+    w.uint32(26).string(m.user)
+  return w
+}
+function OpenSessionRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeoutMs:0,noForward:false,user:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 16:{
+        m.noForward=r.bool()
+        break
+      }
+      case 26:{
+        m.user=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const OpenSessionResponseCodec: Codec<messages.OpenSessionResponse> = new Codec(OpenSessionResponse$encode, OpenSessionResponse$decode);
+function OpenSessionResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.session)
+    w.uint32(8).uint64(m.session)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  return w
+}
+function OpenSessionResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={session:0,index:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.session=r.uint64()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const QueryRequestCodec: Codec<messages.QueryRequest> = new Codec(QueryRequest$encode, QueryRequest$decode);
+function QueryRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.statement)
+  if(m.consistency!=="linearizable")
+    w.uint32(16).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
+  if(m.atLeast)
+    w.uint32(24).uint64(m.atLeast)
+  if(m.maxStalenessMs)
+    w.uint32(32).uint32(m.maxStalenessMs)
+  if(m.timeoutMs)
+    w.uint32(40).uint32(m.timeoutMs)
+  if(m.window)
+    w.uint32(48).uint32(m.window)
+  return w
+}
+function QueryRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.statement=r.bytes()
+        break
+      }
+      case 16:{
+        m.consistency=tags.CONSISTENCY_VALUES[r.uint64()]??unknownValue("Consistency")
+        break
+      }
+      case 24:{
+        m.atLeast=r.uint64()
+        break
+      }
+      case 32:{
+        m.maxStalenessMs=r.uint32()
+        break
+      }
+      case 40:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 48:{
+        m.window=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const QueryResponseCodec: Codec<messages.QueryResponse> = new Codec(QueryResponse$encode, QueryResponse$decode);
+function QueryResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.chunk)
+  if(m.done)
+    w.uint32(16).bool(m.done)
+  if(m.node)
+    w.uint32(24).uint64(m.node)
+  if(m.index)
+    w.uint32(32).uint64(m.index)
+  if(m.lagMs)
+    w.uint32(40).uint64(m.lagMs)
+  return w
+}
+function QueryResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.chunk=r.bytes()
+        break
+      }
+      case 16:{
+        m.done=r.bool()
+        break
+      }
+      case 24:{
+        m.node=r.uint64()
+        break
+      }
+      case 32:{
+        m.index=r.uint64()
+        break
+      }
+      case 40:{
+        m.lagMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RequestCodec: Codec<messages.Request> = new Codec(Request$encode, Request$decode);
+function Request$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint32(m.id)
+  if(m.body.kind==="execute")
+    ExecuteRequest$encode(m.body,w.uint32(18).fork(m.body.batch.length),q+1).ldelim()
+  if(m.body.kind==="query")
+    QueryRequest$encode(m.body,w.uint32(26).fork(m.body.statement.length),q+1).ldelim()
+  if(m.body.kind==="openSession")
+    OpenSessionRequest$encode(m.body,w.uint32(34).fork(),q+1).ldelim()
+  if(m.body.kind==="fetch")
+    FetchRequest$encode(m.body,w.uint32(42).fork(),q+1).ldelim()
+  if(m.body.kind==="cancel")
+    CancelRequest$encode(m.body,w.uint32(50).fork(),q+1).ldelim()
+  if(m.body.kind==="begin")
+    BeginRequest$encode(m.body,w.uint32(58).fork(m.body.batch.length),q+1).ldelim()
+  if(m.body.kind==="step")
+    StepRequest$encode(m.body,w.uint32(66).fork(m.body.batch.length),q+1).ldelim()
+  return w
+}
+function Request$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,body:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint32()
+        break
+      }
+      case 18:{
+        m.body=ExecuteRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="execute"
+        break
+      }
+      case 26:{
+        m.body=QueryRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="query"
+        break
+      }
+      case 34:{
+        m.body=OpenSessionRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="openSession"
+        break
+      }
+      case 42:{
+        m.body=FetchRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="fetch"
+        break
+      }
+      case 50:{
+        m.body=CancelRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="cancel"
+        break
+      }
+      case 58:{
+        m.body=BeginRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="begin"
+        break
+      }
+      case 66:{
+        m.body=StepRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="step"
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.body===undefined)
+    throw missing("Request.body")
+  return m
+}
+
+export const FetchRequestCodec: Codec<messages.FetchRequest> = new Codec(FetchRequest$encode, FetchRequest$decode);
+function FetchRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.chunks)
+    w.uint32(8).uint32(m.chunks)
+  return w
+}
+function FetchRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunks:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.chunks=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CancelRequestCodec: Codec<messages.CancelRequest> = new Codec(CancelRequest$encode, CancelRequest$decode);
+function CancelRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function CancelRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const BeginRequestCodec: Codec<messages.BeginRequest> = new Codec(BeginRequest$encode, BeginRequest$decode);
+function BeginRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.session)
+    w.uint32(8).uint64(m.session)
+  if(m.sequence)
+    w.uint32(16).uint64(m.sequence)
+  if(m.acknowledgedThrough)
+    w.uint32(24).uint64(m.acknowledgedThrough)
+  if(m.timeoutMs)
+    w.uint32(32).uint32(m.timeoutMs)
+  if(m.idleMs)
+    w.uint32(40).uint32(m.idleMs)
+  if(m.totalMs)
+    w.uint32(48).uint32(m.totalMs)
+  if(m.readOnly)
+    w.uint32(56).bool(m.readOnly)
+  if(m.consistency!=="linearizable")
+    w.uint32(64).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
+  if(m.atLeast)
+    w.uint32(72).uint64(m.atLeast)
+  if(m.maxStalenessMs)
+    w.uint32(80).uint32(m.maxStalenessMs)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(90).fork(),q+1).ldelim()
+  if(m.batch.length>0)
+    w.uint32(98).bytes(m.batch)
+  if(m.user)
+    w.uint32(106).string(m.user)
+  return w
+}
+function BeginRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,user:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.session=r.uint64()
+        break
+      }
+      case 16:{
+        m.sequence=r.uint64()
+        break
+      }
+      case 24:{
+        m.acknowledgedThrough=r.uint64()
+        break
+      }
+      case 32:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 40:{
+        m.idleMs=r.uint32()
+        break
+      }
+      case 48:{
+        m.totalMs=r.uint32()
+        break
+      }
+      case 56:{
+        m.readOnly=r.bool()
+        break
+      }
+      case 64:{
+        m.consistency=tags.CONSISTENCY_VALUES[r.uint64()]??unknownValue("Consistency")
+        break
+      }
+      case 72:{
+        m.atLeast=r.uint64()
+        break
+      }
+      case 80:{
+        m.maxStalenessMs=r.uint32()
+        break
+      }
+      case 90:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 98:{
+        m.batch=r.bytes()
+        break
+      }
+      case 106:{
+        m.user=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const BeginResponseCodec: Codec<messages.BeginResponse> = new Codec(BeginResponse$encode, BeginResponse$decode);
+function BeginResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.node)
+    w.uint32(8).uint64(m.node)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  if(m.lagMs)
+    w.uint32(24).uint64(m.lagMs)
+  if(m.result.length>0)
+    w.uint32(34).bytes(m.result)
+  return w
+}
+function BeginResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={node:0,index:0,lagMs:0,result:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.node=r.uint64()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      case 24:{
+        m.lagMs=r.uint64()
+        break
+      }
+      case 34:{
+        m.result=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const StepRequestCodec: Codec<messages.StepRequest> = new Codec(StepRequest$encode, StepRequest$decode);
+function StepRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.transaction)
+    w.uint32(8).uint32(m.transaction)
+  if(m.step!=="run")
+    w.uint32(16).uint32(tags.STEP_KIND_VALUES.indexOf(m.step))
+  if(m.batch.length>0)
+    w.uint32(26).bytes(m.batch)
+  if(m.timeoutMs)
+    w.uint32(32).uint32(m.timeoutMs)
+  return w
+}
+function StepRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={transaction:0,step:"run",batch:NO_BYTES,timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.transaction=r.uint32()
+        break
+      }
+      case 16:{
+        m.step=tags.STEP_KIND_VALUES[r.uint64()]??unknownValue("StepKind")
+        break
+      }
+      case 26:{
+        m.batch=r.bytes()
+        break
+      }
+      case 32:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ResponseCodec: Codec<messages.Response> = new Codec(Response$encode, Response$decode);
+function Response$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint32(m.id)
+  if(m.body.kind==="execute")
+    ExecuteResponse$encode(m.body,w.uint32(18).fork(m.body.result.length),q+1).ldelim()
+  if(m.body.kind==="query")
+    QueryResponse$encode(m.body,w.uint32(26).fork(m.body.chunk.length),q+1).ldelim()
+  if(m.body.kind==="openSession")
+    OpenSessionResponse$encode(m.body,w.uint32(34).fork(),q+1).ldelim()
+  if(m.body.kind==="failure")
+    w.uint32(42).bytes(m.body.failure)
+  if(m.body.kind==="begin")
+    BeginResponse$encode(m.body,w.uint32(50).fork(m.body.result.length),q+1).ldelim()
+  return w
+}
+function Response$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,body:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint32()
+        break
+      }
+      case 18:{
+        m.body=ExecuteResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="execute"
+        break
+      }
+      case 26:{
+        m.body=QueryResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="query"
+        break
+      }
+      case 34:{
+        m.body=OpenSessionResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="openSession"
+        break
+      }
+      case 42:{
+        m.body={kind:"failure",failure:r.bytes()}
+        break
+      }
+      case 50:{
+        m.body=BeginResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="begin"
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.body===undefined)
+    throw missing("Response.body")
+  return m
+}
+
+export const ClientFrameCodec: Codec<messages.ClientFrame> = new Codec(ClientFrame$encode, ClientFrame$decode);
+function ClientFrame$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.requests!=null&&m.requests.length){
+    for(var i=0;i<m.requests.length;++i)
+      Request$encode(m.requests[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  return w
+}
+function ClientFrame$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={requests:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.requests&&m.requests.length))
+          m.requests=[]
+        m.requests.push(Request$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ServerFrameCodec: Codec<messages.ServerFrame> = new Codec(ServerFrame$encode, ServerFrame$decode);
+function ServerFrame$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.responses!=null&&m.responses.length){
+    for(var i=0;i<m.responses.length;++i)
+      Response$encode(m.responses[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  return w
+}
+function ServerFrame$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={responses:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.responses&&m.responses.length))
+          m.responses=[]
+        m.responses.push(Response$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const FailureCodec: Codec<messages.Failure> = new Codec(Failure$encode, Failure$decode);
+function Failure$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.code)
+    w.uint32(10).string(m.code)
+  if(m.message)
+    w.uint32(18).string(m.message)
+  if(m.outcome!=="notApplied")
+    w.uint32(24).uint32(tags.OUTCOME_VALUES.indexOf(m.outcome))
+  if(m.statementIndex)
+    w.uint32(32).uint32(m.statementIndex)
+  if(m.facts!=null&&Object.hasOwnProperty.call(m,"facts")){
+    for(var ks=Object.keys(m.facts),i=0;i<ks.length;++i){
+      w.uint32(42).fork().uint32(10).string(ks[i])
+      .uint32(18).string(m.facts[ks[i]]).ldelim()
+    }
+  }
+  return w
+}
+function Failure$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m,k,value
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={code:"",message:"",outcome:"notApplied",statementIndex:0,facts:{}}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.code=r.string()
+        break
+      }
+      case 18:{
+        m.message=r.string()
+        break
+      }
+      case 24:{
+        m.outcome=tags.OUTCOME_VALUES[r.uint64()]??"unknown"
+        break
+      }
+      case 32:{
+        m.statementIndex=r.uint32()
+        break
+      }
+      case 42:{
+        if(m.facts===util.emptyObject)
+          m.facts={}
+        var c2=r.uint32()+r.pos
+        if(c2>r.len)
+          throw RangeError("index out of range")
+        r.len=c2
+        k=""
+        value=""
+        while(r.pos<c2){
+          var tag2=r.uint32()
+          switch(tag2>>>3){
+            case 1: k=r.string(); break
+            case 2:
+            value=r.string()
+            break
+            default:
+            r.skipType(tag2&7,n)
+            break
+          }
+        }
+        if(r.pos!==c2)
+          throw RangeError("index out of range")
+        r.len=c
+        if(k==="__proto__")
+          util.makeProp(m.facts,k)
+        m.facts[k]=value
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const PeerFrameCodec: Codec<messages.PeerFrame> = new Codec(PeerFrame$encode, PeerFrame$decode);
+function PeerFrame$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.body.kind==="hello")
+    Hello$encode(m.body.hello,w.uint32(10).fork(),q+1).ldelim()
+  if(m.body.kind==="raft")
+    RaftMessages$encode(m.body.raft,w.uint32(18).fork(),q+1).ldelim()
+  if(m.body.kind==="goodbye")
+    Goodbye$encode(m.body.goodbye,w.uint32(26).fork(),q+1).ldelim()
+  if(m.body.kind==="form")
+    Form$encode(m.body.form,w.uint32(34).fork(),q+1).ldelim()
+  if(m.body.kind==="formResult")
+    FormResult$encode(m.body.formResult,w.uint32(42).fork(),q+1).ldelim()
+  if(m.body.kind==="ping")
+    Ping$encode(m.body.ping,w.uint32(50).fork(),q+1).ldelim()
+  if(m.body.kind==="finding")
+    Finding$encode(m.body.finding,w.uint32(58).fork(),q+1).ldelim()
+  if(m.body.kind==="taken")
+    Taken$encode(m.body.taken,w.uint32(66).fork(),q+1).ldelim()
+  if(m.body.kind==="refused")
+    Refused$encode(m.body.refused,w.uint32(74).fork(),q+1).ldelim()
+  return w
+}
+function PeerFrame$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={body:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.body={kind:"hello",hello:Hello$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 18:{
+        m.body={kind:"raft",raft:RaftMessages$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 26:{
+        m.body={kind:"goodbye",goodbye:Goodbye$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 34:{
+        m.body={kind:"form",form:Form$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 42:{
+        m.body={kind:"formResult",formResult:FormResult$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 50:{
+        m.body={kind:"ping",ping:Ping$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 58:{
+        m.body={kind:"finding",finding:Finding$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 66:{
+        m.body={kind:"taken",taken:Taken$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 74:{
+        m.body={kind:"refused",refused:Refused$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.body===undefined)
+    throw missing("PeerFrame.body")
+  return m
+}
+
+export const HelloCodec: Codec<messages.Hello> = new Codec(Hello$encode, Hello$decode);
+function Hello$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.version)
+    w.uint32(8).uint32(m.version)
+  if(m.id)
+    w.uint32(16).uint64(m.id)
+  if(m.clusterId)
+    w.uint32(26).string(m.clusterId)
+  if(m.phase!==undefined)
+    w.uint32(32).uint32(tags.PHASE_VALUES.indexOf(m.phase))
+  if(m.members!=null&&m.members.length){
+    w.uint32(42).fork()
+    for(var i=0;i<m.members.length;++i)
+      w.uint64(m.members[i])
+    w.ldelim()
+  }
+  if(m.incarnation)
+    w.uint32(50).string(m.incarnation)
+  if(m.address)
+    w.uint32(58).string(m.address)
+  if(m.to)
+    w.uint32(64).uint64(m.to)
+  if(m.machine)
+    w.uint32(74).string(m.machine)
+  if(m.engine)
+    w.uint32(82).string(m.engine)
+  if(m.seed)
+    w.uint32(90).string(m.seed)
+  if(m.votesFrom)
+    w.uint32(96).uint64(m.votesFrom)
+  if(m.machineVersion)
+    w.uint32(106).string(m.machineVersion)
+  if(m.run!==undefined)
+    w.uint32(114).string(m.run)
+  if(m.extensions!=null&&m.extensions.length){
+    for(var i=0;i<m.extensions.length;++i)
+      w.uint32(122).string(m.extensions[i])
+  }
+  if(m.memoryBytes!==undefined)
+    w.uint32(128).uint64(m.memoryBytes)
+  return w
+}
+function Hello$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,machine:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],machineVersion:"",run:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.version=r.uint32()
+        break
+      }
+      case 16:{
+        m.id=r.uint64()
+        break
+      }
+      case 26:{
+        m.clusterId=r.string()
+        break
+      }
+      case 32:{
+        m.phase=tags.PHASE_VALUES[r.uint64()]??unknownValue("Phase")
+        break
+      }
+      case 42:case 40:{
+        if(!(m.members&&m.members.length))
+          m.members=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.members.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.members.push(r.uint64())
+        break
+      }
+      case 50:{
+        m.incarnation=r.string()
+        break
+      }
+      case 58:{
+        m.address=r.string()
+        break
+      }
+      case 64:{
+        m.to=r.uint64()
+        break
+      }
+      case 74:{
+        m.machine=r.string()
+        break
+      }
+      case 82:{
+        m.engine=r.string()
+        break
+      }
+      case 90:{
+        m.seed=r.string()
+        break
+      }
+      case 96:{
+        m.votesFrom=r.uint64()
+        break
+      }
+      case 128:{
+        m.memoryBytes=r.uint64()
+        break
+      }
+      case 122:{
+        if(!(m.extensions&&m.extensions.length))
+          m.extensions=[]
+        m.extensions.push(r.string())
+        break
+      }
+      case 106:{
+        m.machineVersion=r.string()
+        break
+      }
+      case 114:{
+        m.run=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.phase===undefined)
+    throw missing("Hello.phase")
+  return m
+}
+
+export const TakenCodec: Codec<messages.Taken> = new Codec(Taken$encode, Taken$decode);
+function Taken$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.address)
+    w.uint32(10).string(m.address)
+  if(m.incarnation)
+    w.uint32(18).string(m.incarnation)
+  return w
+}
+function Taken$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={address:"",incarnation:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.address=r.string()
+        break
+      }
+      case 18:{
+        m.incarnation=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RefusedCodec: Codec<messages.Refused> = new Codec(Refused$encode, Refused$decode);
+function Refused$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.reason)
+    w.uint32(10).string(m.reason)
+  return w
+}
+function Refused$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={reason:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.reason=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const GoodbyeCodec: Codec<messages.Goodbye> = new Codec(Goodbye$encode, Goodbye$decode);
+function Goodbye$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function Goodbye$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const PingCodec: Codec<messages.Ping> = new Codec(Ping$encode, Ping$decode);
+function Ping$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.answer)
+    w.uint32(8).bool(m.answer)
+  return w
+}
+function Ping$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={answer:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.answer=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const FormCodec: Codec<messages.Form> = new Codec(Form$encode, Form$decode);
+function Form$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.clusterId)
+    w.uint32(10).string(m.clusterId)
+  if(m.phase!==undefined)
+    w.uint32(16).uint32(tags.PHASE_VALUES.indexOf(m.phase))
+  if(m.members!=null&&m.members.length){
+    w.uint32(26).fork()
+    for(var i=0;i<m.members.length;++i)
+      w.uint64(m.members[i])
+    w.ldelim()
+  }
+  if(m.admission!==undefined)
+    Admission$encode(m.admission,w.uint32(34).fork(),q+1).ldelim()
+  return w
+}
+function Form$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={clusterId:"",phase:undefined,members:[],admission:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.clusterId=r.string()
+        break
+      }
+      case 16:{
+        m.phase=tags.PHASE_VALUES[r.uint64()]??unknownValue("Phase")
+        break
+      }
+      case 26:case 24:{
+        if(!(m.members&&m.members.length))
+          m.members=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.members.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.members.push(r.uint64())
+        break
+      }
+      case 34:{
+        m.admission=Admission$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.phase===undefined)
+    throw missing("Form.phase")
+  return m
+}
+
+export const AdmissionCodec: Codec<messages.Admission> = new Codec(Admission$encode, Admission$decode);
+function Admission$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.incarnation)
+    w.uint32(10).string(m.incarnation)
+  if(m.votesFrom)
+    w.uint32(16).uint64(m.votesFrom)
+  return w
+}
+function Admission$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={incarnation:"",votesFrom:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.incarnation=r.string()
+        break
+      }
+      case 16:{
+        m.votesFrom=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const FormResultCodec: Codec<messages.FormResult> = new Codec(FormResult$encode, FormResult$decode);
+function FormResult$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.clusterId)
+    w.uint32(10).string(m.clusterId)
+  if(m.phase!==undefined)
+    w.uint32(16).uint32(tags.PHASE_VALUES.indexOf(m.phase))
+  if(m.removedAt)
+    w.uint32(24).uint64(m.removedAt)
+  if(m.votesFrom)
+    w.uint32(32).uint64(m.votesFrom)
+  return w
+}
+function FormResult$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={clusterId:"",phase:undefined,removedAt:0,votesFrom:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.clusterId=r.string()
+        break
+      }
+      case 16:{
+        m.phase=tags.PHASE_VALUES[r.uint64()]??unknownValue("Phase")
+        break
+      }
+      case 24:{
+        m.removedAt=r.uint64()
+        break
+      }
+      case 32:{
+        m.votesFrom=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.phase===undefined)
+    throw missing("FormResult.phase")
+  return m
+}
+
+export const FindingCodec: Codec<messages.Finding> = new Codec(Finding$encode, Finding$decode);
+function Finding$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.term)
+    w.uint32(16).uint64(m.term)
+  if(m.kind!==undefined)
+    w.uint32(24).uint32(tags.FINDING_KIND_VALUES.indexOf(m.kind))
+  if(m.digest)
+    w.uint32(37).fixed32(m.digest)
+  if(m.detail)
+    w.uint32(42).string(m.detail)
+  if(m.asks)
+    w.uint32(48).bool(m.asks)
+  return w
+}
+function Finding$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,term:0,kind:undefined,digest:0,detail:"",asks:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.term=r.uint64()
+        break
+      }
+      case 24:{
+        m.kind=tags.FINDING_KIND_VALUES[r.uint64()]??unknownValue("FindingKind")
+        break
+      }
+      case 37:{
+        m.digest=r.fixed32()
+        break
+      }
+      case 42:{
+        m.detail=r.string()
+        break
+      }
+      case 48:{
+        m.asks=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.kind===undefined)
+    throw missing("Finding.kind")
+  return m
+}
+
+export const RaftMessagesCodec: Codec<messages.RaftMessages> = new Codec(RaftMessages$encode, RaftMessages$decode);
+function RaftMessages$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.group)
+    w.uint32(8).uint64(m.group)
+  if(m.messages!=null&&m.messages.length){
+    for(var i=0;i<m.messages.length;++i)
+      RaftMessage$encode(m.messages[i],w.uint32(18).fork(),q+1).ldelim()
+  }
+  if(m.clockMs)
+    w.uint32(24).uint64(m.clockMs)
+  if(m.lowSpace)
+    w.uint32(32).bool(m.lowSpace)
+  return w
+}
+function RaftMessages$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={group:0,messages:[],clockMs:0,lowSpace:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.group=r.uint64()
+        break
+      }
+      case 18:{
+        if(!(m.messages&&m.messages.length))
+          m.messages=[]
+        m.messages.push(RaftMessage$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 24:{
+        m.clockMs=r.uint64()
+        break
+      }
+      case 32:{
+        m.lowSpace=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RaftMessageCodec: Codec<messages.RaftMessage> = new Codec(RaftMessage$encode, RaftMessage$decode);
+function RaftMessage$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.kind!==undefined)
+    w.uint32(8).uint32(tags.RAFT_MESSAGE_KIND_VALUES.indexOf(m.kind))
+  if(m.from)
+    w.uint32(16).uint64(m.from)
+  if(m.to)
+    w.uint32(24).uint64(m.to)
+  if(m.term)
+    w.uint32(32).uint64(m.term)
+  if(m.index)
+    w.uint32(40).uint64(m.index)
+  if(m.logTerm)
+    w.uint32(48).uint64(m.logTerm)
+  if(m.commit)
+    w.uint32(56).uint64(m.commit)
+  if(m.hintIndex)
+    w.uint32(64).uint64(m.hintIndex)
+  if(m.hintTerm)
+    w.uint32(72).uint64(m.hintTerm)
+  if(m.context)
+    w.uint32(80).uint64(m.context)
+  if(m.rejected)
+    w.uint32(88).bool(m.rejected)
+  if(m.preVote)
+    w.uint32(96).bool(m.preVote)
+  if(m.transfer)
+    w.uint32(104).bool(m.transfer)
+  if(m.entries!=null&&m.entries.length){
+    for(var i=0;i<m.entries.length;++i)
+      LogEntry$encode(m.entries[i],w.uint32(114).fork(m.entries[i].payload.length),q+1).ldelim()
+  }
+  return w
+}
+function RaftMessage$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={kind:undefined,from:0,to:0,term:0,index:0,logTerm:0,commit:0,hintIndex:0,hintTerm:0,context:0,rejected:false,preVote:false,transfer:false,entries:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.kind=tags.RAFT_MESSAGE_KIND_VALUES[r.uint64()]??unknownValue("RaftMessageKind")
+        break
+      }
+      case 16:{
+        m.from=r.uint64()
+        break
+      }
+      case 24:{
+        m.to=r.uint64()
+        break
+      }
+      case 32:{
+        m.term=r.uint64()
+        break
+      }
+      case 40:{
+        m.index=r.uint64()
+        break
+      }
+      case 48:{
+        m.logTerm=r.uint64()
+        break
+      }
+      case 56:{
+        m.commit=r.uint64()
+        break
+      }
+      case 64:{
+        m.hintIndex=r.uint64()
+        break
+      }
+      case 72:{
+        m.hintTerm=r.uint64()
+        break
+      }
+      case 80:{
+        m.context=r.uint64()
+        break
+      }
+      case 88:{
+        m.rejected=r.bool()
+        break
+      }
+      case 96:{
+        m.preVote=r.bool()
+        break
+      }
+      case 104:{
+        m.transfer=r.bool()
+        break
+      }
+      case 114:{
+        if(!(m.entries&&m.entries.length))
+          m.entries=[]
+        m.entries.push(LogEntry$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.kind===undefined)
+    throw missing("RaftMessage.kind")
+  return m
+}
+
+export const LogEntryCodec: Codec<messages.LogEntry> = new Codec(LogEntry$encode, LogEntry$decode);
+function LogEntry$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.term)
+    w.uint32(16).uint64(m.term)
+  if(m.kind!=="command")
+    w.uint32(24).uint32(tags.LOG_ENTRY_KIND_VALUES.indexOf(m.kind))
+  if(m.payload.length>0)
+    w.uint32(34).bytes(m.payload)
+  return w
+}
+function LogEntry$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,term:0,kind:"command",payload:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.term=r.uint64()
+        break
+      }
+      case 24:{
+        m.kind=tags.LOG_ENTRY_KIND_VALUES[r.uint64()]??unknownValue("LogEntryKind")
+        break
+      }
+      case 34:{
+        m.payload=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SnapshotFrameCodec: Codec<messages.SnapshotFrame> = new Codec(SnapshotFrame$encode, SnapshotFrame$decode);
+function SnapshotFrame$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.body.kind==="request")
+    GetSnapshot$encode(m.body.request,w.uint32(10).fork(),q+1).ldelim()
+  if(m.body.kind==="manifest")
+    SnapshotManifest$encode(m.body.manifest,w.uint32(18).fork(),q+1).ldelim()
+  if(m.body.kind==="refusal")
+    SnapshotRefusal$encode(m.body.refusal,w.uint32(26).fork(),q+1).ldelim()
+  if(m.body.kind==="keepAlive")
+    KeepAlive$encode(m.body.keepAlive,w.uint32(34).fork(),q+1).ldelim()
+  if(m.body.kind==="getHashes")
+    Chunk$encode(m.body.getHashes,w.uint32(42).fork(),q+1).ldelim()
+  if(m.body.kind==="hashes")
+    ChunkData$encode(m.body.hashes,w.uint32(50).fork(m.body.hashes.data.length),q+1).ldelim()
+  if(m.body.kind==="getPages")
+    GetPages$encode(m.body.getPages,w.uint32(58).fork(),q+1).ldelim()
+  if(m.body.kind==="pages")
+    ChunkData$encode(m.body.pages,w.uint32(66).fork(m.body.pages.data.length),q+1).ldelim()
+  return w
+}
+function SnapshotFrame$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={body:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.body={kind:"request",request:GetSnapshot$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 18:{
+        m.body={kind:"manifest",manifest:SnapshotManifest$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 26:{
+        m.body={kind:"refusal",refusal:SnapshotRefusal$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 34:{
+        m.body={kind:"keepAlive",keepAlive:KeepAlive$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 42:{
+        m.body={kind:"getHashes",getHashes:Chunk$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 50:{
+        m.body={kind:"hashes",hashes:ChunkData$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 58:{
+        m.body={kind:"getPages",getPages:GetPages$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 66:{
+        m.body={kind:"pages",pages:ChunkData$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.body===undefined)
+    throw missing("SnapshotFrame.body")
+  return m
+}
+
+export const GetSnapshotCodec: Codec<messages.GetSnapshot> = new Codec(GetSnapshot$encode, GetSnapshot$decode);
+function GetSnapshot$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.version)
+    w.uint32(8).uint32(m.version)
+  if(m.clusterId)
+    w.uint32(18).string(m.clusterId)
+  if(m.from)
+    w.uint32(24).uint64(m.from)
+  if(m.to)
+    w.uint32(32).uint64(m.to)
+  if(m.atLeast)
+    w.uint32(40).uint64(m.atLeast)
+  if(m.begun)
+    w.uint32(50).string(m.begun)
+  return w
+}
+function GetSnapshot$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={version:0,clusterId:"",from:0,to:0,atLeast:0,begun:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.version=r.uint32()
+        break
+      }
+      case 18:{
+        m.clusterId=r.string()
+        break
+      }
+      case 24:{
+        m.from=r.uint64()
+        break
+      }
+      case 32:{
+        m.to=r.uint64()
+        break
+      }
+      case 40:{
+        m.atLeast=r.uint64()
+        break
+      }
+      case 50:{
+        m.begun=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SnapshotManifestCodec: Codec<messages.SnapshotManifest> = new Codec(SnapshotManifest$encode, SnapshotManifest$decode);
+function SnapshotManifest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(10).string(m.id)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  if(m.term)
+    w.uint32(24).uint64(m.term)
+  if(m.configuration)
+    w.uint32(34).string(m.configuration)
+  if(m.bytes)
+    w.uint32(40).uint64(m.bytes)
+  if(m.chunks!=null&&m.chunks.length){
+    w.uint32(50).fork()
+    for(var i=0;i<m.chunks.length;++i)
+      w.fixed32(m.chunks[i])
+    w.ldelim()
+  }
+  if(m.digest)
+    w.uint32(58).string(m.digest)
+  return w
+}
+function SnapshotManifest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:"",index:0,term:0,configuration:"",bytes:0,chunks:[],digest:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.id=r.string()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      case 24:{
+        m.term=r.uint64()
+        break
+      }
+      case 34:{
+        m.configuration=r.string()
+        break
+      }
+      case 40:{
+        m.bytes=r.uint64()
+        break
+      }
+      case 50:case 53:{
+        if(!(m.chunks&&m.chunks.length))
+          m.chunks=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.chunks.push(r.fixed32())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.chunks.push(r.fixed32())
+        break
+      }
+      case 58:{
+        m.digest=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SnapshotRefusalCodec: Codec<messages.SnapshotRefusal> = new Codec(SnapshotRefusal$encode, SnapshotRefusal$decode);
+function SnapshotRefusal$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.reason)
+    w.uint32(10).string(m.reason)
+  return w
+}
+function SnapshotRefusal$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={reason:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.reason=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const KeepAliveCodec: Codec<messages.KeepAlive> = new Codec(KeepAlive$encode, KeepAlive$decode);
+function KeepAlive$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function KeepAlive$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ChunkCodec: Codec<messages.Chunk> = new Codec(Chunk$encode, Chunk$decode);
+function Chunk$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.chunk)
+    w.uint32(8).uint32(m.chunk)
+  return w
+}
+function Chunk$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunk:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.chunk=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const GetPagesCodec: Codec<messages.GetPages> = new Codec(GetPages$encode, GetPages$decode);
+function GetPages$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.chunk)
+    w.uint32(8).uint32(m.chunk)
+  if(m.pages!=null&&m.pages.length){
+    w.uint32(18).fork()
+    for(var i=0;i<m.pages.length;++i)
+      w.uint32(m.pages[i])
+    w.ldelim()
+  }
+  return w
+}
+function GetPages$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunk:0,pages:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.chunk=r.uint32()
+        break
+      }
+      case 18:case 16:{
+        if(!(m.pages&&m.pages.length))
+          m.pages=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.pages.push(r.uint32())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.pages.push(r.uint32())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ChunkDataCodec: Codec<messages.ChunkData> = new Codec(ChunkData$encode, ChunkData$decode);
+function ChunkData$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.chunk)
+    w.uint32(8).uint32(m.chunk)
+  if(m.data.length>0)
+    w.uint32(18).bytes(m.data)
+  return w
+}
+function ChunkData$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunk:0,data:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.chunk=r.uint32()
+        break
+      }
+      case 18:{
+        m.data=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}

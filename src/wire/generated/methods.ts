@@ -1,0 +1,128 @@
+// Code generated from proto/ by `npm run generate`. DO NOT EDIT.
+
+import * as codecs from "./codecs.ts";
+
+export const CLUSTER_METHODS = {
+  status: {
+    path: "/balsa.v1.Cluster/Status",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.StatusRequestCodec,
+    response: codecs.StatusResponseCodec,
+  },
+  /** Adds, promotes or removes members. The leader responds when the change has taken effect. */
+  changeMembers: {
+    path: "/balsa.v1.Cluster/ChangeMembers",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.ChangeMembersRequestCodec,
+    response: codecs.ChangeMembersResponseCodec,
+  },
+  /** Hands the leadership to another voter. The old leader responds when the new one is known. */
+  transferLeadership: {
+    path: "/balsa.v1.Cluster/TransferLeadership",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.TransferLeadershipRequestCodec,
+    response: codecs.TransferLeadershipResponseCodec,
+  },
+  /** Sets the cluster's machine version. The leader responds when it has taken effect. */
+  upgradeMachine: {
+    path: "/balsa.v1.Cluster/UpgradeMachine",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.UpgradeMachineRequestCodec,
+    response: codecs.UpgradeMachineResponseCodec,
+  },
+  /** Changes a setting, a user or a token on all nodes. The leader responds when it has taken effect. */
+  setSetting: {
+    path: "/balsa.v1.Cluster/SetSetting",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.SetSettingRequestCodec,
+    response: codecs.SetSettingResponseCodec,
+  },
+  /** Returns the free space of this node's database to the disk, and responds when that is done. A leader refuses. */
+  vacuum: {
+    path: "/balsa.v1.Cluster/Vacuum",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.VacuumRequestCodec,
+    response: codecs.VacuumResponseCodec,
+  },
+  /** Streams the node's database file as of one log index. The first message describes it, the others have data. */
+  export: {
+    path: "/balsa.v1.Cluster/Export",
+    requestStream: false,
+    responseStream: true,
+    request: codecs.ExportRequestCodec,
+    response: codecs.ExportResponseCodec,
+  },
+  /** Streams a hash of each table, from a snapshot that the node takes when the client sends `open`. */
+  digest: {
+    path: "/balsa.v1.Cluster/Digest",
+    requestStream: true,
+    responseStream: true,
+    request: codecs.DigestRequestCodec,
+    response: codecs.DigestResponseCodec,
+  },
+  /** The slowest statements of this node since its start. */
+  slowStatements: {
+    path: "/balsa.v1.Cluster/SlowStatements",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.SlowStatementsRequestCodec,
+    response: codecs.SlowStatementsResponseCodec,
+  },
+  /** The users that this node knows, and their tokens. */
+  users: {
+    path: "/balsa.v1.Cluster/Users",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.UsersRequestCodec,
+    response: codecs.UsersResponseCodec,
+  },
+  /** Uploads the log to the continuous backup at once. Responds when the backup contains all entries up to `index`. */
+  archive: {
+    path: "/balsa.v1.Cluster/Archive",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.ArchiveRequestCodec,
+    response: codecs.ArchiveResponseCodec,
+  },
+} as const;
+
+export const SQL_METHODS = {
+  /** Many requests and responses on one stream, in any order, matched by id. The initial metadata has the id of the node's cluster, "balsa-cluster-id". */
+  connect: {
+    path: "/balsa.v1.Sql/Connect",
+    requestStream: true,
+    responseStream: true,
+    request: codecs.ClientFrameCodec,
+    response: codecs.ServerFrameCodec,
+  },
+  /** Executes statements atomically. A follower forwards to the leader unless no_forward is set. */
+  execute: {
+    path: "/balsa.v1.Sql/Execute",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.ExecuteRequestCodec,
+    response: codecs.ExecuteResponseCodec,
+  },
+  /** Runs a read and streams its rows in chunks. */
+  query: {
+    path: "/balsa.v1.Sql/Query",
+    requestStream: false,
+    responseStream: true,
+    request: codecs.QueryRequestCodec,
+    response: codecs.QueryResponseCodec,
+  },
+  /** Opens a session, in which a write takes effect once, however often it is sent. */
+  openSession: {
+    path: "/balsa.v1.Sql/OpenSession",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.OpenSessionRequestCodec,
+    response: codecs.OpenSessionResponseCodec,
+  },
+} as const;
