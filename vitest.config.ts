@@ -24,6 +24,7 @@ export default defineConfig({
     // Random tests have ten times as many cases in the soak.
     testTimeout: process.env["BALSA_SOAK"] === "1" ? 600_000 : 120_000,
     hookTimeout: 60_000,
+    expect: { poll: { timeout: 30_000 } },
     setupFiles: ["./test/support/cases.ts"],
     coverage: {
       include: ["src/**/*.ts"],

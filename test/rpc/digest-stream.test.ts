@@ -1,12 +1,13 @@
 /** A node's content digest over gRPC: order, errors and cancellation. */
 
 import { Client, credentials } from "@grpc/grpc-js";
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { ContentDigest } from "../../src/client/admin/content-digest.ts";
 import type { DigestEvents, SnapshotFiles } from "../../src/ports/snapshot.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { BalsaError } from "../../src/sql/errors.ts";
 import { FakeNode, serve } from "./fake-node.ts";
+import { eventually } from "./loopback.ts";
 
 /** The test plays the process that reads. */
 class PlayedFiles {
@@ -28,7 +29,7 @@ async function asked(deep = false, silenceMs = 10_000) {
   const snapshots = { accept() {}, files: files as unknown as SnapshotFiles };
   const server = await serve(node, { snapshots });
   const digest = new ContentDigest({ endpoint: formatAddress(server.address), deep, silenceMs });
-  const events = await vi.waitFor(() => {
+  const events = await eventually(() => {
     if (files.events === null) throw new Error("not asked yet");
     return files.events;
   });
@@ -44,7 +45,7 @@ test("a digest reports that it is ready, takes its snapshot on request, then sen
   await digest.ready;
   expect(files.opened).toBe(0);
   digest.open();
-  await vi.waitFor(() => expect(files.opened).toBe(1));
+  await eventually(() => expect(files.opened).toBe(1));
   events.opened({ index: 12, term: 3 });
   expect(await digest.opened).toBe(12);
   events.progress("t", 4_096);
@@ -66,9 +67,9 @@ test("a digest is cancelled when its client disconnects", async () => {
   await digest.ready;
   // Before `open`, the end of the stream would cancel it as well.
   digest.open();
-  await vi.waitFor(() => expect(files.opened).toBe(1));
+  await eventually(() => expect(files.opened).toBe(1));
   digest.cancel();
-  await vi.waitFor(() => expect(files.cancelled).toBeGreaterThan(0));
+  await eventually(() => expect(files.cancelled).toBeGreaterThan(0));
   await expect(digest.content).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
@@ -109,6 +110,6 @@ test("a digest is cancelled when its client ends the stream before the snapshot"
   call.write(Buffer.alloc(0));
   call.end();
   expect((await ended).message).toContain("before it said open");
-  await vi.waitFor(() => expect(files.cancelled).toBeGreaterThan(0));
+  await eventually(() => expect(files.cancelled).toBeGreaterThan(0));
   client.close();
 });

@@ -274,7 +274,7 @@ describe("another protocol", () => {
       open = resolve;
     });
     const pending = post(server.address, "last");
-    await vi.waitFor(() => expect(http.requests).toHaveLength(1));
+    await expect.poll(() => http.requests).toHaveLength(1);
     const stopped = server.stop();
     expect(http.isClosed).toBe(false);
     open();

@@ -100,8 +100,8 @@ export function helloOf(id: NodeId): PeerHello {
   };
 }
 
-/** Waits until `check` no longer throws, for up to ten seconds. */
-export function eventually(check: () => void | Promise<void>, intervalMs = 10): Promise<void> {
+/** Waits until `check` no longer throws, for up to 50 seconds. */
+export function eventually<T>(check: () => T | Promise<T>, intervalMs = 10): Promise<T> {
   return vi.waitFor(check, { interval: intervalMs, timeout: 50_000 });
 }
 
