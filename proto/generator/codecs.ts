@@ -78,7 +78,9 @@ function encoderOf(type: protobuf.Type): string {
       const at = repeated ? "[i]" : "";
       const writer = `w.uint32(${tagOf(field)})`;
       // With the size of its payloads in advance, the writer need not move a large message to insert its length.
-      const payloads = resolvedType.fieldsArray.filter((each) => each.bytes && !oneofOf(each));
+      const payloads = resolvedType.fieldsArray.filter((each) => {
+        return each.bytes && !each.repeated && !oneofOf(each) && !mayBeUndefined(each);
+      });
       const atLeast = payloads.map((each) => `${value}${at}.${each.name}.length`).join("+");
       source.replace(
         `types[${index}].encode(m.${name}${at},${writer}.fork()`,

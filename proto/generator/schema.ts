@@ -42,6 +42,14 @@ export function loadSchema(directory: string): Schema {
     Object.assign(field, { type: "bytes", bytes: true, resolved: false, resolvedType: null });
   }
   root.resolveAll();
+  for (const field of messages.flatMap(({ fieldsArray }) => fieldsArray)) {
+    const { resolvedType: type } = field;
+    if (oneofOf(field) && isInlined(field) && type instanceof protobuf.Type && type.get("kind")) {
+      throw new Error(
+        `${type.name}.kind would be overwritten in ${field.fullName}: choose another name`,
+      );
+    }
+  }
   return {
     messages,
     generated: messages.filter(({ name }) => !HAND_WRITTEN.has(name)),

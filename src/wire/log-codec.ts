@@ -8,7 +8,9 @@ import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
 /** Highest Command.version that this program knows. It refuses later ones, because skipping them would make it diverge. */
-const COMMAND_VERSION = 1;
+const COMMAND_VERSION = 2;
+/** Version 1 had other field numbers, and was never released. */
+const COMMAND_VERSION_MIN = 2;
 const ADVICE = "start this node with the newer program that the others run";
 
 export type LoggedAction = Command["action"];
@@ -29,9 +31,13 @@ export function encodeCommand(command: Command): Buffer {
 /** @throws BalsaError PROTOCOL if it is malformed, or has a version or an action that this program does not know */
 export function decodeCommand(bytes: Uint8Array): Command {
   const version = bytes[0] === COMMAND.version ? (bytes[1] ?? 0) : 0;
-  if (version < 1 || version > COMMAND_VERSION) {
+  if (version < COMMAND_VERSION_MIN || version > COMMAND_VERSION) {
     const known = `this program knows ${COMMAND_VERSION}`;
-    throw new BalsaError("PROTOCOL", `a log entry of version ${version}; ${known}: ${ADVICE}`);
+    const advice =
+      version > COMMAND_VERSION
+        ? ADVICE
+        : "export the data with the program that wrote it, and import it";
+    throw new BalsaError("PROTOCOL", `a log entry of version ${version}; ${known}: ${advice}`);
   }
   try {
     return CommandCodec.decode(bytes);

@@ -17,7 +17,7 @@ import { type RaftBatch, type SenderFacts, toRaftBatch, writeRaftBatch } from ".
 export const PEER_MAGIC: Buffer = Buffer.from("\0balsa\r\n", "latin1");
 
 /** Version of the frames below. Nodes of different versions refuse each other. */
-export const PEER_VERSION = 1;
+export const PEER_VERSION = 2;
 
 /** Largest frame that is accepted: a log entry is below 8 MiB, and senders cut at 1 MB where they can. */
 export const FRAME_BYTES_MAX: number = 16 * 1024 * 1024;

@@ -10,7 +10,7 @@ import { PAGES_IN_CHUNK, SNAPSHOT_CHUNK_BYTES } from "./snapshot-sizes.ts";
 
 /** First on a connection for a snapshot, as PEER_MAGIC is on one between peers. */
 export const SNAPSHOT_MAGIC: Buffer = Buffer.from("\0bsnap\r\n", "latin1");
-export const SNAPSHOT_VERSION = 1;
+export const SNAPSHOT_VERSION = 2;
 
 /** Largest frame: the manifest of a very large database. */
 export const SNAPSHOT_FRAME_BYTES_MAX: number = 16 * SNAPSHOT_CHUNK_BYTES;

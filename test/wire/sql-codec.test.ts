@@ -423,7 +423,7 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
       const { action } = decoded;
       if (action.kind !== "batch") throw new Error(action.kind);
       const batch = Uint8Array.from(action.batch);
-      expect({ ...decoded, action: { ...action, batch } }).toEqual({ ...command, version: 1 });
+      expect({ ...decoded, action: { ...action, batch } }).toEqual({ ...command, version: 2 });
       expect(encodeCommand(decoded)).toEqual(encodeCommand(command));
     }),
   );
@@ -466,7 +466,7 @@ test("a command has its documented bytes", () => {
     },
   });
   expect(bytes.toString("hex")).toBe(
-    "08011080d095ffbc311d010000002502000000280330043802" +
+    "08021080d095ffbc311d010000002502000000280330043802" +
       "4505000000" +
       "5a2b0a290a270a18494e5345525420494e544f20742056414c55455320283f29120b08ffffffffffffffffff01",
   );
@@ -474,11 +474,12 @@ test("a command has its documented bytes", () => {
 
 test("a command of another version is refused", () => {
   expect(() => decodeCommand(Buffer.from([0x08, 0x04]))).toThrow(/version 4.*newer program/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x01]))).toThrow(/version 1.*export the data/);
 });
 
 test("a command with an unknown action is refused", () => {
-  // Version 1, and the empty field 30.
-  const bytes = Buffer.from("0801f20100", "hex");
+  // Version 2, and the empty field 30.
+  const bytes = Buffer.from("0802f20100", "hex");
   expect(() => decodeCommand(bytes)).toThrow(/Command.action is missing.*newer program/);
 });
 
