@@ -361,12 +361,13 @@ test("a follower reports a transaction if one of its steps has another result", 
 });
 
 describe("a batch that continues after an error", () => {
-  const goOn = (statements: readonly Statement[]) => encodeBatch(statements, undefined, "continue");
+  const continuing = (statements: readonly Statement[]) =>
+    encodeBatch(statements, undefined, "continue");
 
   test("a batch that continues keeps the successful statements, and is the same on followers", () => {
     const leader = leaderWith(TEXTS);
     const session = leader.openSession();
-    const batch = goOn([
+    const batch = continuing([
       { sql: "INSERT INTO a(k) VALUES (1) RETURNING id" },
       { sql: "INSERT INTO a(k) VALUES (2), (1)" },
       { sql: "INSERT INTO f VALUES (?)" },
@@ -397,7 +398,7 @@ describe("a batch that continues after an error", () => {
     const leader = leaderWith();
     const before = leader.log.length;
     const outcome = leader.execute(
-      goOn([{ sql: "INSERT INTO no VALUES (1)" }, { sql: "SELECT 1" }]),
+      continuing([{ sql: "INSERT INTO no VALUES (1)" }, { sql: "SELECT 1" }]),
     );
     expect(outcome.kind).toBe("answer");
     expect(leader.log).toHaveLength(before);
@@ -417,11 +418,14 @@ describe("a batch that continues after an error", () => {
 
   test("a batch that continues fails as a whole if the error belongs to no single statement", () => {
     const leader = leaderWith(DEFERRED);
-    const mixed = goOn([{ sql: "INSERT INTO a(k) VALUES (1)" }, { sql: "PRAGMA page_count" }]);
+    const mixed = continuing([
+      { sql: "INSERT INTO a(k) VALUES (1)" },
+      { sql: "PRAGMA page_count" },
+    ]);
     expect(failureOf(leader.execute(mixed)).code).toBe("REFUSED");
-    const deferred = goOn([{ sql: "INSERT INTO child VALUES (8)" }]);
+    const deferred = continuing([{ sql: "INSERT INTO child VALUES (8)" }]);
     expect(failureOf(leader.execute(deferred)).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
-    expect(failureOf(leader.execute(goOn([]))).code).toBe("INVALID_ARGUMENT");
+    expect(failureOf(leader.execute(continuing([]))).code).toBe("INVALID_ARGUMENT");
     expect(leader.all("SELECT * FROM a")).toEqual([]);
     expectAgreement(leader);
   });

@@ -9,7 +9,7 @@ import fc from "fast-check";
 
 export const isSoak = process.env["BALSA_SOAK"] === "1";
 
-export const seed = Number(process.env["BALSA_SEED"] ?? 1);
+export const seed = Number(process.env["BALSA_SEED"] || 1);
 
 export function cases(all: number): number {
   return isSoak ? all : Math.ceil(all / 10);

@@ -1,5 +1,5 @@
 /**
- * Every seed that has ever failed, by test. `make test` runs them all; add a seed here when `make soak` finds one.
+ * Every seed that has ever failed, by test. CI runs them all; add a seed here when `make soak` finds one.
  *
  * A change of the code can change what a seed does, so each fault also needs a test of its own.
  */
@@ -23,6 +23,9 @@ export const FAILED_SEEDS = {
   ],
   differential: [],
 } satisfies Record<string, number[]>;
+
+/** For every other random test: its file, and the seed that `make soak` printed. `make e2e` repeats the file in full. */
+export const FAILED_SOAKS: readonly { readonly file: string; readonly seed: number }[] = [];
 
 /** Seeds 1 to `count`, and those that have failed. */
 export function fixedSeeds(test: keyof typeof FAILED_SEEDS, count: number): number[] {

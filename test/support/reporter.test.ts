@@ -41,3 +41,11 @@ test("a run fails and names the tests that are skipped in any other way", () => 
   const names = ["a", "b", "c"].map((name) => `did not run: test/a.test.ts > ${name}`);
   expect(run(source)).toEqual({ status: 1, lines: [...names, "0 passed, 3 failed"] });
 });
+
+test("a run fails if a test passes only when it is retried, or is expected to fail", () => {
+  const source = `let runs = 0;
+    test("a", { retry: 1 }, () => { if (runs++ === 0) throw new Error("flaky"); });
+    test.fails("b", () => { throw new Error("known"); });`;
+  const { status, lines } = run(source);
+  expect([status, lines.at(-1)]).toEqual([1, "0 passed, 2 failed"]);
+});

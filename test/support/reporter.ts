@@ -1,4 +1,4 @@
-/** Fails a run with a skip that allowed-skips.ts does not list, and ends each run with `N passed, N failed`. */
+/** Fails a run with a retry, or a skip that allowed-skips.ts does not list. Ends each run with `N passed, N failed`. */
 
 import type { Reporter, TestCase, TestModule, Vitest } from "vitest/node";
 import { ALLOWED_SKIPS } from "./allowed-skips.ts";
@@ -26,7 +26,13 @@ export default class SkipReporter implements Reporter {
     for (const { module, fullName } of unexpected) {
       console.log(`did not run: ${module.relativeModuleId} > ${fullName}`);
     }
-    const passed = withState("passed").length;
+    const excused = withState("passed").filter(
+      (test) => test.options.fails || test.diagnostic()?.retryCount,
+    );
+    for (const { module, fullName } of excused) {
+      console.log(`passed only by retry or test.fails: ${module.relativeModuleId} > ${fullName}`);
+    }
+    const passed = withState("passed").length - excused.length;
     const allowed = skipped.length - unexpected.length;
     // A file fails without a failed test if it does not load, or if a hook fails.
     const failedFiles = modules.filter((module) => module.state() === "failed").length;

@@ -132,11 +132,11 @@ describe("a transaction", () => {
 
   it("a transaction rejects options for a single step", async () => {
     const list = [{ sql: "INSERT INTO t(k) VALUES (1)" }];
-    const goOn = { onError: "continue" } as never;
+    const continuing = { onError: "continue" } as never;
     const steps: ((tx: Transaction) => Promise<unknown>)[] = [
-      (tx) => tx.batch(list, goOn),
-      (tx) => tx.exec("SELECT 1", goOn),
-      (tx) => tx.transaction(async () => {}, goOn),
+      (tx) => tx.batch(list, continuing),
+      (tx) => tx.exec("SELECT 1", continuing),
+      (tx) => tx.transaction(async () => {}, continuing),
     ];
     for (const run of steps) {
       expect(await caught(db.transaction(run))).toMatchObject({ code: "INVALID_ARGUMENT" });

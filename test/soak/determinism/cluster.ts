@@ -133,9 +133,13 @@ export class Leader {
   #request(step: Extract<Step, { kind: "request" }>): void {
     if (step.dtMs < 0) this.#coverage.add("event: clock ran back");
     this.#timeMs += step.dtMs;
-    const batch = encodeBatch(step.statements, DEFAULT_LIMITS, step.goOn ? "continue" : "stop");
+    const batch = encodeBatch(
+      step.statements,
+      DEFAULT_LIMITS,
+      step.continuesOnError ? "continue" : "stop",
+    );
     const outcome = this.#execute(batch, step.session);
-    if (step.goOn) this.#wentOn(outcome);
+    if (step.continuesOnError) this.#wentOn(outcome);
     const { length } = step.statements;
     if (length > 1) this.#coverage.add("event: request of several statements");
     if (step.session && outcome.kind === "failure") {

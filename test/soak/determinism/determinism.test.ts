@@ -22,7 +22,7 @@ test("a failing plan is shortened to what makes it fail", () => {
     // A parameter without a value, which the generator never writes.
     statements: [{ sql: "INSERT INTO sink(a) VALUES (?)", args: [] }],
     session: false,
-    goOn: false,
+    continuesOnError: false,
     dtMs: 0,
     covers: [],
   } as const;

@@ -34,7 +34,11 @@ export function makePlan(seed: number): Plan {
         ],
         [12, () => requestStep(random, [changes.make()])],
         [2, () => ({ kind: "setting", ...changes.setting() })],
-        [2, () => requestStep(random, [changes.keysOff(), changes.make(), statements.make()])],
+        [
+          2,
+          () =>
+            requestStep(random, [changes.withoutForeignKeys(), changes.make(), statements.make()]),
+        ],
         [12, () => requestStep(random, mixtures.make())],
         [4, () => requestStep(random, [statements.make(), changes.make(), statements.make()])],
         [3, () => requestStep(random, [changes.analyze(), failing()])],
@@ -55,7 +59,7 @@ export function schemaSteps(random: RandomChoices, { ddl, covers }: Schema): Ste
     kind: "request",
     statements: [{ sql }],
     session: false,
-    goOn: false,
+    continuesOnError: false,
     dtMs: 1,
     covers: i === 0 ? covers : [],
   }));
@@ -68,7 +72,7 @@ export function requestStep(random: RandomChoices, list: readonly Made[]): Step 
     kind: "request",
     statements: list.map(({ statement }) => statement),
     session: random.chance(0.4),
-    goOn: list.length > 1 && random.chance(0.3),
+    continuesOnError: list.length > 1 && random.chance(0.3),
     dtMs: random.chance(0.02) ? 90_061_000 : random.pick([0, 1, 137, 5_000, -40_000]),
     covers: list.flatMap(({ covers }) => [...covers]),
   };

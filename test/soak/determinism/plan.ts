@@ -22,7 +22,7 @@ export type Step =
       readonly statements: readonly Statement[];
       readonly session: boolean;
       /** The batch continues after a failed statement. */
-      readonly goOn: boolean;
+      readonly continuesOnError: boolean;
       readonly dtMs: number;
       /** The features that each statement covers. */
       readonly covers: readonly string[];

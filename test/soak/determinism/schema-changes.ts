@@ -55,7 +55,7 @@ export class SchemaChanges {
           made(`PRAGMA ${random.pick(["user_version", "application_id"])} = ${n}`, "PRAGMA write"),
       ],
       [1, () => made(`PRAGMA table_info(${table.name})`, "PRAGMA read")],
-      [0.5, () => this.keysOff()],
+      [0.5, () => this.withoutForeignKeys()],
       [2, () => made(random.pick(REFUSED), "refused")],
       [1.5, () => this.#lateTrigger(n)],
       [
@@ -125,7 +125,7 @@ export class SchemaChanges {
   }
 
   /** Applies only to its own request. */
-  keysOff(): Made {
+  withoutForeignKeys(): Made {
     const pragma = this.#random.pick(["foreign_keys = OFF", "defer_foreign_keys = ON"]);
     return made(`PRAGMA ${pragma}`, "PRAGMA foreign_keys");
   }

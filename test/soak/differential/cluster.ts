@@ -136,7 +136,7 @@ class Cluster {
   async play(step: Step): Promise<readonly Answer[]> {
     switch (step.kind) {
       case "request":
-        return [await answered(() => this.#request(step.statements, step.goOn))];
+        return [await answered(() => this.#request(step.statements, step.continuesOnError))];
       case "script":
         return [await answered(() => this.#script(step.sql))];
       case "transaction":
@@ -148,10 +148,13 @@ class Cluster {
 
   // --- writes -----------------------------------------------------------------------------------------------------------
 
-  async #request(statements: readonly Statement[], goOn: boolean): Promise<StatementAnswer[]> {
+  async #request(
+    statements: readonly Statement[],
+    continuesOnError: boolean,
+  ): Promise<StatementAnswer[]> {
     const [first] = statements;
     if (statements.length === 1 && first !== undefined) return [await this.#one(first)];
-    const onError = goOn ? "continue" : "stop";
+    const onError = continuesOnError ? "continue" : "stop";
     const results = await this.#db.batch(statements, { onError });
     return results.map(({ error, rows, changes, lastInsertRowid }) => {
       if (error === undefined) return done(rows, changes, lastInsertRowid);

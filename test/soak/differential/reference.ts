@@ -51,7 +51,7 @@ export class Reference {
   play(step: Step, found: readonly Answer[]): readonly Answer[] {
     switch (step.kind) {
       case "request":
-        return [this.#request(step.statements, step.goOn, found[0])];
+        return [this.#request(step.statements, step.continuesOnError, found[0])];
       case "script": {
         const list = scriptStatements(step.sql).map(({ text }) => ({ sql: text }));
         return [this.#request(list, false, found[0])];
@@ -78,13 +78,17 @@ export class Reference {
     this.database.close();
   }
 
-  #request(statements: readonly Statement[], goOn: boolean, found: Answer | undefined): Answer {
+  #request(
+    statements: readonly Statement[],
+    continuesOnError: boolean,
+    found: Answer | undefined,
+  ): Answer {
     if (found !== undefined && isRefusal(found)) return found;
-    const mayBeLost = goOn && found?.kind === "failed" && found.lost;
+    const mayBeLost = continuesOnError && found?.kind === "failed" && found.lost;
     const violations = mayBeLost ? this.#violations() : 0;
     this.#begin();
     const refused = found?.kind === "done" ? found.statements : [];
-    const answer = goOn ? this.#each(statements, refused) : this.#all(statements);
+    const answer = continuesOnError ? this.#each(statements, refused) : this.#all(statements);
     if (!this.database.inTransaction) return answer;
     // Balsa may refuse the whole batch; then nothing is left of it.
     const isLost = mayBeLost && this.#violations() === violations;

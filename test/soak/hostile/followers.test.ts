@@ -20,8 +20,15 @@ function makeStep(random: () => number): Step {
     return { kind: "transaction", parts: [run(), run(), run()], commits: random() < 0.7 };
   }
   const statements = way < 0.5 ? [statement(), statement(), statement()] : [statement()];
-  const goOn = statements.length > 1 && random() < 0.5;
-  return { kind: "request", statements, session: random() < 0.5, goOn, dtMs: 1, covers: [] };
+  const continuesOnError = statements.length > 1 && random() < 0.5;
+  return {
+    kind: "request",
+    statements,
+    session: random() < 0.5,
+    continuesOnError,
+    dtMs: 1,
+    covers: [],
+  };
 }
 
 function play(leader: Leader, step: Step): void {
