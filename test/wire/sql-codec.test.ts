@@ -440,7 +440,7 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
     action: { kind: "batch", batch, failed: [] },
   });
   expect(decodeByReflection("Command", bytes)).toStrictEqual({
-    version: 1,
+    version: 2,
     timeMs: "5",
     seedHigh: 0xffff_ffff,
     seedLow: 1,
