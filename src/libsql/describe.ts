@@ -42,7 +42,7 @@ async function columnsOf(
       ? Object.fromEntries(names.map((name) => [name?.slice(1), null]))
       : params.map(() => null);
   if (routeOf(text) !== "read") {
-    await query(`EXPLAIN ${text}`, args);
+    if (verbOf(statement) !== "pragma") await query(`EXPLAIN ${text}`, args);
     return [];
   }
   const isQuery = /^(?:select|values|with)$/.test(verbOf(statement));

@@ -23,7 +23,8 @@ export interface Token {
   readonly end: number;
 }
 
-const SPACE = /[ \t\n\f\r\uFEFF]*/y;
+/** A vertical tab can continue white space, but not begin it. */
+const SPACE = /[ \t\n\f\r][ \t\n\v\f\r]*|\uFEFF/y;
 const NUMBER =
   /(?:0[xX][0-9a-fA-F_]+|(?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][+-]?[0-9][0-9_]*)?)/y;
 const WORD = /[A-Za-z_\u0080-\uFFFF][A-Za-z0-9_$\u0080-\uFFFF]*/y;
@@ -42,10 +43,12 @@ function matchEnd(pattern: RegExp, text: string, at: number): number {
 function skipTrivia(text: string, at: number): number {
   let position = at;
   for (;;) {
-    position = matchEnd(SPACE, text, position);
-    if (text.startsWith("--", position)) {
+    const afterSpace = matchEnd(SPACE, text, position);
+    if (afterSpace > position) {
+      position = afterSpace;
+    } else if (text.startsWith("--", position)) {
       const end = text.indexOf("\n", position);
-      position = end < 0 ? text.length : end + 1;
+      position = end < 0 ? text.length : end;
     } else if (text.startsWith("/*", position) && position + 2 < text.length) {
       const end = text.indexOf("*/", position + 2);
       position = end < 0 ? text.length : end + 2;
@@ -129,12 +132,16 @@ function readQuoted(text: string, start: number, quote: string, kind: TokenKind)
 
 /** The name in an identifier or string: without quotes, in lower case. */
 export function nameOf(text: string, token: Token): string {
+  return foldCase(unquote(text, token));
+}
+
+/** The text of a token, without the quotes of an identifier or string. */
+export function unquote(text: string, token: Token): string {
   const raw = text.slice(token.start, token.end);
-  if (token.kind === "word") return foldCase(raw);
+  if (token.kind !== "quoted" && token.kind !== "string") return raw;
   const quote = raw.charAt(0);
   const inner = raw.slice(1, -1);
-  if (quote === "[") return foldCase(inner);
-  return foldCase(inner.replaceAll(quote + quote, quote));
+  return quote === "[" ? inner : inner.replaceAll(quote + quote, quote);
 }
 
 /** A name as a quoted identifier. */

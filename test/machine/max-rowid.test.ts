@@ -199,6 +199,18 @@ describe("the largest rowid is refused after every change of the schema", () => 
     expectSameOnFollowers(leader);
   });
 
+  test("the largest rowid is refused in full text after SQLite has reloaded the schema by itself", () => {
+    const leader = leaderWithSchema(SCHEMA);
+    leader.exec("CREATE TABLE c (id REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
+    // In a transaction that has changed the schema, every rollback to a savepoint reloads it.
+    for (let round = 0; round < 3; round += 1) {
+      leader.run("INSERT INTO f VALUES ('text')");
+      expectWatched(leader);
+    }
+    leader.exec("DROP TRIGGER tf; DROP TABLE f; ALTER TABLE log RENAME TO l");
+    expectSameOnFollowers(leader);
+  });
+
   test("the largest rowid is refused in a renamed table", () => {
     const leader = leaderWithSchema(SCHEMA);
     leader.exec("ALTER TABLE t RENAME TO u; ALTER TABLE log RENAME TO l; CREATE TABLE log (x)");

@@ -6,12 +6,14 @@
  * - after a statement, the rowid that it inserted, or its table if it changed several rows;
  * - where a statement may remove the row again, the rowid of each row that it writes, with RETURNING;
  * - in tables that a statement changes without naming them, such as a trigger's, temporary triggers.
+ *
+ * Some of these triggers are on the shadow tables of virtual tables, which SQLite's defensive mode forbids. That mode is off only
+ * while this file creates or loads them, never while a client's statement is compiled or executed.
  */
 
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../sql/errors.ts";
 import { isOperator, quoteName, type Token, tokenize, wordOf } from "../../sql/tokenizer.ts";
-import type { SqliteValue } from "../../wire/value-codec.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import type { RowidColumns, SchemaFacts } from "../statement/schema-facts.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
@@ -28,25 +30,36 @@ export const ROWID_REFUSED =
 /** Called by the triggers. */
 const REPORT = "balsa_largest_rowid";
 
+/**
+ * A trigger on a shadow table that is never written. When SQLite reloads the schema in defensive mode, as after some rollbacks,
+ * it silently leaves out all triggers on shadow tables. This one shows whether that has happened.
+ */
+const CANARY = "balsa_canary_trigger";
+const CREATE_CANARY = `
+  CREATE VIRTUAL TABLE temp.balsa_canary USING rtree(id, low, high);
+  CREATE TEMP TRIGGER ${CANARY} AFTER INSERT ON balsa_canary_rowid BEGIN SELECT 1; END`;
+
 type Trigger = [name: string, table: string, sql: string];
 
 export class MaxRowidGuard {
   readonly #database: Database;
   readonly #installed: Statement<unknown[], [name: string, sql: string]>;
   readonly #loadSchema: Statement;
+  /** Fails if the canary is not loaded. */
+  readonly #findCanary: Statement;
   /** Search a table for the largest rowid. */
   readonly #searches = new WeakMap<RowidColumns, Statement>();
   /** The schema that the triggers are for. */
   #facts: SchemaFacts | null = null;
   #hasTriggers = false;
+  /** Stays true, because a rollback can bring a dropped virtual table back. */
+  #hadShadowTables = false;
   /** A trigger has found the largest rowid. With OR IGNORE, a virtual table ignores the trigger's error and keeps the row. */
   #isReported = false;
 
   /** For a new connection, outside a transaction. */
   constructor(database: Database, facts: SchemaFacts) {
     this.#database = database;
-    // In its defensive mode, SQLite ignores triggers on shadow tables when it reloads the schema.
-    database.unsafeMode(true);
     database.function(REPORT, () => {
       this.#isReported = true;
       return null;
@@ -54,10 +67,43 @@ export class MaxRowidGuard {
     this.#loadSchema = database.prepare("SELECT 1 FROM temp.sqlite_schema");
     this.#installed = database
       .prepare<unknown[], [string, string]>(
-        "SELECT name, sql FROM temp.sqlite_schema WHERE type = 'trigger'",
+        `SELECT name, sql FROM temp.sqlite_schema WHERE type = 'trigger' AND name <> '${CANARY}'`,
       )
       .raw(true);
-    this.#install(facts);
+    this.#withoutDefense(() => {
+      database.exec(CREATE_CANARY);
+      this.#install(facts);
+    });
+    this.#findCanary = database.prepare(`EXPLAIN DROP TRIGGER temp.${CANARY}`);
+  }
+
+  #withoutDefense(run: () => void): void {
+    this.#database.unsafeMode(true);
+    try {
+      run();
+    } finally {
+      this.#database.unsafeMode(false);
+    }
+  }
+
+  /** Loads the triggers on shadow tables if SQLite has left them out. Call it before each statement of a client. */
+  restoreTriggers(): void {
+    if (!this.#hadShadowTables || this.#hasCanary()) return;
+    this.#withoutDefense(() => this.#reloadSchema());
+  }
+
+  #hasCanary(): boolean {
+    try {
+      this.#findCanary.get();
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  #reloadSchema(): void {
+    this.#database.exec("PRAGMA writable_schema = RESET");
+    this.#loadSchema.get();
   }
 
   /** Writes the triggers as rows of the schema: thousands of CREATE TRIGGER would take minutes, as each reads all triggers. */
@@ -69,7 +115,7 @@ export class MaxRowidGuard {
       "INSERT INTO temp.sqlite_schema(type, name, tbl_name, rootpage, sql) VALUES ('trigger', ?, ?, 0, ?)",
     );
     for (const trigger of triggers) insert.run(trigger);
-    this.#database.pragma("writable_schema = RESET");
+    this.#reloadSchema();
   }
 
   /** Adapts the triggers to the schema. Call it before each statement that changes rows. */
@@ -85,28 +131,17 @@ export class MaxRowidGuard {
       else changes.push(`DROP TRIGGER temp.${quoteName(name)}`);
     }
     for (const sql of missing.values()) changes.push(sql.replace("CREATE", "CREATE TEMP"));
-    if (changes.length > 0) this.#database.exec(changes.join(";"));
+    if (changes.length === 0) return;
+    this.restoreTriggers();
+    this.#withoutDefense(() => this.#database.exec(changes.join(";")));
   }
 
   #triggersFor(facts: SchemaFacts): readonly Trigger[] {
     const triggers = triggersOf(facts);
     this.#facts = facts;
     this.#hasTriggers = triggers.length > 0;
+    this.#hadShadowTables ||= facts.shadowTables.size > 0;
     return triggers;
-  }
-
-  /**
-   * Prepares a statement that may write to shadow tables, which SQLite refuses only in its defensive mode. SQLite then compiles
-   * all other statements again, so this is not for every statement.
-   */
-  prepareDefensively(text: string): Statement<unknown[], SqliteValue[]> {
-    this.#loadSchema.get();
-    this.#database.unsafeMode(false);
-    try {
-      return this.#database.prepare(text);
-    } finally {
-      this.#database.unsafeMode(true);
-    }
   }
 
   /**

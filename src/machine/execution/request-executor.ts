@@ -15,6 +15,7 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import { toExhaustion, toStatementFailure } from "../machine-fault.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
+import { settingOf } from "../statement/pragmas.ts";
 import {
   bindArguments,
   type ClassifiedStatement,
@@ -23,9 +24,8 @@ import {
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkCount, checkParameters, checkRequest } from "../statement/request-limits.ts";
-import { meets, SchemaReader } from "../statement/schema-facts.ts";
+import { SchemaReader } from "../statement/schema-facts.ts";
 import { transactionMarks, withoutTemporary } from "../statement/script.ts";
-import { settingOf } from "../statement/statement-policy.ts";
 import { givesOneRow, isShort } from "../statement/statement-program.ts";
 import {
   isRead,
@@ -39,7 +39,7 @@ import {
   walksSchema,
   withoutRows,
 } from "../statement/statement-rules.ts";
-import { type StatementShape, shapeOf } from "../statement/statement-shape.ts";
+import { shapeOf } from "../statement/statement-shape.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { ForeignKeys, type Violations } from "./foreign-keys.ts";
@@ -129,7 +129,6 @@ export class RequestExecutor {
     this.#cache = new StatementCache(database, "write", {
       size: parts.preparedStatements,
       undeclared: parts.undeclared,
-      prepare: (text, shape) => this.#prepare(text, shape),
       withRowids: (shape) =>
         shape.insertTarget === null ? null : withRowids(shape, this.#schema.facts),
     });
@@ -303,14 +302,6 @@ export class RequestExecutor {
     } else if (outcome.kind === "failure") this.beginConnectionState(transaction.rowid);
   }
 
-  #prepare(text: string, { verb, names, strings }: StatementShape): PreparedStatement["statement"] {
-    const isDefensive =
-      SCHEMA_VERBS.has(verb) ||
-      meets(names, this.#schema.facts.shadowTables) ||
-      meets(strings, this.#schema.facts.shadowTables);
-    return isDefensive ? this.#maxRowid.prepareDefensively(text) : this.#database.prepare(text);
-  }
-
   /** Checks all statements before the first one is executed, so that a refusal needs no rollback. */
   #classify({ statements, script }: BoundBatch, limits: Limits): Step[] {
     if (!script) {
@@ -419,6 +410,7 @@ export class RequestExecutor {
   #runStep(step: Step, progress: Progress): void {
     const number = (progress.transaction?.statement ?? 0) + progress.index;
     if (number > 0) this.#functions.beginStatement(number);
+    this.#maxRowid.restoreTriggers();
     const prepared = this.#cache.prepare(step.text, step.classified);
     const args = bindArguments(prepared, step.args);
     const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;

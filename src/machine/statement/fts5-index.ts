@@ -22,7 +22,8 @@ export function readsFts5Index(
   prepared: PreparedStatement,
   facts: Fts5IndexFacts,
 ): boolean {
-  const { names, strings, verb } = prepared.shape;
+  const { names, strings, verb, pragma } = prepared.shape;
+  if (pragma !== null) return false;
   const writes = prepared.class === "replicated";
   const isNamed = meets(names, facts.fts5Indexes) || meets(strings, facts.fts5Indexes);
   if (!isNamed && !(writes && facts.fts5IndexInTriggers)) return false;

@@ -7,7 +7,7 @@ import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import type { UndeclaredNames } from "./nondeterministic-names.ts";
-import { readerText, schemaText } from "./read-only-statement.ts";
+import { readerText, writerText } from "./read-only-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
 import { classify, type PolicyMode, type StatementClass } from "./statement-policy.ts";
 import { type ParameterList, type StatementShape, shapeOf } from "./statement-shape.ts";
@@ -49,21 +49,17 @@ export interface PreparedStatement extends ClassifiedStatement {
 /** Longer texts are not kept: they contain values, and would fill the cache. */
 const KEEP_TEXT = 16 * 1024;
 
-export type Prepare = (text: string, shape: StatementShape) => Statement<unknown[], SqliteValue[]>;
-
 export interface StatementCacheOptions {
   /** Number of statements kept. Default 500. */
   readonly size?: number;
   /** Names of extensions that a write must not use. Default null. */
   readonly undeclared?: UndeclaredNames | null;
-  /** Default: the connection's prepare(). */
-  readonly prepare?: Prepare;
   /** The text with the rowid of each written row as its last column; null if that is not needed. */
   readonly withRowids?: (shape: StatementShape) => string | null;
 }
 
 export class StatementCache {
-  readonly #prepare: Prepare;
+  readonly #database: Database;
   readonly #mode: PolicyMode;
   readonly #size: number;
   readonly #undeclared: UndeclaredNames | null;
@@ -73,14 +69,9 @@ export class StatementCache {
   constructor(
     database: Database,
     mode: PolicyMode,
-    {
-      size = 500,
-      undeclared = null,
-      prepare = (text) => database.prepare(text),
-      withRowids = () => null,
-    }: StatementCacheOptions = {},
+    { size = 500, undeclared = null, withRowids = () => null }: StatementCacheOptions = {},
   ) {
-    this.#prepare = prepare;
+    this.#database = database;
     this.#mode = mode;
     this.#size = size;
     this.#undeclared = undeclared;
@@ -118,13 +109,13 @@ export class StatementCache {
     const { shape, policy } = classified;
     // SQLite applies such a pragma when it compiles it.
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
-    const source = this.#mode === "read" ? readerText(shape) : schemaText(shape);
-    let statement = this.#prepare(source, shape);
+    const source = this.#mode === "read" ? readerText(shape) : writerText(shape);
+    let statement = this.#database.prepare<unknown[], SqliteValue[]>(source);
     let columns = statement.reader ? columnNames(statement) : null;
     // After the caller's own text, so that errors refer to that.
     const extended = this.#withRowids(shape);
     if (extended !== null) {
-      statement = this.#prepare(extended, shape);
+      statement = this.#database.prepare(extended);
       columns ??= [];
     }
     if (columns === null) statement.safeIntegers(false);

@@ -1,8 +1,8 @@
 /** Checks and rewrites the text of a read, for a node's readers and for an app that reads its node's file. */
 
-import { DEFAULT_SETTINGS, isSwitch, SWITCHES } from "../../sql/settings.ts";
 import { isOperator, nameOf, onlyStatement, tokenize } from "../../sql/tokenizer.ts";
-import { classify, isAccepted, SCHEMA_TABLES } from "./statement-policy.ts";
+import { pragmaText, readerPragmaText } from "./pragmas.ts";
+import { classify, SCHEMA_TABLES } from "./statement-policy.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
 export interface ReadingText {
@@ -20,18 +20,14 @@ export function readingText(sql: string): ReadingText {
   return { text: readerText(shape), onlyTells };
 }
 
-/** Reads the cluster's settings from the file, not from the reader's connection, and removes ignored values of pragmas. */
+/** The text that a reader prepares for an allowed statement. */
 export function readerText(shape: StatementShape): string {
-  const { text, pragma, explain } = shape;
-  if (pragma === null || explain) return schemaText(shape);
-  const { name, hasArgument } = pragma;
-  // Otherwise it writes statistics if SQLite thinks that they are too old.
-  if (name === "optimize") return "PRAGMA optimize(0)";
-  if (hasArgument && isAccepted(pragma)) return `PRAGMA ${name}`;
-  if (!isSwitch(name)) return text;
-  const field = SWITCHES[name];
-  const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
-  return `SELECT coalesce(settings ->> '${field}', ${otherwise}) AS ${name} FROM main.balsa_meta`;
+  return shape.pragma === null ? schemaText(shape) : readerPragmaText(shape.pragma);
+}
+
+/** The text that the writer prepares for an allowed statement. */
+export function writerText(shape: StatementShape): string {
+  return shape.pragma === null ? schemaText(shape) : pragmaText(shape.pragma);
 }
 
 /** A view of the schema without Balsa's own tables, for every connection that executes clients' statements. */
@@ -43,7 +39,7 @@ export const SHOWN_SCHEMA = `
  * Replaces `sqlite_schema` by the view above, because migration tools drop tables in it that they do not know. A query that uses
  * the rowid, which a view does not have, reads the table.
  */
-export function schemaText({ text, verb, names }: StatementShape): string {
+function schemaText({ text, verb, names }: StatementShape): string {
   if ((verb !== "select" && verb !== "with") || names.has("rowid")) return text;
   if (!SCHEMA_TABLES.some((name) => names.has(name))) return text;
   let shown = "";

@@ -5,10 +5,10 @@
  */
 
 import { BalsaError } from "../../sql/errors.ts";
-import { isSwitch, type Setting } from "../../sql/settings.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names.ts";
-import type { PragmaShape, StatementShape } from "./statement-shape.ts";
+import { checkPragmaTable, classifyPragma, isNodePragmaTable } from "./pragmas.ts";
+import type { StatementShape } from "./statement-shape.ts";
 
 /** `read`: executed on one node. `write`: on all nodes, so nothing in it may differ between them. */
 export type PolicyMode = "read" | "write";
@@ -50,76 +50,6 @@ const WRITING_VERBS = new Set([
   ...["alter", "analyze", "create", "delete", "drop"],
   ...["insert", "reindex", "replace", "update"],
 ]);
-
-/** Pragmas that return the same on all nodes, from the schema or the file. */
-const SHARED_PRAGMAS = new Set(
-  `application_id foreign_key_list foreign_keys index_info index_list index_xinfo recursive_triggers table_info table_xinfo
-  user_version`.split(/\s+/),
-);
-
-/** Pragmas that describe one node, or return rows in an order that depends on the connection. */
-const NODE_PRAGMAS = new Set(
-  `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill case_sensitive_like cell_size_check
-  checkpoint_fullfsync collation_list compile_options data_version database_list defer_foreign_keys encoding foreign_key_check
-  freelist_count fullfsync function_list hard_heap_limit ignore_check_constraints integrity_check journal_mode journal_size_limit
-  legacy_alter_table locking_mode max_page_count mmap_size module_list page_count page_size pragma_list query_only quick_check
-  read_uncommitted reverse_unordered_selects schema_version secure_delete soft_heap_limit synchronous table_list temp_store
-  threads trusted_schema wal_autocheckpoint writable_schema`.split(/\s+/),
-);
-
-/** Pragmas that read also with an argument. The others would change something. */
-const PRAGMAS_WITH_ARGUMENT = new Set(
-  `foreign_key_check foreign_key_list index_info index_list index_xinfo integrity_check quick_check table_info table_list
-  table_xinfo`.split(/\s+/),
-);
-
-/** Pragmas that write in the transaction: two fields of the file's header, and moved pages. */
-const REPLICATED_PRAGMAS = new Set(["application_id", "incremental_vacuum", "user_version"]);
-
-/**
- * Pragmas that applications set when they open a file, with the values that are accepted and ignored: those that are in force
- * anyway, or do not affect results. Null: any value.
- */
-const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = {
-  busy_timeout: null,
-  cache_size: null,
-  journal_mode: ["wal"],
-  journal_size_limit: null,
-  locking_mode: ["normal"],
-  mmap_size: null,
-  optimize: null,
-  shrink_memory: null,
-  synchronous: null,
-  temp_store: null,
-  threads: null,
-  wal_autocheckpoint: null,
-  encoding: ["utf-8", "utf8"],
-  ...Object.fromEntries(
-    ["case_sensitive_like", "ignore_check_constraints", "legacy_alter_table", "query_only"].map(
-      (name) => [name, ["off", "0", "false", "no"]],
-    ),
-  ),
-};
-
-const OTHER_PRAGMAS = "docs/SQL.md lists the pragmas that read, and those that are replicated";
-const MADE_WITH =
-  "it is fixed when a file is created: create one with it, and start with balsa import";
-
-const PRAGMA_ADVICE: { readonly [name: string]: string } = {
-  journal_mode: "the journal is always a WAL",
-  wal_checkpoint: "checkpoints are automatic",
-  auto_vacuum: "it is chosen when a database is created: balsa serve --auto-vacuum",
-  case_sensitive_like:
-    "indexes and CHECKs that use LIKE would no longer match their rows; use GLOB, or COLLATE in the schema",
-  page_size: MADE_WITH,
-  encoding: MADE_WITH,
-  query_only: "reads are always read-only",
-  locking_mode: "reads and writes do not block each other",
-  ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
-  writable_schema: "change the schema with ALTER TABLE, or create a new table and copy the rows",
-  legacy_alter_table: "ALTER TABLE works as in current SQLite",
-  analysis_limit: "ANALYZE reads whole indexes; name a table or an index to limit its work",
-};
 
 /** Functions that return facts about one node or connection, with the reason or an alternative. */
 const NODE_FUNCTIONS: { readonly [name: string]: string } = {
@@ -166,8 +96,7 @@ export function classify(
   mode: PolicyMode,
   undeclared: UndeclaredNames | null = null,
 ): StatementClass {
-  const reason = REFUSED_VERBS[shape.verb];
-  if (reason !== undefined) throw refused(reason);
+  if (Object.hasOwn(REFUSED_VERBS, shape.verb)) throw refused(`${REFUSED_VERBS[shape.verb]}`);
   refuseReservedNames(shape);
   refuseOldFullText(shape);
   if (mode === "read" && WRITING_VERBS.has(shape.verb) && !shape.explain) {
@@ -179,13 +108,18 @@ export function classify(
         "and without temp. before its name, or use an ordinary table",
     );
   }
-  // Also with EXPLAIN, because SQLite applies some pragmas when it compiles them.
-  const pragma = shape.pragma === null ? null : classifyPragma(shape.pragma, mode);
-  if (pragma === "switch" && shape.explain)
-    throw refused("EXPLAIN is not allowed for a PRAGMA that changes a setting");
+  if (shape.pragma !== null) {
+    // SQLite executes many pragmas while it compiles them.
+    if (shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
+    const found = classifyPragma(shape.pragma);
+    if (mode === "write" || found === "readonly" || found === "inspection") return found;
+    if (found === "ignored") return "inspection";
+    throw new DoesNotRead(
+      `PRAGMA ${shape.pragma.name}${shape.pragma.value === null ? "" : " = …"}`,
+    );
+  }
   if (shape.explain) return "inspection";
-  if (pragma !== null) return pragma;
-  refuseSwitchTables(shape);
+  for (const name of shape.names) checkPragmaTable(name);
   if (mode === "write") refuseNodeNames(shape);
   if (mode === "write" && undeclared !== null) refuseUndeclared(shape, undeclared);
   if (mode === "write" && onlySelects(shape)) {
@@ -231,24 +165,6 @@ function refuseReservedNames({ verb, names, functions, strings }: StatementShape
       throw refused(`'${own}' is Balsa's own table; if a value is meant, pass it as a parameter`);
     }
   }
-}
-
-/** `pragma_foreign_keys` and the like would show one connection's setting. The pragma itself is answered from the file. */
-function refuseSwitchTables({ names }: StatementShape): void {
-  for (const name of names) {
-    if (!name.startsWith("pragma_") || !isSwitch(name.slice(7))) continue;
-    const pragma = name.slice(7);
-    throw refused(
-      `${name} would show the setting of one connection; use PRAGMA ${pragma} for that of the cluster`,
-    );
-  }
-}
-
-/** Whether a name is that of a table such as `pragma_database_list`, which returns what its pragma does. */
-function isNodePragmaTable(name: string): boolean {
-  if (!name.startsWith("pragma_")) return false;
-  const pragma = name.slice(7);
-  return !SHARED_PRAGMAS.has(pragma) || !PRAGMAS_WITH_ARGUMENT.has(pragma);
 }
 
 function refuseNodeNames(shape: StatementShape): void {
@@ -308,57 +224,4 @@ function onlySelects({ verb, names }: StatementShape): boolean {
 
 function statisticsAdvice(name: string): string {
   return `${name} cannot be written: SQLite would use the new statistics at a different time on each node; use ANALYZE`;
-}
-
-function classifyPragma(pragma: PragmaShape, mode: PolicyMode): StatementClass {
-  const { name, hasArgument } = pragma;
-  if ((isSwitch(name) || name === "defer_foreign_keys") && hasArgument) {
-    if (mode === "read") throw doesNotRead(pragma);
-    settingOf(pragma);
-    return "switch";
-  }
-  const isRead = !hasArgument || PRAGMAS_WITH_ARGUMENT.has(name);
-  if (isRead && SHARED_PRAGMAS.has(name)) return "readonly";
-  if (isRead && NODE_PRAGMAS.has(name)) return "inspection";
-  if (REPLICATED_PRAGMAS.has(name)) {
-    if (mode === "write") return "replicated";
-    throw doesNotRead(pragma);
-  }
-  if (isAccepted(pragma)) return mode === "write" ? "ignored" : "inspection";
-  const advice = PRAGMA_ADVICE[name];
-  const why = "it would change one node only, or one of its connections";
-  throw refused(`PRAGMA ${name} is not allowed: ${why}; ${advice ?? OTHER_PRAGMAS}`);
-}
-
-/** Whether the value is accepted and ignored. In a read, the pragma is executed without it. */
-export function isAccepted({ name, argument }: PragmaShape): boolean {
-  if (!Object.hasOwn(ACCEPTED_PRAGMAS, name)) return false;
-  const values = ACCEPTED_PRAGMAS[name];
-  return values === null || values?.includes(argument) === true;
-}
-
-function doesNotRead({ name, hasArgument }: PragmaShape): DoesNotRead {
-  return new DoesNotRead(`PRAGMA ${name}${hasArgument ? " = …" : ""}`);
-}
-
-const SWITCH_VALUES: { readonly [word: string]: "on" | "off" } = {
-  on: "on",
-  yes: "on",
-  true: "on",
-  "1": "on",
-  off: "off",
-  no: "off",
-  false: "off",
-  "0": "off",
-};
-
-/** The setting of a pragma of class `switch`. @throws BalsaError REFUSED unless its value is ON or OFF */
-export function settingOf({ name, argument }: PragmaShape): Setting {
-  const value = Object.hasOwn(SWITCH_VALUES, argument) ? SWITCH_VALUES[argument] : undefined;
-  if (value === undefined) {
-    throw refused(
-      `PRAGMA ${name} accepts only ON and OFF: SQLite would treat any other word as OFF`,
-    );
-  }
-  return { name, value };
 }

@@ -5,6 +5,7 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import { bindArguments, type PreparedStatement } from "./prepared-statement.ts";
 import type { ParameterList } from "./statement-shape.ts";
@@ -21,7 +22,8 @@ export interface Instruction {
 
 /** The program for any values: parameters are bound to NULL, because for other values SQLite may choose a partial index. */
 export function programOf(database: Database, prepared: PreparedStatement): Instruction[] {
-  const { text, parameters } = prepared.shape;
+  const { text, parameters, pragma } = prepared.shape;
+  invariant(pragma === null, "EXPLAIN of a PRAGMA may execute it");
   const explain = database.prepare<unknown[], Instruction>(`EXPLAIN ${text}`);
   return explain.all(...bindArguments(prepared, unknownValues(parameters)));
 }
@@ -57,7 +59,6 @@ export function givesOneRow(database: Database, prepared: PreparedStatement): bo
 
 function hasOneRow(database: Database, prepared: PreparedStatement): boolean {
   const { verb, explain } = prepared.shape;
-  // EXPLAIN of a PRAGMA may execute it.
   const isQuery = !explain && (verb === "select" || verb === "with" || verb === "values");
   return isQuery && givesNoSecondRow(programOf(database, prepared));
 }

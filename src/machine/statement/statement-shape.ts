@@ -1,5 +1,6 @@
 /** Parses a statement's text as far as Balsa needs: its verb, parameters, names and targets. */
 
+import { SqlError } from "../../sql/errors.ts";
 import {
   anyName,
   isOperator,
@@ -9,6 +10,7 @@ import {
   type Token,
   wordOf,
 } from "../../sql/tokenizer.ts";
+import { type Pragma, parsePragma } from "./pragmas.ts";
 
 /** A statement's parameters as SQLite numbers them. */
 export interface ParameterList {
@@ -22,22 +24,13 @@ export interface ParameterList {
   readonly plain: boolean;
 }
 
-export interface PragmaShape {
-  /** In lower case, without the schema. */
-  readonly name: string;
-  /** It has a value: `= value` or `(value)`. */
-  readonly hasArgument: boolean;
-  /** The value in lower case, if it is a single word, string or number; else empty. */
-  readonly argument: string;
-}
-
 /** Names are in lower case. */
 export interface StatementShape {
   readonly text: string;
   /** The first word; for EXPLAIN that of the explained statement. */
   readonly verb: string;
   readonly explain: boolean;
-  readonly pragma: PragmaShape | null;
+  readonly pragma: Pragma | null;
   readonly parameters: ParameterList;
   /** All words, keywords included, and quoted identifiers. */
   readonly names: ReadonlySet<string>;
@@ -63,6 +56,7 @@ export interface StatementShape {
   readonly sendsFtsCommand: boolean;
 }
 
+/** @throws SqlError for an illegal token or a malformed pragma: SQLite must not see what this code cannot read */
 export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
   const names = new Set<string>();
   const functions = new Set<string>();
@@ -75,6 +69,10 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
       if (isOperator(text, tokens[index + 1], "(")) functions.add(name);
       if (name === "collate") collations.add(anyName(text, tokens[index + 1]));
     } else if (token.kind === "string") strings.add(nameOf(text, token));
+    else if (token.kind === "illegal") {
+      const found = text.slice(token.start, token.end);
+      throw new SqlError("SQLITE_ERROR", `unrecognized token: "${found}"`);
+    }
   });
   let at = 0;
   const wordAt = (index: number) => wordOf(text, tokens[index]);
@@ -86,7 +84,7 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
     text,
     verb,
     explain,
-    pragma: verb === "pragma" ? pragmaOf(text, tokens.slice(at + 1)) : null,
+    pragma: verb === "pragma" ? parsePragma(text, tokens.slice(at + 1)) : null,
     parameters: parametersOf(text, tokens),
     names,
     functions,
@@ -100,27 +98,6 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
     allColumns: tokens.some((_, index) => isColumnsStar(text, tokens, index)),
     sendsFtsCommand: sendsFtsCommand(text, tokens),
   };
-}
-
-/** PRAGMA [schema.]name [= value | (value)]. */
-function pragmaOf(text: string, tokens: readonly Token[]): PragmaShape {
-  const at = isOperator(text, tokens[1], ".") ? 2 : 0;
-  const next = tokens[at + 1];
-  const hasArgument = isOperator(text, next, "=") || isOperator(text, next, "(");
-  return {
-    name: anyName(text, tokens[at]),
-    hasArgument,
-    argument: argumentOf(text, tokens, at + 1),
-  };
-}
-
-/** The value of a pragma, if it is one token and the end of the statement. */
-function argumentOf(text: string, tokens: readonly Token[], at: number): string {
-  const [value, last] = [tokens[at + 1], tokens[at + 2]];
-  const end = isOperator(text, tokens[at], "(") ? 3 : 2;
-  if (value === undefined || tokens.length !== at + end) return "";
-  if (end === 3 && !isOperator(text, last, ")")) return "";
-  return anyName(text, value) || text.slice(value.start, value.end);
 }
 
 /** CREATE TEMP …, ANALYZE temp, or any name that begins with `temp.` */

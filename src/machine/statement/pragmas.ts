@@ -1,0 +1,227 @@
+/**
+ * Parses pragmas, looks them up in allow-lists, and generates their text.
+ *
+ * SQLite executes many pragmas while it compiles them, even if a syntax error follows. So it never sees a client's text of one.
+ */
+
+import { BalsaError, SqlError } from "../../sql/errors.ts";
+import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../sql/settings.ts";
+import { foldCase, isOperator, nameAt, type Token, unquote } from "../../sql/tokenizer.ts";
+
+/** `PRAGMA [schema.]name [= value | (value)]`. Names are in lower case. */
+export interface Pragma {
+  readonly schema: "main" | "temp" | null;
+  readonly name: string;
+  /** Without quotes, in its original case. */
+  readonly value: string | null;
+  /** `integrity_check(5)` limits the errors, `integrity_check('5')` names a table. */
+  readonly isNumber: boolean;
+}
+
+/** See StatementClass in statement-policy.ts. */
+export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
+
+/** Pragmas that return the same on all nodes, from the schema or the file. */
+const SHARED_PRAGMAS = new Set(
+  `application_id foreign_key_list foreign_keys index_info index_list index_xinfo recursive_triggers table_info table_xinfo
+  user_version`.split(/\s+/),
+);
+
+/** Pragmas that describe one node, or return rows in an order that depends on the connection. */
+const NODE_PRAGMAS = new Set(
+  `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill case_sensitive_like cell_size_check
+  checkpoint_fullfsync collation_list compile_options data_version database_list defer_foreign_keys encoding foreign_key_check
+  freelist_count fullfsync function_list hard_heap_limit ignore_check_constraints integrity_check journal_mode journal_size_limit
+  legacy_alter_table locking_mode max_page_count mmap_size module_list page_count page_size pragma_list query_only quick_check
+  read_uncommitted reverse_unordered_selects schema_version secure_delete soft_heap_limit synchronous table_list temp_store
+  threads trusted_schema wal_autocheckpoint writable_schema`.split(/\s+/),
+);
+
+/** Pragmas that read also with an argument. The others would change something. */
+const PRAGMAS_WITH_ARGUMENT = new Set(
+  `foreign_key_check foreign_key_list index_info index_list index_xinfo integrity_check quick_check table_info table_list
+  table_xinfo`.split(/\s+/),
+);
+
+/** Pragmas that write in the transaction: two fields of the file's header, and moved pages. */
+const REPLICATED_PRAGMAS = new Set(["application_id", "incremental_vacuum", "user_version"]);
+
+/**
+ * Pragmas that applications set when they open a file, with the values that are accepted and ignored: those that are in force
+ * anyway, or do not affect results. Null: any value.
+ */
+const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = {
+  busy_timeout: null,
+  cache_size: null,
+  journal_mode: ["wal"],
+  journal_size_limit: null,
+  locking_mode: ["normal"],
+  mmap_size: null,
+  optimize: null,
+  shrink_memory: null,
+  synchronous: null,
+  temp_store: null,
+  threads: null,
+  wal_autocheckpoint: null,
+  encoding: ["utf-8", "utf8"],
+  ...Object.fromEntries(
+    ["case_sensitive_like", "ignore_check_constraints", "legacy_alter_table", "query_only"].map(
+      (name) => [name, ["off", "0", "false", "no"]],
+    ),
+  ),
+};
+
+const OTHER_PRAGMAS = "docs/SQL.md lists the pragmas that read, and those that are replicated";
+const MADE_WITH =
+  "it is fixed when a file is created: create one with it, and start with balsa import";
+
+const PRAGMA_ADVICE: { readonly [name: string]: string } = {
+  journal_mode: "the journal is always a WAL",
+  wal_checkpoint: "checkpoints are automatic",
+  auto_vacuum: "it is chosen when a database is created: balsa serve --auto-vacuum",
+  case_sensitive_like:
+    "indexes and CHECKs that use LIKE would no longer match their rows; use GLOB, or COLLATE in the schema",
+  page_size: MADE_WITH,
+  encoding: MADE_WITH,
+  query_only: "reads are always read-only",
+  locking_mode: "reads and writes do not block each other",
+  ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
+  writable_schema: "change the schema with ALTER TABLE, or create a new table and copy the rows",
+  legacy_alter_table: "ALTER TABLE works as in current SQLite",
+  analysis_limit: "ANALYZE reads whole indexes; name a table or an index to limit its work",
+};
+
+/** Parses the tokens after the word PRAGMA. @throws SqlError for a syntax error, in SQLite's words */
+export function parsePragma(text: string, tokens: readonly Token[]): Pragma {
+  let at = 0;
+  const fail = (): never => {
+    const token = tokens[at];
+    const near = token && `near "${text.slice(token.start, token.end)}": syntax error`;
+    throw new SqlError("SQLITE_ERROR", near ?? "incomplete input");
+  };
+  const accept = (...operators: string[]): boolean => {
+    const isFound = operators.some((operator) => isOperator(text, tokens[at], operator));
+    if (isFound) at += 1;
+    return isFound;
+  };
+  const readName = (): string => {
+    if (nameAt(text, tokens[at]) === null) fail();
+    return unquote(text, tokens[at++] as Token);
+  };
+  const readValue = (): string => {
+    if (nameAt(text, tokens[at]) !== null) return readName();
+    const sign = accept("-") ? "-" : "";
+    if (sign === "") accept("+");
+    const token = tokens[at];
+    if (token?.kind !== "number" || unquote(text, token).includes("_")) return fail();
+    at += 1;
+    return sign + unquote(text, token);
+  };
+  const first = foldCase(readName());
+  const [schema, name] = accept(".") ? [first, foldCase(readName())] : [null, first];
+  let value: string | null = null;
+  if (accept("=", "==")) value = readValue();
+  else if (accept("(")) {
+    value = readValue();
+    if (!accept(")")) fail();
+  }
+  if (at < tokens.length) fail();
+  if (schema !== null && schema !== "main" && schema !== "temp") {
+    throw new SqlError("SQLITE_ERROR", `unknown database ${schema}`);
+  }
+  return { schema, name, value, isNumber: tokens.some(({ kind }) => kind === "number") };
+}
+
+/** @throws BalsaError REFUSED, with an alternative, unless an allow-list has the pragma */
+export function classifyPragma(pragma: Pragma): PragmaClass {
+  const { schema, name, value } = pragma;
+  // The schema `temp` belongs to one connection.
+  const isMain = schema === null || schema === "main";
+  if ((isSwitch(name) || name === "defer_foreign_keys") && value !== null) {
+    settingOf(pragma);
+    return "switch";
+  }
+  if (isReadable(name) && (value === null || PRAGMAS_WITH_ARGUMENT.has(name))) {
+    return isMain && SHARED_PRAGMAS.has(name) ? "readonly" : "inspection";
+  }
+  if (isMain && REPLICATED_PRAGMAS.has(name)) return "replicated";
+  if (isIgnored(pragma)) return "ignored";
+  const advice = Object.hasOwn(PRAGMA_ADVICE, name) ? PRAGMA_ADVICE[name] : OTHER_PRAGMAS;
+  const why = "it would change one node only, or one of its connections";
+  throw new BalsaError("REFUSED", `PRAGMA ${name} is not allowed: ${why}; ${advice}`);
+}
+
+function isReadable(name: string): boolean {
+  return SHARED_PRAGMAS.has(name) || NODE_PRAGMAS.has(name);
+}
+
+function isIgnored({ name, value }: Pragma): boolean {
+  if (!Object.hasOwn(ACCEPTED_PRAGMAS, name)) return false;
+  const values = ACCEPTED_PRAGMAS[name];
+  return values === null || values?.includes(foldCase(value ?? "")) === true;
+}
+
+/**
+ * The text that SQLite compiles for a pragma. It has a value only where that selects what is read, or is replicated.
+ *
+ * @throws BalsaError REFUSED as `classifyPragma`
+ */
+export function pragmaText(pragma: Pragma): string {
+  const { schema, name, value, isNumber } = pragma;
+  const found = classifyPragma(pragma);
+  // Otherwise it writes statistics if SQLite thinks that they are too old.
+  if (name === "optimize") return "PRAGMA optimize(0)";
+  const target = `PRAGMA ${schema === null ? "" : `${schema}.`}${name}`;
+  if (value === null || found === "ignored" || found === "switch") return target;
+  return `${target}(${isNumber ? value : `'${value.replaceAll("'", "''")}'`})`;
+}
+
+/** As `pragmaText`, but the cluster's settings are read from the file, because a reader's connection does not have them. */
+export function readerPragmaText(pragma: Pragma): string {
+  const { name } = pragma;
+  if (!isSwitch(name)) return pragmaText(pragma);
+  const field = SWITCHES[name];
+  const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
+  return `SELECT coalesce(settings ->> '${field}', ${otherwise}) AS ${name} FROM main.balsa_meta`;
+}
+
+const TABLE_PREFIX = "pragma_";
+
+/** A table such as `pragma_table_info` executes its pragma. @throws BalsaError REFUSED unless that pragma only reads */
+export function checkPragmaTable(name: string): void {
+  if (!name.startsWith(TABLE_PREFIX)) return;
+  const pragma = name.slice(TABLE_PREFIX.length);
+  if (isSwitch(pragma)) {
+    const advice = `use PRAGMA ${pragma} for that of the cluster`;
+    throw new BalsaError("REFUSED", `${name} would show the setting of one connection; ${advice}`);
+  }
+  if (!isReadable(pragma))
+    throw new BalsaError("REFUSED", `${name} is not allowed: ${OTHER_PRAGMAS}`);
+}
+
+/** Whether a name is that of a table such as `pragma_database_list`, whose rows may differ between nodes. */
+export function isNodePragmaTable(name: string): boolean {
+  if (!name.startsWith(TABLE_PREFIX)) return false;
+  const pragma = name.slice(TABLE_PREFIX.length);
+  return !SHARED_PRAGMAS.has(pragma) || !PRAGMAS_WITH_ARGUMENT.has(pragma);
+}
+
+const SWITCH_VALUES: { readonly [word: string]: "on" | "off" } = {
+  on: "on",
+  yes: "on",
+  true: "on",
+  "1": "on",
+  off: "off",
+  no: "off",
+  false: "off",
+  "0": "off",
+};
+
+/** The setting of a pragma of class `switch`. @throws BalsaError REFUSED unless its value is ON or OFF */
+export function settingOf({ name, value: given }: Pragma): Setting {
+  const word = foldCase(given ?? "");
+  const value = Object.hasOwn(SWITCH_VALUES, word) ? SWITCH_VALUES[word] : undefined;
+  if (value !== undefined) return { name, value };
+  const message = `PRAGMA ${name} accepts only ON and OFF: SQLite would treat any other word as OFF`;
+  throw new BalsaError("REFUSED", message);
+}
