@@ -6,7 +6,7 @@
 
 import { type Control, controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
-import type { StatementResult } from "../sql/result.ts";
+import { emptyResult, type StatementResult } from "../sql/result.ts";
 import type { Statement as StatementInput } from "../sql/statement.ts";
 import type { Args, Row, Value } from "../sql/value.ts";
 import type { Database } from "./database.ts";
@@ -15,7 +15,6 @@ import { routeOf } from "./sql-text.ts";
 import { HeldTransaction } from "./transaction/held-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 
-const NOTHING: StatementResult<never> = { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
 const KEYS_OFF = { sql: "PRAGMA foreign_keys = OFF" };
 
 /** Query builders have the type `unknown` for their values. */
@@ -40,8 +39,8 @@ export class SqlConnection {
   #open: HeldTransaction | null = null;
   /** It was begun with IMMEDIATE, but has not executed anything: no node has it open. */
   #isUnopened = false;
-  /** No transaction is open, but query builders then send ROLLBACK. */
-  #hasCommitFailed = false;
+  /** Why the last COMMIT failed. As in SQLite, its transaction then lasts until ROLLBACK, but it executes nothing more. */
+  #commitFailure: { readonly error: unknown } | null = null;
   /** For the transactions that begin from now on. */
   #foreignKeys: boolean;
 
@@ -62,7 +61,7 @@ export class SqlConnection {
   }
 
   get isInTransaction(): boolean {
-    return this.#open !== null;
+    return this.#open !== null || this.#commitFailure !== null;
   }
 
   /** Calls a function. In a transaction, a write through `db` in it is refused, because it would wait forever. */
@@ -99,7 +98,7 @@ export class SqlConnection {
     const control = this.#control(controlOf(sql));
     if (control !== null) {
       await control;
-      return NOTHING;
+      return emptyResult();
     }
     const run = (on: Database | Transaction) => {
       const statement = on.prepare(sql);
@@ -115,7 +114,7 @@ export class SqlConnection {
     if (this.#foreignKeys || routeOf(sql) === "read") {
       return (await run(this.#db)) as StatementResult<R>;
     }
-    const [result = NOTHING] = await this.#batch<R>([{ sql, args }], raw);
+    const [result = emptyResult<R>()] = await this.#batch<R>([{ sql, args }], raw);
     return result;
   }
 
@@ -129,6 +128,7 @@ export class SqlConnection {
     statements: readonly StatementInput[],
     raw: boolean,
   ): Promise<StatementResult<R>[]> {
+    this.#transaction();
     const before = this.#foreignKeys ? [] : [KEYS_OFF];
     try {
       const results: object[] = await this.#db.with({ raw }).batch([...before, ...statements]);
@@ -151,9 +151,15 @@ export class SqlConnection {
 
   /** The open transaction, if there is one. @throws BalsaError TRANSACTION_ABORTED if no statement may follow */
   #transaction(): HeldTransaction | null {
+    if (this.#commitFailure !== null) throw this.#afterFailedCommit();
     if (!this.#isOver) return this.#open;
     const message = "the transaction has ended: await each statement in it";
     throw new BalsaError("TRANSACTION_ABORTED", message);
+  }
+
+  #afterFailedCommit(): BalsaError {
+    const message = "the COMMIT of this transaction has failed: send ROLLBACK";
+    return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
   /**
@@ -187,6 +193,7 @@ export class SqlConnection {
 
   async #begin({ isReadOnly, isImmediate }: Extract<Control, { kind: "begin" }>): Promise<void> {
     if (this.#open !== null) throw refused("cannot start a transaction within a transaction");
+    this.#commitFailure = null;
     // The statements cannot be repeated, so the transaction must not run again.
     const options = { ...this.#options, foreignKeys: this.#foreignKeys, retries: 0 };
     if (isReadOnly) options.readOnly = true;
@@ -201,19 +208,26 @@ export class SqlConnection {
   }
 
   async #finish(isCommit: boolean): Promise<void> {
-    const [open, hasFailed] = [this.#open, this.#hasCommitFailed];
+    const [open, failed] = [this.#open, this.#commitFailure];
     this.#open = null;
     this.#isUnopened = false;
     this.#isOver ||= this.#isForOneTransaction;
-    this.#hasCommitFailed = false;
+    if (failed !== null) {
+      if (isCommit) throw failed.error;
+      this.#commitFailure = null;
+      // A ROLLBACK that succeeds promises that the transaction has no effect.
+      if (failed.error instanceof BalsaError && failed.error.outcome !== "not-applied")
+        throw failed.error;
+      return;
+    }
     if (open === null) {
-      if (hasFailed && !isCommit) return;
       throw refused(`cannot ${isCommit ? "commit" : "rollback"} - no transaction is active`);
     }
     if (!isCommit) return open.rollback();
-    this.#hasCommitFailed = true;
-    await open.commit();
-    this.#hasCommitFailed = false;
+    await open.commit().catch((error: unknown) => {
+      this.#commitFailure = { error };
+      throw error;
+    });
   }
 }
 

@@ -69,7 +69,8 @@ function topLevelTokens(sql: string): readonly string[] {
       if (tokens.length > 0) break;
     } else if (kind === "word") tokens.push(sql.slice(start, end).toUpperCase());
     else if (kind === "quoted" || kind === "string") tokens.push('""');
-    else if (sign === "," || sign === "=") tokens.push(sign);
+    else if (sign === ",") tokens.push(sign);
+    else if (sign === "=" || sign === "==") tokens.push("=");
   }
   return tokens;
 }

@@ -227,7 +227,9 @@ export class SqlStream {
 
   async #readAll(statements: readonly { sql: string; args: Args }[]): Promise<Result[]> {
     const [only] = statements;
-    if (statements.length === 1 && only !== undefined) return [await this.#query(only)];
+    // A write must reach the read-only transaction, which refuses it.
+    const isOneRead = statements.length === 1 && only !== undefined && routeOf(only.sql) === "read";
+    if (isOneRead) return [await this.#query(only)];
     const { db } = this.#parts;
     const results = await db.transaction((tx) => tx.batch(statements), { readOnly: true });
     return results as object as Result[];

@@ -24,3 +24,8 @@ export interface StatementResult<R extends object = Row> {
 export interface ExecResult extends RunResult {
   readonly results: readonly StatementResult[];
 }
+
+/** The result of a statement that returns and changes nothing. A new object each time, because callers may modify it. */
+export function emptyResult<R extends object>(): StatementResult<R> {
+  return { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
+}

@@ -9,8 +9,6 @@ import { toInteger } from "../../wire/value-codec.ts";
 export class Rowids {
   #values: readonly Rowid[] = [];
   #isRead = false;
-  #watched: readonly StatementResult[] = [];
-  #integers: IntegerMode = "auto";
 
   /** For the next replay: those that must stay the same. */
   get fixed(): readonly Rowid[] {
@@ -24,22 +22,13 @@ export class Rowids {
     return true;
   }
 
-  /** These values are final: the results become plain objects. */
+  /** These values are final. */
   commit(values: readonly Rowid[]): void {
     this.#values = values;
-    for (const [at, result] of this.#watched.entries()) {
-      const rowid = values[at] ?? 0;
-      // The function has committed: it must not fail because of a rowid that is too large for its type of integers.
-      if (typeof rowid === "bigint" && this.#integers === "number") continue;
-      const value = toInteger(rowid, this.#integers);
-      Object.defineProperty(result, "lastInsertRowid", { value, writable: true });
-    }
   }
 
-  /** Replaces `lastInsertRowid` of each result by a property that notes when it is read. */
+  /** Replaces `lastInsertRowid` of each result by a getter that notes when it is read. Call it before the caller has them. */
   watch(results: readonly StatementResult[], integers: IntegerMode): void {
-    this.#watched = results;
-    this.#integers = integers;
     for (const [at, result] of results.entries()) {
       const get = (): number | bigint => {
         this.#isRead = true;

@@ -43,12 +43,11 @@ export class TransactionStatement<R extends object = Row> {
   /** Executes it and returns its changes. `index` is 0, because nothing is in the log before the commit. */
   run(...args: Given): Promise<RunResult> {
     return this.#calls.track(async () => {
-      const result: Partial<StatementResult> & { index?: number } = await this.#result(args);
-      // The same object, because an optimistic transaction notes whether the function reads its rowid.
-      Reflect.deleteProperty(result, "columns");
-      Reflect.deleteProperty(result, "rows");
-      result.index = 0;
-      return result as RunResult;
+      const result = await this.#result(args);
+      // Copied without reading it, because an optimistic transaction notes whether the function reads its rowid.
+      const rowid = Object.getOwnPropertyDescriptor(result, "lastInsertRowid") ?? {};
+      const copy = { changes: result.changes, lastInsertRowid: 0, index: 0 };
+      return Object.defineProperty(copy, "lastInsertRowid", rowid);
     });
   }
 

@@ -1,7 +1,7 @@
 /** An interactive transaction, as the function given to `db.transaction` uses it. Each call is a step, in order. */
 
 import { BalsaError } from "../../sql/errors.ts";
-import type { ExecResult, StatementResult } from "../../sql/result.ts";
+import { type ExecResult, emptyResult, type StatementResult } from "../../sql/result.ts";
 import type { Statement as StatementInput } from "../../sql/statement.ts";
 import type { Row } from "../../sql/value.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
@@ -19,7 +19,6 @@ import { TransactionStatement } from "./transaction-statement.ts";
 import type { StepResponse, TransactionSteps } from "./transaction-steps.ts";
 
 const NO_BATCH = new Uint8Array(0);
-const NO_RESULT: StatementResult = { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
 
 /** What all transactions nested in one share. */
 export interface Shared<S extends TransactionSteps = TransactionSteps> {
@@ -72,7 +71,7 @@ export class Transaction {
     const { client, options } = this.#shared;
     if (savepoint !== null) {
       await savepoint;
-      return toExecResult([NO_RESULT], 0, options.call);
+      return toExecResult([emptyResult()], 0, options.call);
     }
     return toExecResult(await this.#run(encodeScript(sql, client.requestLimits)), 0, options.call);
   }
@@ -148,7 +147,7 @@ export class Transaction {
     const savepoint = this.#savepoints.run(statement.sql);
     if (savepoint !== null) {
       await savepoint;
-      return NO_RESULT;
+      return emptyResult();
     }
     const batch = encodeBatch([statement], this.#shared.client.requestLimits);
     const [result] = await this.#run(batch, raw);
