@@ -7,7 +7,7 @@
 import type { Dirent } from "node:fs";
 import { mkdir, open, readdir, readFile, rename, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { syncPath, writeFully } from "../std/files.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPath, writeFully } from "../std/files.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
 /** Begins the names of files that are being written. */
@@ -34,7 +34,7 @@ export class DirectoryStore implements ObjectStore {
     this.#partials += 1;
     const partial = join(folder, `${PARTIAL}${process.pid}-${this.#partials}-${Date.now()}`);
     try {
-      const file = await open(partial, "wx");
+      const file = await open(partial, "wx", PRIVATE_FILE);
       try {
         await writeFully(file, content, 0);
         await file.sync();
@@ -51,7 +51,7 @@ export class DirectoryStore implements ObjectStore {
 
   /** Durable, like what is put into it. */
   async #makeFolder(folder: string): Promise<void> {
-    const first = await mkdir(folder, { recursive: true });
+    const first = await mkdir(folder, { recursive: true, mode: PRIVATE_DIRECTORY });
     if (first === undefined) return;
     for (let made = folder; made.length >= first.length; made = dirname(made)) {
       await syncPath(dirname(made));

@@ -4,6 +4,7 @@
  */
 
 import { readFileSync, writeFileSync } from "node:fs";
+import { PRIVATE_FILE } from "../std/files.ts";
 
 export class KnownArchives {
   readonly path: string;
@@ -21,7 +22,7 @@ export class KnownArchives {
   add(archive: string): void {
     if (this.#known.has(archive)) return;
     this.#known.add(archive);
-    writeFileSync(this.path, `${JSON.stringify([...this.#known])}\n`);
+    writeFileSync(this.path, `${JSON.stringify([...this.#known])}\n`, { mode: PRIVATE_FILE });
   }
 }
 

@@ -97,7 +97,7 @@ async function restoreMoment(
       replayed: () => new Promise<void>((done) => setImmediate(done)),
     };
     const restored = await restoreDatabase(archive, { plan, target, path, extensions, events });
-    makePlain(path, null, extensions);
+    makePlain(path, extensions);
     return { path, index: restored.index, writtenAt: new Date(restored.timeMs), close };
   } catch (error) {
     await close();

@@ -13,7 +13,7 @@ import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
 import type { KnownExtension } from "../sql/extension.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
-import { writeFully } from "../std/files.ts";
+import { PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { readLogTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
 import type { BaseManifest } from "./base-copy.ts";
@@ -211,7 +211,7 @@ export async function restoreDatabase(
   { plan, target, path, extensions, events }: RestoreOptions,
 ): Promise<Restored> {
   demandExtensions(plan.base, extensions);
-  const file = await open(path, "wx");
+  const file = await open(path, "wx", PRIVATE_FILE);
   try {
     await archive.readBase(plan.base, async (piece, at) => {
       await writeFully(file, piece, at);

@@ -2,6 +2,7 @@
 
 import * as fs from "node:fs";
 import { dirname, resolve } from "node:path";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "../std/files.ts";
 import { Histogram } from "../std/metrics.ts";
 import type { Disk, DiskCallback, DiskFile } from "./disk.ts";
 import { LogOpenError } from "./errors.ts";
@@ -44,7 +45,7 @@ export class NodeDisk implements Disk {
   }
 
   createNow(path: string): DiskFile {
-    return new NodeFile(path, fs.openSync(path, "w+"), false, this.syncs);
+    return new NodeFile(path, fs.openSync(path, "w+", PRIVATE_FILE), false, this.syncs);
   }
 
   openNow(path: string): DiskFile {
@@ -69,7 +70,7 @@ export class NodeDisk implements Disk {
   }
 
   create(path: string, done: (error: Error | null, file: DiskFile | null) => void): void {
-    fs.open(path, "w+", (error, fd) => {
+    fs.open(path, "w+", PRIVATE_FILE, (error, fd) => {
       if (error === null) done(null, new NodeFile(path, fd, false, this.syncs));
       else done(error, null);
     });
@@ -128,14 +129,14 @@ export function makeDirectoryDurably(directory: string): void {
 /** Not mkdirSync with `recursive`: that never returns if a parent fails with ENOENT, as in /proc. */
 function makeWithParents(directory: string): void {
   try {
-    fs.mkdirSync(directory);
+    fs.mkdirSync(directory, PRIVATE_DIRECTORY);
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     if (code === "EEXIST" && fs.statSync(directory).isDirectory()) return;
     const parent = dirname(directory);
     if (code !== "ENOENT" || parent === directory) throw error;
     makeWithParents(parent);
-    fs.mkdirSync(directory);
+    fs.mkdirSync(directory, PRIVATE_DIRECTORY);
   }
 }
 

@@ -9,6 +9,7 @@ import { constants, existsSync, mkdirSync, readdirSync, renameSync } from "node:
 import { copyFile, mkdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
 import type { Identity, Log } from "../ports/log.ts";
+import { PRIVATE_DIRECTORY } from "../std/files.ts";
 import { loadIdentity } from "./identity-store.ts";
 import { NodeDisk } from "./node-disk.ts";
 
@@ -46,7 +47,7 @@ export function setLoneDatabaseAside(dataDir: string): string | null {
   // After a crash between moving the log and the database, `rememberCluster` continues.
   if (newest > 0 && !existsSync(join(dataDir, `log.damaged-${newest}`, "main.db"))) return null;
   const to = join(dataDir, `log.damaged-${newest + 1}`);
-  mkdirSync(to);
+  mkdirSync(to, PRIVATE_DIRECTORY);
   new NodeDisk().syncDirectoryNow(dataDir);
   return to;
 }
@@ -90,7 +91,7 @@ async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
 /** Keeps a copy, so that a snapshot fetch transfers only the pages that differ. */
 async function copyForComparison(database: string, snapshots: string): Promise<void> {
   const incoming = join(snapshots, "incoming.db");
-  await mkdir(snapshots, { recursive: true });
+  await mkdir(snapshots, { recursive: true, mode: PRIVATE_DIRECTORY });
   await rm(join(snapshots, "incoming.json"), { force: true });
   await rm(incoming, { force: true });
   try {

@@ -13,6 +13,8 @@ import { StateMachine } from "./state-machine/state-machine.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
 import { runWriter } from "./writer/writer-main.ts";
 
+// SQLite takes the mode of a new database, and of its temporary files, from here.
+process.umask(0o077);
 const given = awaitRole();
 const path = join(given.dir, "main.db");
 switch (given.role) {

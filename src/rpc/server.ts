@@ -63,6 +63,8 @@ export interface ServerOptions {
   readonly logger: Logger;
   /** Another protocol over HTTP/1; absent: none. */
   readonly http?: HttpHandler;
+  /** Names that HTTP requests without TLS may have as their Host, besides IP addresses and localhost. */
+  readonly allowedHosts?: readonly string[];
   /** For connections that it accepts, unless `listen` is a listener, and for writes that are forwarded to the leader. */
   readonly tls?: NodeTls | null;
   readonly limits?: Partial<Limits>;
@@ -110,8 +112,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   dropResetStreams(grpc);
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
-  const { http: handler = null } = options;
-  const http = new HttpService({ node, monitor, access, logger, handler });
+  const { http: handler = null, allowedHosts = [] } = options;
+  const http = new HttpService({ node, monitor, access, logger, handler, allowedHosts });
   listener.open({
     http2: (socket) => {
       clients.add(socket);

@@ -33,11 +33,19 @@ const CLOSE_MS_MAX = 12_000;
  */
 export async function openNode(options: EmbeddedNodeOptions): Promise<EmbeddedNode> {
   checkEmbeddedOptions(options);
-  const { listen, advertise, tls, insecure = false, logLevel = "warn", ...others } = options;
+  const {
+    listen,
+    advertise,
+    tls,
+    insecure = false,
+    allowedHosts,
+    logLevel = "warn",
+    ...others
+  } = options;
   const { archiveCredentials, ...rest } = others;
   const peers = peersOf(options.peers);
   const listed = peers.get(options.id);
-  const network = checkNetwork({ listen, advertise, listed, tls, insecure });
+  const network = checkNetwork({ listen, advertise, listed, tls, insecure, allowedHosts });
   const extensions = readExtensions(options.extensions ?? []);
   const data: ThreadData = {
     options: { ...rest, peers, extensions },

@@ -18,6 +18,8 @@ export interface EmbeddedNodeOptions
   readonly tls?: Required<TlsOptions>;
   /** Allows connections without encryption, also from other machines. Default false, but without `tls` on the loopback. */
   readonly insecure?: boolean;
+  /** More names by which HTTP clients without TLS may address it; `.example.com` allows subdomains. Default none. */
+  readonly allowedHosts?: readonly string[];
   /** HOST:PORT of each founding member by id, this node included; not needed with `join`. */
   readonly peers?: ReadonlyMap<number, string> | { readonly [id: number]: string };
   /** SQLite extensions, the same on all nodes; also loaded into this process, for `local`. Default none. */
@@ -36,6 +38,7 @@ const KINDS: { readonly [name in keyof Required<EmbeddedNodeOptions>]: Kind } = 
   advertise: "string",
   tls: "object",
   insecure: "boolean",
+  allowedHosts: "list",
   peers: "object",
   join: "boolean",
   heartbeatMs: "number",
@@ -89,6 +92,9 @@ export function checkEmbeddedOptions(options: EmbeddedNodeOptions): void {
   ];
   const bad = addresses.find((address) => typeof address !== "string");
   if (bad !== undefined) throw wrong("peers", "must give HOST:PORT for each id", bad);
+  if (options.allowedHosts?.some((name) => typeof name !== "string")) {
+    throw wrong("allowedHosts", "must be a list of strings", undefined);
+  }
   for (const extension of extensions) {
     if (typeof (extension as Partial<ExtensionOptions> | null)?.path === "string") continue;
     throw wrong("extensions", "must be a list of { path }", extension);

@@ -5,6 +5,7 @@ import { closeSync, openSync, readFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
+import { PRIVATE_FILE } from "../std/files.ts";
 
 /** The built command, also when this file runs from source. */
 const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
@@ -80,7 +81,7 @@ export class NodeProcess {
   start(more: readonly string[] = []): void {
     if (this.#child !== null) return;
     const { log, env } = this.options;
-    const output = typeof log === "string" ? openSync(log, "a") : "pipe";
+    const output = typeof log === "string" ? openSync(log, "a", PRIVATE_FILE) : "pipe";
     const child = spawn(
       process.execPath,
       // With --until-eof the node stops at the end of its standard input, also if the parent is killed.

@@ -28,6 +28,8 @@ export interface Network {
   readonly tls?: TlsOptions;
   /** Connections without TLS are accepted, also from other machines. */
   readonly insecure: boolean;
+  /** Names by which HTTP clients without TLS may address it. */
+  readonly allowedHosts: readonly string[];
 }
 
 export interface NetworkOptions {
@@ -38,6 +40,8 @@ export interface NetworkOptions {
   /** HOST:PORT of this node in its list of peers. */
   readonly listed?: string | undefined;
   readonly tls?: TlsOptions | undefined;
+  /** Besides the names in the three addresses above. */
+  readonly allowedHosts?: readonly string[] | undefined;
   readonly insecure: boolean;
 }
 
@@ -64,7 +68,9 @@ export function checkNetwork(options: NetworkOptions): Network {
     const message = `no other node can connect to ${text}: set --advertise to the address at which others reach this node`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
-  return { listen, advertise, insecure, ...(tls === undefined ? {} : { tls }) };
+  const listed = options.listed === undefined ? [] : [parseAddress(options.listed).host];
+  const allowedHosts = [listen.host, advertise.host, ...listed, ...(options.allowedHosts ?? [])];
+  return { listen, advertise, insecure, allowedHosts, ...(tls === undefined ? {} : { tls }) };
 }
 
 /** An address to listen on, but not to connect to. */
@@ -75,7 +81,7 @@ function isWildcard({ host }: Address): boolean {
 /** @throws BalsaError if the port cannot be had, an option is bad, or the directory cannot be used. */
 export async function serveNode(
   options: Omit<ArchivingNodeOptions, "advertise">,
-  { listen, advertise, tls: files, insecure }: Network,
+  { listen, advertise, tls: files, insecure, allowedHosts }: Network,
   logger: Logger,
 ): Promise<ServedNode> {
   const { id, peers, extensions = [] } = options;
@@ -112,6 +118,7 @@ export async function serveNode(
   const http = new LibsqlThread({ endpoints, ...(files === undefined ? {} : { tls: files }) });
   const server = await startServer({
     http,
+    allowedHosts,
     archiver: node.archiver,
     listen: listener,
     node,

@@ -1,7 +1,17 @@
-/** Complete writes, syncing of files and directories, and their removal. */
+/** Private files, complete writes, syncing of files and directories, and their removal. */
 
 import { closeSync, fsyncSync, openSync, rmSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
+
+/** Modes of everything that holds data: only its owner may read it. */
+export const PRIVATE_FILE = 0o600;
+export const PRIVATE_DIRECTORY = 0o700;
+
+/** Replaces a file by an empty, private one. SQLite would create it readable by all, but keeps the mode that it finds. */
+export function createPrivateFile(path: string): void {
+  rmSync(path, { force: true });
+  closeSync(openSync(path, "wx", PRIVATE_FILE));
+}
 
 /** Writes all bytes at a position; a single call of `write` may write fewer. */
 export async function writeFully(file: FileHandle, bytes: Uint8Array, at: number): Promise<void> {

@@ -98,24 +98,24 @@ describe("an extension that is declared deterministic", () => {
 
   test("snapshots, digests and exports load the extensions", async () => {
     const made = leader();
-    const [copy, plain] = [join(dir, "copy.db"), join(dir, "plain.db")];
+    const copy = join(dir, "copy.db");
     const at = await copyDatabase(made.path, copy);
     const manifest = describeCopy(at, copy, join(dir, "hashes"));
     expect(() => checkSnapshot(copy, manifest, [declared])).not.toThrow();
-    makePlain(copy, plain, [declared]);
+    makePlain(copy, [declared]);
     // Statistics of Balsa's own tables go with these.
     const tables = (path: string) =>
       readFileContent(path, [declared]).tables.filter(({ name }) => !name.startsWith("sqlite_"));
-    expect(tables(plain)).toHaveLength(2);
-    expect(tables(plain)).toStrictEqual(tables(made.path));
-    expect(() => makePlain(plain, join(dir, "no.db"))).toThrow(/backwards|times.*--extension/s);
+    expect(tables(copy)).toHaveLength(2);
+    expect(tables(copy)).toStrictEqual(tables(made.path));
+    expect(() => makePlain(copy)).toThrow(/backwards|times.*--extension/s);
   });
 
   test("a file that needs an extension is imported only with it", async () => {
     const made = leader();
     const [file, copy] = [join(dir, "file.db"), join(dir, "import.db")];
     await copyDatabase(made.path, file);
-    makePlain(file, null, [declared]);
+    makePlain(file, [declared]);
     copyFileSync(file, copy);
     expect(() => checkSeed(file, copy, [declared])).not.toThrow();
     expect(() => checkSeed(file, copy)).toThrow(/cannot be imported.*(times|backwards)/);

@@ -180,6 +180,6 @@ test.each([
   leader.exec(schema);
   leader.commit();
   leader.core.close();
-  makePlain(leader.path, null);
+  makePlain(leader.path);
   expect(() => checkSeed(leader.path, leader.path)).not.toThrow();
 });

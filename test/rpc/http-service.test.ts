@@ -52,6 +52,22 @@ function fetchText(
   });
 }
 
+test("a request without TLS is refused if its Host is not a name of the node", async () => {
+  const { address } = await serve(new FakeNode(), { allowedHosts: ["DB-1", ".svc.local"] });
+  const statusFor = async (host: string, path = "/metrics", method = "GET") =>
+    (await fetchText(address, path, { method, headers: { host } })).status;
+  const own = ["127.0.0.1:1", "[::1]:1", "10.1.2.3", "LOCALHOST:80", "db-1.:1", "a.b.svc.local"];
+  for (const host of own) expect(await statusFor(host), host).toBe(200);
+  const foreign = [
+    "page.example",
+    "127.0.0.1.page.example",
+    "localhost.page.example:1",
+    "xsvc.local",
+  ];
+  for (const host of foreign) expect(await statusFor(host), host).toBe(403);
+  expect(await statusFor("page.example", "/v2/pipeline", "POST")).toBe(403);
+});
+
 describe("health checks", () => {
   test("/livez passes whatever the state of the node", async () => {
     const node = new FakeNode();
@@ -132,7 +148,7 @@ describe("over TLS", () => {
     expect((await dialTls("h2")).alpnProtocol).toBe("h2");
     const socket = await dialTls("h2", "http/1.1");
     expect(socket.alpnProtocol).toBe("http/1.1");
-    socket.write("GET /livez HTTP/1.1\r\nHost: a\r\n\r\n");
+    socket.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n");
     expect((await readAll(socket)).toString()).toMatch(/^HTTP\/1.1 200 /);
   });
 });
@@ -221,7 +237,7 @@ describe("another protocol", () => {
     const latin1 = Buffer.from("ação", "latin1");
     expect(await post(address, latin1)).toMatchObject({ status: 400, text: "INVALID_ARGUMENT" });
     const socket = await dial(address);
-    const head = "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\n";
+    const head = "POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
     socket.write(`${head}Content-Length: 20000000\r\n\r\n`);
     socket.write(Buffer.alloc(12 * 1024 * 1024 + 1));
     const [answer] = await once(socket, "data");
@@ -242,7 +258,7 @@ describe("another protocol", () => {
 
   test("clients that do not read their answers are cut off before these use much memory", async () => {
     const { address, connections } = await serve(new FakeNode(), { http: new EchoHandler() });
-    const head = "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\n";
+    const head = "POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
     const body = Buffer.alloc(12 * 1024 * 1024);
     for (let count = 0; count < 20; count += 1) {
       const socket = await dial(address);
@@ -320,7 +336,7 @@ describe("other requests", () => {
   test("a request whose head is too large is refused", async () => {
     const { address } = await serve(new FakeNode());
     const socket = await dial(address);
-    socket.write(`GET /livez HTTP/1.1\r\nHost: a\r\nX: ${"x".repeat(9_000)}\r\n\r\n`);
+    socket.write(`GET /livez HTTP/1.1\r\nHost: localhost\r\nX: ${"x".repeat(9_000)}\r\n\r\n`);
     expect((await readAll(socket)).toString()).toMatch(/^HTTP\/1.1 431 /);
   });
 

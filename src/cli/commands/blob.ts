@@ -6,6 +6,7 @@ import { resolve } from "node:path";
 import { pipeline } from "node:stream/promises";
 import type { Command } from "commander";
 import type { BlobInfo } from "../../client/index.ts";
+import { PRIVATE_FILE } from "../../std/files.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { checkTarget } from "../files.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
@@ -72,7 +73,7 @@ async function getBlob(
       async (signal) => {
         const bytes = db.blob.createReadStream(name);
         if (path === null) return pipeline(bytes, process.stdout, { signal, end: false });
-        await pipeline(bytes, createWriteStream(part), { signal });
+        await pipeline(bytes, createWriteStream(part, { mode: PRIVATE_FILE }), { signal });
         await rename(part, path);
       },
       async () => {

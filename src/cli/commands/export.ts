@@ -12,7 +12,7 @@ import type { EndpointStatus } from "../../client/index.ts";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import { copyStopped, makePlain } from "../../machine/import-export/export-database.ts";
 import type { ExtensionOptions } from "../../sql/extension.ts";
-import { writeFully } from "../../std/files.ts";
+import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
   type ConnectionOptions,
   connectionOptions,
@@ -31,7 +31,6 @@ interface ExportOptions extends ConnectionOptions {
   readonly node?: number;
   readonly stale?: boolean;
   readonly extension?: readonly ExtensionOptions[];
-  readonly compact?: boolean;
   readonly force?: boolean;
   readonly json?: boolean;
 }
@@ -51,7 +50,6 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "copy the database into a plain SQLite file, as of one log index, while the cluster serves",
     )
     .argument("<file>", "file to create")
-    .option("--compact", "remove free pages (VACUUM INTO)")
     .option("--force", "replace an existing file");
   connectionOptions(command, "without data from the node", 600_000);
   command
@@ -79,21 +77,20 @@ export async function exportFile(
   checkTarget(path, options.force === true);
   const extensions = readExtensions(options.extension ?? []);
   const part = `${path}.${process.pid}.part`;
-  const compacted = options.compact === true ? `${part}.compact` : null;
   const copy = await withInterrupt(
     async (signal) => {
       const taken = await takeCopy(options, part, output, signal);
-      output.err(compacted === null ? "checking the copy\n" : "checking and compacting the copy\n");
-      makePlain(part, compacted, extensions);
+      output.err("checking and compacting the copy\n");
+      makePlain(part, extensions);
       await checkInterrupt(signal);
       if (options.force === true) await removeLeftovers(path);
       else checkTarget(path, false);
-      await renameDurably(compacted ?? part, path);
+      await renameDurably(part, path);
       return taken;
     },
-    () => removeParts(part),
+    () => removeDatabase(part),
   );
-  await removeParts(part);
+  await removeDatabase(part);
   const { index, from } = copy;
   const bytes = statSync(path).size;
   if (options.json === true) output.out(`${JSON.stringify({ path, index, bytes, from })}\n`);
@@ -103,11 +100,6 @@ export async function exportFile(
 
 async function removeLeftovers(path: string): Promise<void> {
   for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
-}
-
-async function removeParts(part: string): Promise<void> {
-  await removeDatabase(part);
-  await removeDatabase(`${part}.compact`);
 }
 
 async function takeCopy(
@@ -126,7 +118,7 @@ async function takeCopy(
   const endpoint = await chooseNode(options);
   const { stale = false, deadlineMs: silenceMs } = options;
   output.err(`copying the database of the node at ${endpoint}\n`);
-  const file = await open(path, "w");
+  const file = await open(path, "w", PRIVATE_FILE);
   try {
     const progress = new Progress(output);
     let received = 0;

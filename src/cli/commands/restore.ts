@@ -172,7 +172,7 @@ export async function writeDatabase(
     async (signal) => {
       const restored = await fill({ ...task, path: part }, output, signal);
       output.err("checking the file\n");
-      makePlain(part, null, task.extensions);
+      makePlain(part, task.extensions);
       await checkInterrupt(signal);
       if (mayReplace) {
         for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });

@@ -83,6 +83,7 @@ interface ServeOptions
   readonly join?: boolean;
   readonly advertise?: string;
   readonly insecure?: boolean;
+  readonly allowedHosts?: readonly string[];
   readonly untilEof?: boolean;
   readonly logLevel: LogLevel;
   readonly logFormat: LogFormat;
@@ -115,6 +116,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
   const advertise =
     "address for clients and other nodes (default: --listen, or this node's entry in --peers)";
   add("--advertise <host:port>", advertise, "BALSA_ADVERTISE", parseHostPort);
+  const hosts =
+    "more names by which HTTP clients without TLS may address this node: NAME,.DOMAIN,…";
+  add("--allowed-hosts <list>", hosts, "BALSA_ALLOWED_HOSTS", (text) =>
+    text.trim().split(/\s*,\s*/),
+  );
   const archive =
     "back the cluster up to this place continuously: file:///DIR or s3://BUCKET/PREFIX";
   add("--archive <url>", archive, "BALSA_ARCHIVE");
@@ -166,9 +172,16 @@ const FLUSH_MS_MAX = 1_000;
 /** Resolves when the node has stopped, by a signal or after a fatal error. @throws BalsaError, CliError */
 async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const insecure = options.insecure ?? isYes("BALSA_INSECURE");
-  const { listen, advertise } = options;
+  const { listen, advertise, allowedHosts } = options;
   const listed = options.peers?.get(options.id);
-  const network = checkNetwork({ listen, advertise, listed, insecure, ...tlsOf(options) });
+  const network = checkNetwork({
+    listen,
+    advertise,
+    listed,
+    insecure,
+    allowedHosts,
+    ...tlsOf(options),
+  });
   const node = nodeOptions(options);
   prepareDirectory(options.dir);
   keepHeapSmall();

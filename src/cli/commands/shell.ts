@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Command } from "commander";
 import { BalsaError, type Database } from "../../client/index.ts";
+import { PRIVATE_FILE } from "../../std/files.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import {
   CliError,
@@ -95,7 +96,7 @@ async function converse(shell: Shell, db: Database): Promise<ExitCode> {
   input.close();
   await shell.close().catch((error: unknown) => showError(shell, error));
   if (history.length > 0) {
-    writeFileSync(historyFile, `${history.toReversed().join("\n")}\n`, { mode: 0o600 });
+    writeFileSync(historyFile, `${history.toReversed().join("\n")}\n`, { mode: PRIVATE_FILE });
   }
   return EXIT.ok;
 }

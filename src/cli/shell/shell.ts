@@ -7,6 +7,7 @@ import { routeOf } from "../../client/sql-text.ts";
 import { controlOf } from "../../sql/control-statement.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import { placedStatements, tokenize } from "../../sql/tokenizer.ts";
+import { PRIVATE_FILE } from "../../std/files.ts";
 import { CliError, EXIT, errorText, exitCodeOf, type Output } from "../result.ts";
 import { type Mode, RowPrinter } from "../row-printer.ts";
 import { commandOf, type ShellState } from "./dot-commands.ts";
@@ -76,7 +77,7 @@ export class Shell implements ShellState {
   redirect(path: string | null, isOnce = false): void {
     if (this.#file !== null) closeSync(this.#file.fd);
     this.#file = null;
-    if (path !== null) this.#file = { fd: openSync(path, "w"), isOnce };
+    if (path !== null) this.#file = { fd: openSync(path, "w", PRIVATE_FILE), isOnce };
   }
 
   /**

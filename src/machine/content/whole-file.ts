@@ -1,8 +1,8 @@
 /** Operations of SQLite on a whole database file, with what Balsa needs besides. */
 
-import { rmSync } from "node:fs";
 import Database from "better-sqlite3";
 import { quoteName } from "../../sql/tokenizer.ts";
+import { createPrivateFile } from "../../std/files.ts";
 import { storedNames } from "./table-reader.ts";
 
 /** More than a file has problems. */
@@ -39,7 +39,7 @@ type SchemaRow = [rowid: bigint, type: string, name: string];
 
 /** Writes a copy without free pages to `path`. The rows of all tables, also of the schema, keep their rowids. */
 export function vacuumInto(database: Database.Database, path: string): void {
-  rmSync(path, { force: true });
+  createPrivateFile(path);
   database.prepare("VACUUM INTO ?").run(path);
   const rows = database
     .prepare<unknown[], SchemaRow>("SELECT rowid, type, name FROM main.sqlite_schema")

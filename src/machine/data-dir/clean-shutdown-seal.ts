@@ -21,7 +21,7 @@ import {
 import { dirname } from "node:path";
 import type { FileCheck, MachineState, Verdict } from "../../ports/machine.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { syncPathNow } from "../../std/files.ts";
+import { PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
 import { FileChanged } from "../machine-fault.ts";
@@ -203,7 +203,7 @@ export class FileSeal {
   #write(suffix: string, text: string): void {
     const [path, part] = [this.#path + suffix, `${this.#path}${suffix}.new`];
     try {
-      const file = openSync(part, "w");
+      const file = openSync(part, "w", PRIVATE_FILE);
       try {
         const bytes = Buffer.from(`${text}\n`);
         if (writeSync(file, bytes) !== bytes.length) throw new Error(`no room for ${part}`);
@@ -226,7 +226,7 @@ export class FileSeal {
   #noteWithoutRoom(): void {
     try {
       const { O_CREAT, O_WRONLY } = constants;
-      closeSync(openSync(this.#path + CHANGED_SUFFIX, O_CREAT | O_WRONLY));
+      closeSync(openSync(this.#path + CHANGED_SUFFIX, O_CREAT | O_WRONLY, PRIVATE_FILE));
       syncPathNow(dirname(this.#path));
     } catch {
       // The next start notices the change by the seal, if there is one.

@@ -5,10 +5,12 @@
  * The kernel releases it when the process ends.
  */
 
+import { chmodSync, existsSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { BalsaError } from "../../sql/errors.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { PRIVATE_FILE } from "../../std/files.ts";
 import { bindingFailure } from "../native-binding.ts";
 
 export class DirectoryLock {
@@ -23,7 +25,10 @@ export class DirectoryLock {
     const path = join(dir, "node.lock");
     let database: Database.Database | undefined;
     try {
+      const isNew = !existsSync(path);
       database = new Database(path, { timeout: 0 });
+      // Any user who can read the file could lock it.
+      if (isNew) chmodSync(path, PRIVATE_FILE);
       database.exec("BEGIN EXCLUSIVE");
       return new DirectoryLock(database);
     } catch (error) {

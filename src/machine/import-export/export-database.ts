@@ -1,6 +1,6 @@
 /** Exports a node's database as a plain SQLite file, without Balsa's own tables. */
 
-import { existsSync } from "node:fs";
+import { existsSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import type { EntryId } from "../../raft/entry.ts";
@@ -57,37 +57,34 @@ export async function copyStopped(
 }
 
 /**
- * Removes Balsa's tables from a copy of a database.
+ * Removes Balsa's tables from a copy of a database, and rebuilds the file: any page that was once free may still hold token hashes
+ * and stored results. It needs disk space for a second copy.
  *
- * @param compactTo writes another copy there, without free pages
  * @throws BalsaError INTERNAL if the result is damaged
  */
-export function makePlain(
-  path: string,
-  compactTo: string | null,
-  extensions: readonly Extension[] = [],
-): void {
-  const database = new Database(path, { fileMustExist: true });
+export function makePlain(path: string, extensions: readonly Extension[] = []): void {
+  const rebuilt = `${path}.rebuilt`;
+  const withFile = (file: string, use: (database: Database.Database) => void) => {
+    const database = new Database(file, { fileMustExist: true });
+    try {
+      loadExtensions(database, extensions);
+      use(database);
+    } finally {
+      database.close();
+    }
+  };
   try {
-    loadExtensions(database, extensions);
-    database.pragma("synchronous = FULL");
-    database.pragma("journal_mode = DELETE");
-    database.pragma("foreign_keys = OFF");
-    // Overwrites the sessions' data in free pages.
-    database.pragma("secure_delete = ON");
-    dropOwnTables(database);
-    checkIntegrity(database, path);
-    if (compactTo === null) return;
-    vacuumInto(database, compactTo);
+    withFile(path, (database) => {
+      database.pragma("journal_mode = DELETE");
+      database.pragma("foreign_keys = OFF");
+      dropOwnTables(database);
+      checkIntegrity(database, path);
+      vacuumInto(database, rebuilt);
+    });
+    withFile(rebuilt, (database) => checkIntegrity(database, path));
+    renameSync(rebuilt, path);
   } finally {
-    database.close();
-  }
-  const compacted = new Database(compactTo, { fileMustExist: true });
-  try {
-    loadExtensions(compacted, extensions);
-    checkIntegrity(compacted, compactTo);
-  } finally {
-    compacted.close();
+    rmSync(rebuilt, { force: true });
   }
 }
 

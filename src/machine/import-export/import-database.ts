@@ -15,7 +15,7 @@ import type { KnownExtension } from "../../sql/extension.ts";
 import type { ClusterSettings } from "../../sql/settings.ts";
 import { quoteName, splitStatements } from "../../sql/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { writeFully } from "../../std/files.ts";
+import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { findDamage } from "../content/whole-file.ts";
 import { DeterministicFunctions } from "../execution/deterministic-functions.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
@@ -51,7 +51,7 @@ export async function copySeed(
   const source = await openSource(path);
   const copies: FileHandle[] = [];
   try {
-    for (const target of targets) copies.push(await open(target, "wx"));
+    for (const target of targets) copies.push(await open(target, "wx", PRIVATE_FILE));
     const before = await source.stat();
     await checkIsDatabase(source, path, before);
     const digest = createHash("sha256");

@@ -12,7 +12,7 @@ import { existsSync } from "node:fs";
 import { mkdir, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { EntryId } from "../../raft/entry.ts";
-import { syncPath } from "../../std/files.ts";
+import { PRIVATE_DIRECTORY, syncPath } from "../../std/files.ts";
 import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
 
@@ -67,7 +67,7 @@ export class SnapshotDirectory {
    * @returns whether the database was replaced
    */
   async recover(base: EntryId, holds: (mark: EntryId) => boolean): Promise<boolean> {
-    await mkdir(this.path, { recursive: true });
+    await mkdir(this.path, { recursive: true, mode: PRIVATE_DIRECTORY });
     const ready = this.ready(base);
     if (await this.#finishExchange(holds)) return true;
     const found = (await readdir(this.path)).map((name) => join(this.path, name));

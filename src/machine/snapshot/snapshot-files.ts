@@ -19,7 +19,7 @@ import type {
 } from "../../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { BalsaError } from "../../sql/errors.ts";
-import { writeFully } from "../../std/files.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { startDigest } from "../content/digest-client.ts";
 import type { ChildProcess } from "../ipc/child-process.ts";
@@ -127,7 +127,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor {
       if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
     }
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
-    await mkdir(directory.path, { recursive: true });
+    await mkdir(directory.path, { recursive: true, mode: PRIVATE_DIRECTORY });
     await this.#checkSpace(await sizeOf(directory.database));
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);
@@ -184,16 +184,20 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor {
   async #receive(manifest: SnapshotManifest): Promise<IncomingSnapshot> {
     const { directory } = this.#options;
     this.#incoming?.abandon();
-    await mkdir(directory.path, { recursive: true });
+    await mkdir(directory.path, { recursive: true, mode: PRIVATE_DIRECTORY });
     await directory.removeReady();
     const began = await sizeOf(directory.incoming);
     if (began === 0) {
       await this.#checkSpace(manifest.bytes);
       if ((await sizeOf(directory.database)) >= SEED_BYTES_MIN) await this.#seed();
     }
-    await writeFile(directory.incomingManifest, JSON.stringify(manifest));
+    await writeFile(directory.incomingManifest, JSON.stringify(manifest), { mode: PRIVATE_FILE });
     this.#begun = manifest.id;
-    const file = await open(directory.incoming, (await exists(directory.incoming)) ? "r+" : "w+");
+    const file = await open(
+      directory.incoming,
+      (await exists(directory.incoming)) ? "r+" : "w+",
+      PRIVATE_FILE,
+    );
     const incoming = new IncomingFile(file, manifest, {
       check: () => this.#check(manifest),
       ended: () => {
@@ -251,7 +255,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor {
 
   async #compact(): Promise<EntryId> {
     const { directory } = this.#options;
-    await mkdir(directory.path, { recursive: true });
+    await mkdir(directory.path, { recursive: true, mode: PRIVATE_DIRECTORY });
     try {
       const mark = (await this.#run({ kind: "compact", to: directory.compact })) as EntryId;
       await directory.keep(mark, directory.compact);

@@ -9,7 +9,7 @@ import type { SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import type { Extension } from "../../sql/extension.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { syncPathNow } from "../../std/files.ts";
+import { createPrivateFile, syncPathNow } from "../../std/files.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
 import {
@@ -74,7 +74,7 @@ interface CopiedState extends EntryId {
 
 /** Copies all pages of one snapshot while the writer continues. */
 export async function copyDatabase(path: string, to: string): Promise<CopiedState> {
-  rmSync(to, { force: true });
+  createPrivateFile(to);
   const database = new Database(path, { readonly: true });
   try {
     database.exec("BEGIN");

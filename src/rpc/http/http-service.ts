@@ -5,11 +5,13 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { TLSSocket } from "node:tls";
 import type { Logger } from "../../ports/environment.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Access } from "../access/access.ts";
+import { isAllowedHost } from "./allowed-hosts.ts";
 import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
 import type { HttpHandler } from "./http-handler.ts";
@@ -36,6 +38,11 @@ const PATHS = `This is a Balsa node. It answers GET and HEAD of:
 It answers clients of libSQL, too: createClient({ url: "http://HOST:PORT" })
 `;
 
+const UNKNOWN_HOST: Answer = {
+  status: 403,
+  body: "This node does not know the name in the Host header: use its IP address, or add the name to --allowed-hosts.\n",
+};
+
 export interface HttpServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "metrics">;
@@ -43,6 +50,8 @@ export interface HttpServiceParts {
   readonly logger: Logger;
   /** Null: no other protocol. */
   readonly handler: HttpHandler | null;
+  /** See `isAllowedHost`. */
+  readonly allowedHosts: readonly string[];
 }
 
 export class HttpService {
@@ -51,11 +60,13 @@ export class HttpService {
   readonly #monitor: Pick<Monitor, "metrics">;
   readonly #access: Pick<Access, "http">;
   readonly #handler: HttpHandler | null;
+  readonly #allowedHosts: readonly string[];
   readonly #handled: HandledRequests | null;
   /** Those that have not sent a request for another protocol, in the order of their arrival. */
   readonly #connections = new Map<Socket, { readonly timer: NodeJS.Timeout; admit(): boolean }>();
 
-  constructor({ node, monitor, access, logger, handler }: HttpServiceParts) {
+  constructor({ node, monitor, access, logger, handler, allowedHosts }: HttpServiceParts) {
+    this.#allowedHosts = allowedHosts;
     this.#monitor = monitor;
     this.#access = access;
     this.#handler = handler;
@@ -106,6 +117,10 @@ export class HttpService {
   }
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const { socket, headers } = request;
+    if (!(socket instanceof TLSSocket || isAllowedHost(headers.host, this.#allowedHosts))) {
+      return respond(response, UNKNOWN_HOST);
+    }
     const isRead = request.method === "GET" || request.method === "HEAD";
     const path = pathOf(request);
     if (request.method === "POST" && this.#handled?.has(path) === true) {
@@ -115,14 +130,7 @@ export class HttpService {
     const { status, body } = isRead ? await this.#get(request) : { status: 405, body: PATHS };
     if (status === 401) response.setHeader("WWW-Authenticate", "Bearer");
     if (!isRead) response.setHeader("Allow", "GET, HEAD");
-    response.writeHead(status, {
-      // The version is that of the metrics' format; it means nothing to others.
-      "Content-Type": "text/plain; version=0.0.4; charset=utf-8",
-      "Content-Length": Buffer.byteLength(body),
-      "Cache-Control": "no-store",
-      Connection: "close",
-    });
-    response.end(body);
+    respond(response, { status, body });
   }
 
   /** Counts it as a client at its first request. False: it was cut off, because there are too many. */
@@ -156,6 +164,17 @@ export class HttpService {
         return { status: 404, body: PATHS };
     }
   }
+}
+
+function respond(response: ServerResponse, { status, body }: Answer): void {
+  response.writeHead(status, {
+    // The version is that of the metrics' format; it means nothing to others.
+    "Content-Type": "text/plain; version=0.0.4; charset=utf-8",
+    "Content-Length": Buffer.byteLength(body),
+    "Cache-Control": "no-store",
+    Connection: "close",
+  });
+  response.end(body);
 }
 
 /** One line for each check, as Kubernetes and etcd write them. */

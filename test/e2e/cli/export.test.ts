@@ -56,19 +56,16 @@ function namesIn(path: string): string[] {
 }
 
 describe("a running cluster", () => {
-  test.each([[[]], [["--compact"]]])(
-    "balsa export %j copies all data into a plain file",
-    async (flags) => {
-      const path = join(home, `out${flags.length}.db`);
-      const done = await balsa("export", path, ...flags, ...endpoints());
-      expect(done).toMatchObject({ code: 0 });
-      expect(done.out).toMatch(/copy of node \d at .* at log index \d+, \d+ bytes/);
-      expect(done.err).toMatch(/copied (\d+) of \1 bytes \(100 %\)/);
-      expect(namesIn(path)).toEqual(["delete"]);
-      expect(readFileContent(path)).toEqual(expected);
-      expect(leftovers()).toEqual([]);
-    },
-  );
+  test("balsa export copies all data into a plain file", async () => {
+    const path = join(home, "out0.db");
+    const done = await balsa("export", path, ...endpoints());
+    expect(done).toMatchObject({ code: 0 });
+    expect(done.out).toMatch(/copy of node \d at .* at log index \d+, \d+ bytes/);
+    expect(done.err).toMatch(/copied (\d+) of \1 bytes \(100 %\)/);
+    expect(namesIn(path)).toEqual(["delete"]);
+    expect(readFileContent(path)).toEqual(expected);
+    expect(leftovers()).toEqual([]);
+  });
 
   test("balsa export copies from a follower, or from the node given by --node", async () => {
     const leader = (await cluster.leader()).id;
