@@ -107,11 +107,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     { call: options, foreignKeys, ...fields }: ResolvedTransactionOptions,
     batch: Uint8Array,
   ): BeginCall {
-    const { user } = options;
     const writeOptions = foreignKeys
       ? options.writeOptions
       : withoutForeignKeys(options.writeOptions);
-    const request = { ...this.#query(NOTHING, options), ...fields, batch, user, writeOptions };
+    const request = { ...this.#query(NOTHING, options), ...fields, batch, writeOptions };
     const call = new BeginCall(this, { ...termsOf(batch, options), request });
     this.#submit(call);
     return call;
@@ -177,11 +176,11 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
-    const { consistency, deadlineMs, signal, user, integers, raw } = options;
+    const { consistency, deadlineMs, signal, integers, raw } = options;
     warnInside(this, consistency);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
-    return { now: performance.now(), deadlineMs, signal, user, bytes, request, integers, raw };
+    return { now: performance.now(), deadlineMs, signal, bytes, request, integers, raw };
   }
 
   /** The request for a read. A transaction's BeginRequest takes the fields of the same names from it. */
@@ -385,9 +384,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
    * the write was not applied, and so never will be; or they return the result of that attempt.
    */
   #exclude(call: WriteCall, failure: Failure): void {
-    const { deadline, signal, user, writeOptions } = call;
+    const { deadline, signal, writeOptions } = call;
     const deadlineMs = deadline - performance.now();
-    this.resolveTransaction(call, { deadlineMs, signal, user, writeOptions }).then(
+    this.resolveTransaction(call, { deadlineMs, signal, writeOptions }).then(
       (response) => {
         if (call.settled) return;
         this.#settle(call);
@@ -474,7 +473,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     const deadlineMs = deadline - now;
     const call = new OpenSessionCall(
       this,
-      { now, deadlineMs, signal: undefined, user: "", bytes: CALL_BYTES },
+      { now, deadlineMs, signal: undefined, bytes: CALL_BYTES },
       {
         opened: (id) => this.#writes.opened(id),
         failed: (error) => {
@@ -542,15 +541,11 @@ function isUnnumbered(call: Call): call is NumberedCall {
   return call instanceof NumberedCall && call.session === null && call.readConsistency === null;
 }
 
-function termsOf(
-  bytes: Uint8Array,
-  { deadlineMs, signal, user, writeOptions }: CallerTerms,
-): CallTerms {
+function termsOf(bytes: Uint8Array, { deadlineMs, signal, writeOptions }: CallerTerms): CallTerms {
   return {
     now: performance.now(),
     deadlineMs,
     signal,
-    user,
     writeOptions,
     bytes: bytes.length + CALL_BYTES,
   };

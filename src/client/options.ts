@@ -5,7 +5,7 @@ import { DEFAULT_LIMITS, LIMITS_MAX } from "../sql/limits.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { CONSISTENCIES, type Consistency, ON_ERROR, type OnError } from "../sql/statement.ts";
 import type { IntegerMode } from "../sql/value.ts";
-import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
+import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { isToken } from "../tls/token.ts";
 import type { WriteOptions } from "../wire/generated/messages.ts";
 
@@ -136,8 +136,6 @@ export interface ResolvedCallOptions {
   readonly integers: IntegerMode;
   readonly raw: boolean;
   readonly retries: number;
-  /** User on whose behalf a node sends the call; empty: its own. Only nodes can set it. */
-  readonly user: string;
   /** Sent with each write, and stored in its log entry; undefined if none is set. */
   readonly writeOptions: WriteOptions | undefined;
 }
@@ -154,7 +152,7 @@ export interface ResolvedTransactionOptions {
 /** Options of the client with defaults applied. */
 export interface ClientOptions {
   readonly endpoints: readonly string[];
-  readonly tls: TlsCredentials | null;
+  readonly tls: ChannelTls | null;
   readonly discover: boolean;
   readonly connectTimeoutMs: number;
   readonly silenceMs: number;
@@ -173,7 +171,6 @@ const CALL_DEFAULTS: ResolvedCallOptions = {
   integers: "auto",
   raw: false,
   retries: 0,
-  user: "",
   writeOptions: undefined,
 };
 
@@ -189,7 +186,7 @@ const LIMIT_DEFAULTS: ClientLimits = {
 
 const LIMIT_NAMES = Object.keys(LIMIT_DEFAULTS) as (keyof ClientLimits)[];
 export const CALL_NAMES: readonly string[] = Object.keys(CALL_DEFAULTS).filter(
-  (name) => name !== "user" && name !== "writeOptions",
+  (name) => name !== "writeOptions",
 );
 const TRANSACTION_NAMES = ["idleMs", "totalMs", "readOnly", "foreignKeys", ...CALL_NAMES];
 const CONNECT_NAMES = [
@@ -312,7 +309,6 @@ export function mergeCallOptions(
     raw: raw ?? base.raw,
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
-    user: base.user,
     writeOptions: base.writeOptions,
   };
   if (maxStalenessMs !== undefined && maxStalenessMs > 0 && merged.consistency !== "stale") {

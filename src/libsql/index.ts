@@ -19,7 +19,7 @@ export interface ClusterFetch {
 export function clusterFetch(options: ConnectOptions): ClusterFetch {
   const service = new LibsqlService(options);
   // The nodes check the credentials of `options`.
-  const caller = { user: "", role: "admin", isNode: false } as const;
+  const caller = { user: "", role: "admin", delegation: null } as const;
   const answer = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
     const request = new Request(input, init);
     const path = new URL(request.url).pathname;

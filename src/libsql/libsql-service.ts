@@ -1,12 +1,18 @@
-/** Executes HTTP requests of libSQL clients, through one client of the cluster. */
+/** Executes HTTP requests of libSQL clients, through a client of the cluster that has the caller's credentials. */
 
 import { Client } from "../client/client.ts";
 import { type ConnectOptions, Database } from "../client/index.ts";
-import { type ResolvedCallOptions, resolveConnectOptions } from "../client/options.ts";
+import {
+  type ClientOptions,
+  openCredentials,
+  type ResolvedCallOptions,
+  resolveConnectOptions,
+} from "../client/options.ts";
 import type { Caller } from "../rpc/access/access.ts";
 import type { HttpRequest } from "../rpc/http/http-handler.ts";
-import { toFailure } from "../sql/errors.ts";
+import { BalsaError, toFailure } from "../sql/errors.ts";
 import { includesRole } from "../sql/users.ts";
+import type { TlsCredentials } from "../tls/credentials.ts";
 import { OpenStreams } from "./open-streams.ts";
 import {
   ANSWER_LENGTH_MAX,
@@ -24,6 +30,9 @@ import { SqlStream } from "./sql-stream.ts";
 
 /** Rows of one statement. Beyond it a client should read them in parts. */
 const RESULT_BYTES_MAX = 16 * 1024 * 1024;
+
+/** A client without a request for this long is closed; its token may be gone. Far above the duration of any request. */
+const CLIENT_IDLE_MS = 3_600_000;
 
 /** HTTP statuses of errors that end the stream. */
 const STATUS: { readonly [code: string]: number } = {
@@ -46,20 +55,29 @@ export interface TextAnswer {
 
 export class LibsqlService {
   readonly #streams = new OpenStreams();
-  readonly #client: Client;
+  /** By `Caller.delegation`. Each has its own session, and every node checks its credentials. */
+  readonly #clients = new Map<
+    string | null,
+    { readonly client: Client; readonly idle: NodeJS.Timeout }
+  >();
+  readonly #options: ClientOptions;
+  readonly #credentials: TlsCredentials | null;
+  #isClosed = false;
   readonly #call: ResolvedCallOptions;
 
   constructor(options: ConnectOptions) {
     const limits = { resultBytes: RESULT_BYTES_MAX, ...options.limits };
     const { client, call } = resolveConnectOptions({ ...options, limits });
-    this.#client = new Client(client);
+    this.#options = client;
+    this.#credentials = openCredentials(options);
     this.#call = call;
   }
 
   async answer({ path, body, caller }: HttpRequest): Promise<TextAnswer> {
     try {
       const request = parseObject(body);
-      const stream = this.#streams.take(readBaton(request), caller) ?? this.#open(caller);
+      const client = this.#clientFor(caller.delegation);
+      const stream = this.#streams.take(readBaton(request), caller) ?? this.#open(client, caller);
       try {
         const run = path.endsWith("/cursor") ? this.#cursor : this.#pipeline;
         return { status: 200, text: await run.call(this, stream, request, caller) };
@@ -73,8 +91,9 @@ export class LibsqlService {
   }
 
   async close(): Promise<void> {
+    this.#isClosed = true;
     await this.#streams.close();
-    await this.#client.close();
+    await Promise.all([...this.#clients.values()].map(({ client }) => client.close()));
   }
 
   /** Executes all requests, also after one has failed. @throws if the stream cannot go on */
@@ -113,9 +132,24 @@ export class LibsqlService {
     }
   }
 
-  #open({ user, role }: Caller): SqlStream {
-    const options = { ...this.#call, user, raw: true, integers: "bigint" } as const;
-    const db = new Database(this.#client, options);
+  #clientFor(delegation: string | null): Client {
+    if (this.#isClosed) throw new BalsaError("CLOSED", "the client is closed");
+    const known = this.#clients.get(delegation);
+    known?.idle.refresh();
+    if (known !== undefined) return known.client;
+    const delegated = delegation === null ? undefined : this.#credentials?.withToken(delegation);
+    const client = new Client({ ...this.#options, tls: delegated ?? this.#options.tls });
+    const close = () => {
+      this.#clients.delete(delegation);
+      void client.close();
+    };
+    this.#clients.set(delegation, { client, idle: setTimeout(close, CLIENT_IDLE_MS).unref() });
+    return client;
+  }
+
+  #open(client: Client, { role }: Caller): SqlStream {
+    const options = { ...this.#call, raw: true, integers: "bigint" } as const;
+    const db = new Database(client, options);
     return new SqlStream({ db, canWrite: includesRole(role, "write") });
   }
 }

@@ -23,11 +23,15 @@ export class OpenStreams {
   readonly #waiting = new Map<string, Waiting>();
 
   /** The stream of a baton, which is valid once. Null: a new stream is to be used. @throws if there is none */
-  take(baton: string | null, { user, role }: Caller): SqlStream | null {
+  take(baton: string | null, { delegation, role }: Caller): SqlStream | null {
     if (baton === null || baton.startsWith(FRESH)) return null;
     const waiting = this.#waiting.get(baton);
     // A user whose role has changed begins again.
-    if (waiting?.caller.user !== user || waiting.caller.role !== role) {
+    if (
+      waiting === undefined ||
+      waiting.caller.delegation !== delegation ||
+      waiting.caller.role !== role
+    ) {
       const message =
         "the stream is not known: it was idle for too long, or this node had too many, and it was rolled back; " +
         "or the request has reached another node";

@@ -296,7 +296,14 @@ function encodeReal(value: number): string {
 }
 
 /** JSON text, with SQLite's extended code, or Balsa's. */
+/** SQLite quotes values in some messages, which can make them as large as any value. */
+const MESSAGE_LENGTH_MAX = 1_000;
+
 export function encodeError(error: unknown): string {
   const { code, message } = toFailure(error);
-  return JSON.stringify({ message, code });
+  const isLong = message.length > MESSAGE_LENGTH_MAX;
+  return JSON.stringify({
+    message: isLong ? `${message.slice(0, MESSAGE_LENGTH_MAX)}…` : message,
+    code,
+  });
 }

@@ -10,7 +10,8 @@ export class Admission {
   readonly #limits: Limits;
   #writes = 0;
   #reads = 0;
-  #bytes = 0;
+  /** Each kind has `pendingBytes` of its own, so that waiting reads cannot block writes. */
+  readonly #bytes = { write: 0, read: 0 };
   /** One object for each limit, so that its encoding can be cached during an overload. */
   readonly #overloaded: { readonly [limit in Bound]: Failure };
 
@@ -24,13 +25,17 @@ export class Admission {
   }
 
   get pending(): { readonly writes: number; readonly reads: number; readonly bytes: number } {
-    return { writes: this.#writes, reads: this.#reads, bytes: this.#bytes };
+    return {
+      writes: this.#writes,
+      reads: this.#reads,
+      bytes: this.#bytes.write + this.#bytes.read,
+    };
   }
 
   /** @returns why another request would be refused now; null: it would not. Counts nothing. */
   full(kind: "write" | "read"): Failure | null {
     const { pendingWrites, pendingReads, pendingBytes } = this.#limits;
-    if (this.#bytes >= pendingBytes) return this.#overloaded.pendingBytes;
+    if (this.#bytes[kind] >= pendingBytes) return this.#overloaded.pendingBytes;
     if (kind === "read") return this.#reads >= pendingReads ? this.#overloaded.pendingReads : null;
     return this.#writes >= pendingWrites ? this.#overloaded.pendingWrites : null;
   }
@@ -38,31 +43,32 @@ export class Admission {
   /** Counts the request even if it is refused: each enter needs a leave. */
   enterWrite(bytes: number): Failure | null {
     this.#writes += 1;
-    this.#bytes += bytes;
+    this.#bytes.write += bytes;
     return this.#check("pendingWrites", this.#writes, bytes);
   }
 
   leaveWrite(bytes: number): void {
     this.#writes -= 1;
-    this.#bytes -= bytes;
+    this.#bytes.write -= bytes;
   }
 
   enterRead(bytes: number): Failure | null {
     this.#reads += 1;
-    this.#bytes += bytes;
+    this.#bytes.read += bytes;
     return this.#check("pendingReads", this.#reads, bytes);
   }
 
   leaveRead(bytes: number): void {
     this.#reads -= 1;
-    this.#bytes -= bytes;
+    this.#bytes.read -= bytes;
   }
 
   #check(limit: "pendingWrites" | "pendingReads", count: number, bytes: number): Failure | null {
     const { requestBytes, pendingBytes } = this.#limits;
     if (bytes > requestBytes) return tooLarge(bytes, requestBytes);
     if (count > this.#limits[limit]) return this.#overloaded[limit];
-    if (this.#bytes > pendingBytes) return this.#overloaded.pendingBytes;
+    const pending = limit === "pendingWrites" ? this.#bytes.write : this.#bytes.read;
+    if (pending > pendingBytes) return this.#overloaded.pendingBytes;
     return null;
   }
 }

@@ -10,7 +10,7 @@ import type { NodeService, NodeStatus } from "../ports/node-service.ts";
 import type { PeerHello } from "../ports/transport.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
-import { voterIds } from "../raft/quorum.ts";
+import { memberIds, voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
@@ -187,7 +187,10 @@ export class Node implements NodeService {
         },
         checkpointed: (index) => this.#storage.checkpointed(index),
         settings: (settings) => {
+          const before = this.#settings?.users;
           this.#settings = settings;
+          // Calls of a removed user must end before any read sees later data.
+          if (settings.users !== before) this.#notify();
           this.#versions.applied(settings.machineVersion);
         },
         opened: (state) => this.#repair.opened(state),
@@ -539,7 +542,7 @@ export class Node implements NodeService {
   };
 
   readonly leaderElsewhere: NodeService["leaderElsewhere"] = () => {
-    if (this.#leadingTerm !== null || this.#repair.isDiverged || this.#stopped) return "";
+    if (this.#leadingTerm !== null || this.#refuseRead() !== null) return "";
     const { leader } = this.#raft.status();
     const { id, advertise } = this.#config;
     const address = leader === NO_NODE || leader === id ? "" : this.#peers.addressOf(leader);
@@ -590,6 +593,15 @@ export class Node implements NodeService {
 
   users(): Users | null {
     return this.#settings?.users ?? null;
+  }
+
+  get isRemoved(): boolean {
+    return this.#membership.isRemoved;
+  }
+
+  isMember(id: NodeId): boolean {
+    if (id === this.#config.id) return !this.isRemoved;
+    return memberIds(this.#raft.status().configuration).includes(id);
   }
 
   /** Values for monitoring that the status does not have. */

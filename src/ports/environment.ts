@@ -9,8 +9,10 @@ export interface Environment {
   monotonicMs(): number;
   /** Wall clock: milliseconds since 1970. May jump. */
   wallMs(): number;
-  /** A random number: 0 ≤ n < 1. */
+  /** A random number: 0 ≤ n < 1. Not for secrets. */
   random(): number;
+  /** A cryptographically secure seed of SEED_BYTES bytes. */
+  seed(): Uint8Array;
   after(delayMs: number, run: () => void): Timer;
   /** Runs at the end of this turn of the event loop: the place to flush batches. */
   defer(run: () => void): void;

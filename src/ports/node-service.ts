@@ -31,6 +31,11 @@ export interface ExecuteCall {
   readonly writeOptions?: WriteOptions | undefined;
 }
 
+export interface BeginCall extends BeginRequest {
+  /** As in `ExecuteCall`. */
+  readonly user: string;
+}
+
 export interface ExecuteSink {
   /** `result`: encoded balsa.v1.BatchResult; for openSession an encoded OpenSessionResponse. */
   done(result: Uint8Array, index: number): void;
@@ -108,7 +113,7 @@ export interface NodeService {
   /** `cancel` withdraws a request that has not started; one that runs is completed, and its answer dropped. */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
   /** Begins an interactive transaction, which has the writer to itself until it ends. */
-  begin(call: BeginRequest, sink: BeginSink): RunningTransaction;
+  begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryRequest, sink: QueryCallSink): RunningQuery;
   /**
    * @returns why another request would be refused because of too many pending ones; null: it would be served, or refused
@@ -122,6 +127,9 @@ export interface NodeService {
   status(): NodeStatus;
   /** As this node has applied them; null: it has no database yet. */
   users(): Users | null;
+  /** By this node's configuration. This node itself counts as a member until it learns of its removal. */
+  isMember(id: NodeId): boolean;
+  readonly isRemoved: boolean;
   /** Adds, promotes or removes members. Only on the leader, like the next three. */
   changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void;
   /** Hands the leadership over. The next leader executes the waiting requests. */

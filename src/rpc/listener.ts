@@ -50,6 +50,8 @@ export interface ConnectionHandlers {
    * false if it has cut the connection off for that reason. Absent: it is cut off.
    */
   http1?(socket: Socket, admit: () => boolean): void;
+  /** Too many clients are connected. @returns whether it has closed a connection that matters less */
+  makeRoom?(): boolean;
 }
 
 export class Listener {
@@ -185,7 +187,7 @@ export class Listener {
 
   /** A client that is turned away goes to another node, or tries again. */
   #admit(socket: Socket): boolean {
-    if (this.#clients < this.#clientsMax) {
+    if (this.#clients < this.#clientsMax || this.#handlers?.makeRoom?.() === true) {
       this.#clients += 1;
       socket.once("close", () => {
         this.#clients -= 1;

@@ -1,10 +1,12 @@
 /** TLS of a node: encrypts the connections that it accepts, and reloads changed certificates. */
 
+import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { createServer, type SecureContext, type Server, type TLSSocket } from "node:tls";
 import type { Logger } from "../ports/environment.ts";
 import { messageOf } from "../std/error-message.ts";
 import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
+import { remoteOf } from "./access/strangers.ts";
 import { ConnectionLog } from "./connection-log.ts";
 
 export interface NodeTlsOptions {
@@ -30,6 +32,8 @@ export class NodeTls {
   readonly #server: Server;
   /** By the client's address and port: a TLS socket does not show the one below it. */
   readonly #handshakes = new Map<string, (secure: TLSSocket) => void>();
+  /** Accepted connections with a certificate. */
+  readonly #certified = new Map<TLSSocket, X509Certificate>();
   /** The current certificates, which the server uses. */
   #served: SecureContext;
   /** Days that were left when the expiry was logged last; null: it was not. */
@@ -54,7 +58,7 @@ export class NodeTls {
     this.#server.on("secureConnection", (secure) => {
       const accepted = this.#handshakes.get(remoteOf(secure));
       if (accepted === undefined) secure.destroy();
-      else accepted(secure);
+      else accepted(this.#track(secure));
     });
     const log = new ConnectionLog(logger);
     this.#server.on("tlsClientError", (error: NodeJS.ErrnoException) => {
@@ -82,6 +86,21 @@ export class NodeTls {
     return this.allowsPlain && this.plainNodes.has(address) ? null : this.credentials;
   }
 
+  #track(secure: TLSSocket): TLSSocket {
+    const certificate = secure.getPeerX509Certificate();
+    if (certificate === undefined) return secure;
+    this.#certified.set(secure, certificate);
+    secure.once("close", () => this.#certified.delete(secure));
+    return secure;
+  }
+
+  /** One whose certificate comes from an intermediate CA is closed too, and checked when it connects again. */
+  #closeUntrusted(): void {
+    for (const [secure, certificate] of this.#certified) {
+      if (!this.credentials.trusts(certificate)) secure.destroy();
+    }
+  }
+
   #reload(): void {
     try {
       // The credentials are reloaded for outgoing connections too.
@@ -89,6 +108,7 @@ export class NodeTls {
       if (this.credentials.context !== this.#served) {
         this.#served = this.credentials.context;
         this.#server.setSecureContext(this.credentials.contextOptions);
+        this.#closeUntrusted();
         this.#warnedDays = null;
         const expires = new Date(this.credentials.expiresMs).toISOString();
         this.#logger.info({ expires }, "loaded the changed certificates");
@@ -118,8 +138,4 @@ export class NodeTls {
     if (days > 0) this.#logger.warn(facts, `a certificate expires soon: ${renew}`);
     else this.#logger.error(facts, `a certificate has expired, so others refuse it: ${renew}`);
   }
-}
-
-function remoteOf({ remoteAddress, remotePort }: Socket): string {
-  return `${remoteAddress} ${remotePort}`;
 }

@@ -3,25 +3,26 @@
  * started and stopped separately.
  */
 
-import type { ServerHttp2Stream } from "node:http2";
+import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Server as GrpcServer, ServerCredentials } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { ReflectionService } from "@grpc/reflection";
-import { HealthImplementation, protoPath as healthProto } from "grpc-health-check";
+import { protoPath as healthProto } from "grpc-health-check";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
-import type { NodeService, NodeStatus } from "../ports/node-service.ts";
+import type { NodeService } from "../ports/node-service.ts";
 import type { SnapshotFiles } from "../ports/snapshot.ts";
 import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { Access } from "./access/access.ts";
 import type { Address } from "./addresses.ts";
-import { clusterService, isServing, type ServedArchiver } from "./admin/cluster-service.ts";
+import { clusterService, type ServedArchiver } from "./admin/cluster-service.ts";
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
 import { serviceOf } from "./grpc-calls.ts";
+import { addHealth, limitHealthCall } from "./grpc-health.ts";
 import type { HttpHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
@@ -46,8 +47,6 @@ const GRPC_OPTIONS = {
 
 /** The .proto files, for gRPC reflection. The path is the same from src/ and from dist/. */
 const PROTO_DIRECTORY = fileURLToPath(new URL("../../proto", import.meta.url));
-
-const HEALTH_SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
 
 export interface ServerOptions {
   /** Where to listen, or a listener that is bound already (to know its port before the node is made). */
@@ -109,17 +108,22 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
 
-  dropResetStreams(grpc);
+  screenStreams(grpc);
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
   const { http: handler = null, allowedHosts = [] } = options;
   const http = new HttpService({ node, monitor, access, logger, handler, allowedHosts });
   listener.open({
     http2: (socket) => {
+      access.connected(socket);
       clients.add(socket);
       injector.injectConnection(socket);
     },
-    http1: (socket, admit) => http.accept(socket, admit),
+    http1: (socket, admit) => {
+      access.connected(socket);
+      http.accept(socket, admit);
+    },
+    makeRoom: () => access.strangers.closeOldest(),
     peer: (socket) => {
       if (peers === null) socket.destroy();
       else peers.accept(socket);
@@ -143,17 +147,22 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   return { address: listener.address, connections: () => listener.connections, stop };
 }
 
-type StreamHandler = (interceptors: unknown, stream: ServerHttp2Stream, headers: unknown) => void;
+type StreamHandler = (
+  interceptors: unknown,
+  stream: ServerHttp2Stream,
+  headers: IncomingHttpHeaders,
+) => void;
 
 /**
  * grpc-js answers calls of unknown methods even if the client has reset them already. That throws, and would end the
- * process. There is no option for it, so this replaces an internal method.
+ * process. There is no option for that, or for the size of health checks, so this replaces an internal method.
  */
-function dropResetStreams(grpc: GrpcServer): void {
+function screenStreams(grpc: GrpcServer): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
-    if (!stream.destroyed) handle.call(grpc, interceptors, stream, headers);
+    if (stream.destroyed) return;
+    limitHealthCall(stream, headers, () => handle.call(grpc, interceptors, stream, headers));
   };
   Reflect.set(grpc, "_streamHandler", handleOpen);
 }
@@ -174,25 +183,6 @@ function shutdown(grpc: GrpcServer, clients: ClientSockets, graceMs: number): Pr
       resolve();
     });
   });
-}
-
-/** Returns a function that ends it: then no service is SERVING. */
-function addHealth(grpc: GrpcServer, node: NodeService): () => void {
-  const health = new HealthImplementation();
-  let last: string | null = null;
-  const report = (serving: boolean) => {
-    const status = serving ? "SERVING" : "NOT_SERVING";
-    if (status === last) return;
-    last = status;
-    for (const service of HEALTH_SERVICES) health.setStatus(service, status);
-  };
-  report(isServing(node.status()));
-  health.addToServer(grpc);
-  const forget = node.watch((status: NodeStatus) => report(isServing(status)));
-  return () => {
-    forget();
-    report(false);
-  };
 }
 
 function addReflection(grpc: GrpcServer): void {

@@ -58,3 +58,6 @@ export function checkStatementText(sql: string, bytesMax = DEFAULT_LIMITS.statem
   const facts = { limit: "statementBytes", value: String(bytesMax) };
   throw new BalsaError("LIMIT_EXCEEDED", message, { facts });
 }
+
+/** Size of the seed of a write's random values. */
+export const SEED_BYTES = 32;

@@ -1,5 +1,7 @@
 /** Users of a cluster, their roles and API tokens. They are replicated with the cluster's settings. */
 
+import { type Failure, failure } from "./errors.ts";
+
 /** Each role includes the ones before it. They apply to the whole database. */
 export const ROLES = ["read", "write", "admin"] as const;
 export type Role = (typeof ROLES)[number];
@@ -37,6 +39,11 @@ function isRole(text: string): text is Role {
 
 export function includesRole(own: Role, needed: Role): boolean {
   return ROLES.indexOf(own) >= ROLES.indexOf(needed);
+}
+
+export function permissionDenied(user: string, needed: Role): Failure {
+  const message = `user ${user} may not do that: it needs the role ${needed} (balsa user add ${user} --role ${needed})`;
+  return failure("PERMISSION_DENIED", message, "not-applied", { user, needed });
 }
 
 /** Null: there is no such user. */

@@ -26,6 +26,9 @@ interface Pem {
 const IS_PEM = /-----BEGIN /;
 const CERTIFICATES = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
+/** What a channel to a node needs. */
+export type ChannelTls = Pick<TlsCredentials, "token" | "context" | "reload">;
+
 export class TlsCredentials {
   readonly #options: TlsOptions;
   readonly #node: number | null;
@@ -54,6 +57,23 @@ export class TlsCredentials {
     const context = contextOf(this.#options, pem);
     if (this.#node !== null) checkNode(this.#options, pem, this.#node);
     return context;
+  }
+
+  /** The same certificate with another token. Both objects share the files that were read. */
+  withToken(token: string | null): ChannelTls {
+    const own = this;
+    return {
+      token,
+      reload: () => own.reload(),
+      get context() {
+        return own.context;
+      },
+    };
+  }
+
+  /** Whether one of the current CAs has signed this certificate itself. */
+  trusts(certificate: X509Certificate): boolean {
+    return isSigned(certificate, [], certificatesIn(this.#pem.ca));
   }
 
   /** For new connections. */

@@ -48,7 +48,7 @@ export function decodeCommand(bytes: Uint8Array): Command {
 }
 
 export function encodeNodeAction(action: NodeAction): Buffer {
-  const numbers = { timeMs: 0, seedHigh: 0, seedLow: 0, session: 0, sequence: 0 };
+  const numbers = { timeMs: 0, seed: new Uint8Array(0), session: 0, sequence: 0 };
   return encodeCommand({ ...numbers, acknowledgedThrough: 0, user: "", digest: 0, action });
 }
 

@@ -14,7 +14,7 @@ import { MessageWriter } from "./message-writer.ts";
 import type { Rowid } from "./result-codec.ts";
 
 /** The time that the steps of a transaction see, and their random seed. They are the same in each replay. */
-export type ReplayContext = Pick<Replay, "timeMs" | "seedHigh" | "seedLow">;
+export type ReplayContext = Pick<Replay, "timeMs" | "seed">;
 
 /** balsa.v1.ReplayAnswer with its failure decoded. */
 export interface DecodedAnswer extends Omit<ReplayAnswer, "failure"> {

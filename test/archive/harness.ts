@@ -16,6 +16,7 @@ import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { NodeStatus } from "../../src/ports/node-service.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import { TestLeader } from "../machine/support/machine-harness.ts";
+import { writeSeed } from "../support/random.ts";
 
 export const CLUSTER = "0123456789abcdef0123456789abcdef";
 const START_MS = Date.UTC(2026, 0, 1);
@@ -210,6 +211,7 @@ export class ArchivingCluster {
     monotonicMs: () => this.nowMs,
     wallMs: () => this.nowMs + this.wallOffsetMs,
     random: () => 0.5,
+    seed: () => writeSeed(1),
     after: () => ({ cancel() {} }),
     defer: (run) => void setImmediate(run),
   };

@@ -16,6 +16,7 @@ import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { WriteAction } from "../../src/sql/write-action.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import { Bed, INSERT, TEXT } from "./bed.ts";
 import { closedLoop, median, rounded } from "./measure.ts";
 import { loadAverage } from "./processes.ts";
@@ -60,7 +61,7 @@ class ArchiveWriter {
         ? { session: 0, sequence: 0, acknowledgedThrough: 0 }
         : { session: 1, sequence: this.#sequence, acknowledgedThrough: this.#sequence - 1 };
     this.#sequence += 1;
-    const seed = { timeMs: 1_000 + index, seedHigh: 1, seedLow: index };
+    const seed = { timeMs: 1_000 + index, seed: writeSeed(1) };
     const outcome = this.#machine.execute({ id: index, action, user: "", ...numbers, ...seed });
     if (outcome.kind !== "proposal") throw new Error(JSON.stringify(outcome));
     const entry: Entry = { index, term: 1, kind: "command", payload: outcome.payload };

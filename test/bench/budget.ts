@@ -24,6 +24,7 @@ import {
   encodeServerFrame,
 } from "../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import { INSERT, SELECT, TEXT } from "./bed.ts";
 import { rounded } from "./measure.ts";
 
@@ -58,7 +59,7 @@ function writer(path: string): Uint8Array[] {
       action.kind === "openSession"
         ? NUMBERS
         : { session: 1, sequence, acknowledgedThrough: Math.max(0, sequence - 64), user: "" };
-    const seed = { timeMs: 1_000 + id, seedHigh: 1, seedLow: id };
+    const seed = { timeMs: 1_000 + id, seed: writeSeed(1) };
     const job = { id, action, ...numbers, ...seed };
     const frame = Buffer.concat(encodeJob(job));
     const outcome = core.execute(decodeJob(id, frame));

@@ -80,7 +80,7 @@ class TestCall extends Call {
 
   constructor(owner: CallOwner, receive: () => Receipt) {
     const now = performance.now();
-    super(owner, { now, deadlineMs: 5_000, signal: undefined, user: "", bytes: 0 });
+    super(owner, { now, deadlineMs: 5_000, signal: undefined, bytes: 0 });
     this.#receive = receive;
   }
 

@@ -9,6 +9,7 @@ import type { ReplayStep } from "../../src/wire/generated/messages.ts";
 import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { TestLeader } from "../machine/support/machine-harness.ts";
+import { writeSeed } from "../support/random.ts";
 import { CONFLICT, insert, ReplayCluster } from "./replay-cluster.ts";
 
 let cluster: ReplayCluster;
@@ -162,8 +163,7 @@ test("more steps than the limit of statements per batch are possible, as without
   const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
   const replay = encodeReplay({
     timeMs: 0,
-    seedHigh: 1,
-    seedLow: 2,
+    seed: writeSeed(1),
     steps: Array(6).fill(step),
     end: "open",
   });

@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { gate } from "../support/gate.ts";
+import { writeSeed } from "../support/random.ts";
 import { CONFLICT, insert, RETRIES, ReplayCluster, resultOf } from "./replay-cluster.ts";
 
 let cluster: ReplayCluster;
@@ -30,7 +31,7 @@ test("each request repeats the earlier steps, and steps that start together trav
   }, RETRIES);
   expect(cluster.begins).toBe(0);
   expect(cluster.replays.map(({ steps }) => steps.length)).toEqual([1, 3, 4, 4]);
-  expect(cluster.replays[2]).toMatchObject({ timeMs: 1_000, seedHigh: 7, seedLow: 8, end: "open" });
+  expect(cluster.replays[2]).toMatchObject({ timeMs: 1_000, seed: writeSeed(7), end: "open" });
   expect(cluster.replays[2]?.steps.map(({ checksum }) => checksum.length)).toEqual([1, 1, 1, 0]);
   expect(ends()).toEqual(["open", "open", "open", "commit"]);
   // The rowid is that of the commit, because the function has not read another one.

@@ -4,6 +4,7 @@ import type { Transaction } from "../../src/client/index.ts";
 import type { Replay, Request } from "../../src/wire/generated/messages.ts";
 import { decodeReplay, encodeReplayResult } from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter } from "../../src/wire/result-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import { FakeCluster, type FakeStream, type Script } from "./fake-cluster.ts";
 
 export const CONFLICT = { facts: { reason: "conflict" } };
@@ -69,7 +70,7 @@ function plainResult(): Buffer {
 export function resultOf({ steps, end }: Replay, rowid: number | bigint = 5): Uint8Array {
   const fresh = steps.filter(({ checksum }) => checksum.length === 0);
   return encodeReplayResult({
-    ...{ timeMs: 1_000, seedHigh: 7, seedLow: 8 },
+    ...{ timeMs: 1_000, seed: writeSeed(7) },
     answers: fresh.map(() => {
       return { result: plainResult(), checksum: Buffer.of(1), failure: null };
     }),

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { OpenStreams } from "../../src/libsql/open-streams.ts";
 import type { SqlStream } from "../../src/libsql/sql-stream.ts";
 
-const ANA = { user: "ana", role: "write", isNode: false } as const;
+const ANA = { user: "ana", role: "write", delegation: "for:certificate:ana" } as const;
 
 class FakeStream {
   isFresh = false;
@@ -23,7 +23,9 @@ test("a baton is valid once, and only for a user whose role has not changed", as
   const stream = streamOf();
   const baton = streams.keep(stream, ANA);
   const refusal = expect.objectContaining({ code: "TRANSACTION_ABORTED" });
-  expect(() => streams.take(baton, { ...ANA, user: "eva" })).toThrow(refusal);
+  expect(() =>
+    streams.take(baton, { ...ANA, user: "eva", delegation: "for:certificate:eva" }),
+  ).toThrow(refusal);
   expect(() => streams.take(baton, { ...ANA, role: "read" })).toThrow(refusal);
   expect(streams.take(baton, ANA)).toBe(stream);
   expect(() => streams.take(baton, ANA)).toThrow(refusal);

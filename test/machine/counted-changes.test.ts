@@ -8,6 +8,7 @@ import { RequestExecutor } from "../../src/machine/execution/request-executor.ts
 import { openWriterConnection } from "../../src/machine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 import { decodeBatch, encodeBatch } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 
 const TABLES = "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v)";
 const NO_ROWIDS = "CREATE TABLE w (k PRIMARY KEY, v) WITHOUT ROWID";
@@ -77,7 +78,7 @@ test.each([
   });
   database.exec("BEGIN");
   for (const sql of requests) {
-    functions.beginRequest(1, 2, 3);
+    functions.beginRequest(1, writeSeed(2));
     const bytes = encodeBatch([{ sql }]);
     const before = totalOf(database);
     const bounds = { limits: DEFAULT_LIMITS, resultBytesMax: 1_000_000 };

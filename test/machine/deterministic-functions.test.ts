@@ -6,6 +6,7 @@ import { afterAll, beforeEach, describe, expect, test } from "vitest";
 import { DeterministicFunctions } from "../../src/machine/execution/deterministic-functions.ts";
 import { SeededRandom } from "../../src/machine/execution/seeded-random.ts";
 import { cases } from "../support/cases.ts";
+import { writeSeed } from "../support/random.ts";
 
 process.env["TZ"] = "UTC";
 const NOW_MS = Date.UTC(2024, 1, 29, 23, 59, 58, 987);
@@ -16,7 +17,7 @@ const fed = new Database(":memory:");
 const functions = new DeterministicFunctions();
 functions.register(fed);
 for (const database of [stock, fed]) database.defaultSafeIntegers(true);
-beforeEach(() => functions.beginRequest(NOW_MS, 1, 2));
+beforeEach(() => functions.beginRequest(NOW_MS, writeSeed(1)));
 afterAll(() => {
   stock.close();
   fed.close();
@@ -238,22 +239,17 @@ describe("random functions", () => {
     Array.from({ length: count }, () => ask(fed, "random()") as bigint);
 
   test("the same seed and statement give the same random numbers, others do not", () => {
-    functions.beginRequest(NOW_MS, 1, 2);
+    functions.beginRequest(NOW_MS, writeSeed(1));
     const first = roll(5);
-    functions.beginRequest(NOW_MS, 1, 2);
+    functions.beginRequest(NOW_MS, writeSeed(1));
     expect(roll(5)).toStrictEqual(first);
     functions.beginStatement(1);
     const second = roll(5);
     expect(second).not.toStrictEqual(first);
     functions.beginStatement(1);
     expect(roll(5)).toStrictEqual(second);
-    for (const [high, low] of [
-      [2, 2],
-      [1, 3],
-      [2, 1],
-      [0, 0],
-    ] as const) {
-      functions.beginRequest(NOW_MS, high, low);
+    for (const other of [0, 2, 2 ** 31]) {
+      functions.beginRequest(NOW_MS, writeSeed(other));
       expect(roll(5)).not.toStrictEqual(first);
     }
   });
@@ -268,20 +264,25 @@ describe("random functions", () => {
     expect(new Set(rows).size).toBe(1000);
   });
 
-  test("random numbers of a seed never change between versions", () => {
-    functions.beginRequest(NOW_MS, 0xdeadbeef, 0xcafebabe);
-    expect([...roll(2), ask(fed, "hex(randomblob(7))")]).toMatchInlineSnapshot(`
-      [
-        -2228450141794959560n,
-        2333917450884215466n,
-        "D53003A37F0A33",
-      ]
-    `);
+  test("random bytes are the ChaCha20 key stream of the seed, as in RFC 8439, A.1", () => {
+    functions.beginRequest(NOW_MS, writeSeed(0));
+    expect([ask(fed, "hex(randomblob(7))"), ask(fed, "hex(randomblob(9))"), ...roll(1)]).toEqual([
+      "76B8E0ADA0F13D",
+      "90405D6AE55386BD28",
+      0x1aed8da0b819d2bdn,
+    ]);
+  });
+
+  test("random bytes of any sizes never repeat within a statement", () => {
+    functions.beginRequest(NOW_MS, writeSeed(1));
+    const sizes = [500, 16, 513, 16, 4000, 496, 16, 16];
+    const all = sizes.map((size) => `${ask(fed, `hex(randomblob(${size}))`)}`);
+    const pieces = all.flatMap((hex) => hex.match(/.{16}/g) ?? []);
+    expect(new Set(pieces).size).toBe(pieces.length);
   });
 
   test("each bit of the random numbers is set half of the time", () => {
-    const random = new SeededRandom();
-    random.seed(3, 4, 5);
+    const random = new SeededRandom(writeSeed(3), 5);
     const ones = Array.from({ length: 64 }, () => 0);
     for (let i = 0; i < 4000; i++) {
       let value = BigInt.asUintN(64, random.int64());

@@ -40,7 +40,7 @@ describe("writes that would differ between nodes", () => {
       }
     }
     expect(leader.fail("INSERT INTO t VALUES (-1)").code).toBe("SQLITE_CONSTRAINT_CHECK");
-    expect(leader.batch([{ sql: "EXPLAIN PRAGMA user_version" }]).kind).toBe("answer");
+    expect(leader.fail("EXPLAIN PRAGMA user_version").code).toBe("REFUSED");
   });
 
   test("pragmas whose order depends on the connection are refused in a write", () => {

@@ -9,10 +9,11 @@ import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 import type { StatementResult } from "../../src/sql/result.ts";
 import type { BindValue } from "../../src/sql/value.ts";
 import type { ReplayStep } from "../../src/wire/generated/messages.ts";
-import { decodeReplay, decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
+import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";
+import { writeSeed } from "../support/random.ts";
 import { expectAgreement, leaderWith, TEXTS } from "./support/agreement.ts";
 import { failureOf, type TestLeader } from "./support/machine-harness.ts";
 
@@ -89,10 +90,14 @@ async function transact(requests: Requests, order: Attempt[], run: Run): Promise
         return results[0] as StatementResult;
       });
       const batch = await steps.finish("commit");
-      const replay = decodeReplay(batch);
-      steps.committed(await requests.send(batch));
-      const { timeMs = 0, seedHigh = 0 } = replay ?? {};
-      order.push({ seen, context: { timeMs, seed: seedHigh }, isCommitted: true });
+      const answer = await requests.send(batch);
+      steps.committed(answer);
+      const { timeMs, seed } = decodeReplayResult(answer);
+      order.push({
+        seen,
+        context: { timeMs, seed: Buffer.from(seed).readUInt32LE() },
+        isCommitted: true,
+      });
       return attempt;
     } catch (error) {
       const isConflict = error instanceof BalsaError && error.facts["reason"] === "conflict";
@@ -122,7 +127,7 @@ function show(value: unknown): string {
   return JSON.stringify(value, (_name, each) => (typeof each === "bigint" ? `${each}n` : each));
 }
 
-const NEW = { timeMs: 0, seedHigh: 1, seedLow: 2 };
+const NEW = { timeMs: 0, seed: writeSeed(1) };
 const ACCOUNTS = `
   CREATE TABLE account(id INTEGER PRIMARY KEY, balance INTEGER NOT NULL);
   INSERT INTO account VALUES (1, 100), (2, 100), (3, 100);
@@ -144,6 +149,30 @@ describe("optimistic transactions", () => {
     expect((await Promise.all(all)).toSorted()).toEqual([1, 2]);
     expectAgreement(leader);
   });
+
+  test.each([
+    ["only stores it", "", 1],
+    ["has seen it", " RETURNING finished", 2],
+  ])(
+    "'now' is never earlier than the time in a row, in a function that %s",
+    async (_, returning, attempts) => {
+      const leader = leaderWith(
+        "CREATE TABLE job (created, finished); INSERT INTO job VALUES (0, 0)",
+      );
+      const requests = new Requests(leader);
+      let isFirst = true;
+      const finish = transact(requests, [], async (run) => {
+        await run(`UPDATE job SET finished = unixepoch('subsec')${returning}`);
+        leader.timeMs += 1_000;
+        if (isFirst) leader.run("UPDATE job SET created = unixepoch('subsec')");
+        isFirst = false;
+      });
+      await requests.run([finish], () => 0);
+      expect(leader.all("SELECT finished >= created AS ok FROM job")).toEqual([{ ok: 1 }]);
+      expect(await finish).toBe(attempts);
+      expectAgreement(leader);
+    },
+  );
 
   test("generated rowids conflict only if the function reads them", async () => {
     const leader = leaderWith(ACCOUNTS);
@@ -256,7 +285,7 @@ describe("optimistic transactions", () => {
     };
     const step = { ...insert, checksum: Buffer.alloc(0), rowids: [] } as ReplayStep;
     const release = { ...step, kind: "release", batch: Buffer.alloc(0) } as ReplayStep;
-    const replay = { timeMs: 0, seedHigh: 1, seedLow: 2, steps: [step], end: "commit" } as const;
+    const replay = { timeMs: 0, seed: writeSeed(1), steps: [step], end: "commit" } as const;
     for (const [wrong, code] of [
       [{ ...replay, timeMs: 2 ** 52 }, "TRANSACTION_ABORTED"],
       [{ ...replay, steps: Array(10_001).fill(step) }, "TRANSACTION_ABORTED"],

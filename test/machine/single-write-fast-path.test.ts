@@ -19,6 +19,7 @@ import {
 } from "../../src/wire/result-codec.ts";
 import { decodeBatch, encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";
+import { writeSeed } from "../support/random.ts";
 import { freshPath, TestLeader } from "./support/machine-harness.ts";
 
 const SCHEMA = [
@@ -76,7 +77,7 @@ class Executor {
   }
 
   run(batch: Buffer, isLong: boolean) {
-    this.#functions.beginRequest(1_000, 7, 9);
+    this.#functions.beginRequest(1_000, writeSeed(7));
     const { resultBytes } = DEFAULT_LIMITS;
     const plain = isLong ? null : this.#requests.runFast(batch, DEFAULT_LIMITS, resultBytes);
     if (plain !== null) {

@@ -20,6 +20,7 @@ import {
 } from "../../src/machine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import { job } from "./support/toy-processes.ts";
 
 function fresh(): string {
@@ -37,8 +38,7 @@ function writer(path: string): (sql: string) => void {
     const outcome = core.execute({
       ...job(index, encodeBatch([{ sql }])),
       timeMs: 1,
-      seedHigh: 1,
-      seedLow: 1,
+      seed: writeSeed(1),
     });
     expect(outcome.kind).toBe("proposal");
     core.commit({ index, term: 2 });

@@ -18,6 +18,7 @@ import { SnapshotDirectory } from "../../src/machine/snapshot/snapshot-directory
 import { copyDatabase } from "../../src/machine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import { job } from "./support/toy-processes.ts";
 
 const STEPS = [
@@ -51,8 +52,7 @@ function write(path: string, marks: readonly string[]): void {
     const outcome = core.execute({
       ...job(index, encodeBatch([{ sql }])),
       timeMs: 1,
-      seedHigh: 1,
-      seedLow: 1,
+      seed: writeSeed(1),
     });
     expect(outcome.kind).toBe("proposal");
     core.commit({ index, term: 3 });

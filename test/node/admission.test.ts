@@ -33,7 +33,7 @@ test("reads and writes are limited separately", () => {
   expect(admission.enterRead(1)).toMatchObject({ facts: { limit: "pendingReads" } });
 });
 
-test("the bytes of reads and writes are limited together, and those of one request alone", () => {
+test("the bytes of reads and writes are limited separately, and so are those of one request", () => {
   const admission = new Admission(limits);
   expect(admission.enterWrite(61)).toMatchObject({
     code: "LIMIT_EXCEEDED",
@@ -41,7 +41,8 @@ test("the bytes of reads and writes are limited together, and those of one reque
   });
   admission.leaveWrite(61);
   expect(admission.enterWrite(60)).toBeNull();
-  expect(admission.enterRead(41)).toMatchObject({ facts: { limit: "pendingBytes" } });
+  expect(admission.enterRead(60)).toBeNull();
+  expect(admission.enterWrite(41)).toMatchObject({ facts: { limit: "pendingBytes" } });
 });
 
 test("a refusal can be predicted without counting the request, and is always the same object", () => {
@@ -60,6 +61,8 @@ test("a refusal can be predicted without counting the request, and is always the
   expect(admission.full("write")).toBeNull();
   admission.enterRead(60);
   expect(admission.full("read")).toMatchObject({ facts: { limit: "pendingReads" } });
-  admission.enterWrite(40);
+  admission.enterRead(60);
+  expect(admission.full("write")).toBeNull();
+  admission.enterWrite(100);
   expect(admission.full("write")).toMatchObject({ facts: { limit: "pendingBytes" } });
 });

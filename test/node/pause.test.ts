@@ -7,6 +7,7 @@ import { Node } from "../../src/node/node.ts";
 import type { Environment } from "../../src/ports/environment.ts";
 import type { TransportEvents } from "../../src/ports/transport.ts";
 import { heartbeat } from "../raft/raft-harness.ts";
+import { writeSeed } from "../support/random.ts";
 import { FakeLog, FakeMachine, silent } from "./fakes.ts";
 
 const MEMBERS = new Map([1, 2, 3].map((id) => [id, `127.0.0.1:${4000 + id}`]));
@@ -30,6 +31,7 @@ class HandClock {
     monotonicMs: () => this.nowMs,
     wallMs: () => this.nowMs,
     random: () => 0.5,
+    seed: () => writeSeed(1),
     after: (delayMs, run) => {
       const timer = { dueMs: this.nowMs + delayMs, run };
       this.#timers.add(timer);

@@ -1,23 +1,28 @@
-/** Access control without a network: forwarded writes, and users that are not known yet. */
+/** Access control without a network: calls of nodes for their clients, and users that change. */
 
 import type { IncomingMessage } from "node:http";
 import { Socket } from "node:net";
 import { Metadata, type ServerInterceptingCall } from "@grpc/grpc-js";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { Access, type Caller, senderOf } from "../../src/rpc/access/access.ts";
+import { Access, type Caller } from "../../src/rpc/access/access.ts";
 import type { NodeTls } from "../../src/rpc/node-tls.ts";
 import type { Users } from "../../src/sql/users.ts";
 import { createToken, hashToken } from "../../src/tls/token.ts";
 import { SILENT } from "./loopback.ts";
 
-const NODE: Caller = { user: "", role: "admin", isNode: true };
-const WRITER: Caller = { user: "writer", role: "write", isNode: false };
-const READER: Caller = { user: "reader", role: "read", isNode: false };
+const WRITER: Caller = { user: "writer", role: "write", delegation: null };
+const READER: Caller = { user: "reader", role: "read", delegation: null };
 const TLS = { allowsPlain: false } as NodeTls;
 let users: Users | null;
 let access: Access;
+let notify: () => void;
 const node: ConstructorParameters<typeof Access>[0]["node"] = {
   users: () => users,
+  isMember: (id) => id === 2,
+  watch: (changed) => {
+    notify = changed as () => void;
+    return () => {};
+  },
   query: (_call, sink) => {
     sink.chunk(new Uint8Array(0), true, { node: 1, index: 1, lagMs: 0 });
     return { fetch: () => {}, cancel: () => {} };
@@ -34,46 +39,86 @@ afterEach(() => {
 });
 
 /** Begins a call, by default without credentials. */
-function begin(path: string, token = "") {
+function begin(path: string, token = "", certificate = "") {
   const metadata = new Metadata();
   if (token !== "") metadata.set("authorization", `Bearer ${token}`);
   const sendStatus = vi.fn();
-  const listener = { onReceiveMetadata: vi.fn(), onCancel: vi.fn() };
+  const listener = { onReceiveMetadata: vi.fn(), onReceiveHalfClose: vi.fn(), onCancel: vi.fn() };
+  const client = { finish: () => {} };
   const call = {
-    start: (to: { onReceiveMetadata(metadata: Metadata): void }) => to.onReceiveMetadata(metadata),
-    getAuthContext: () => ({}),
+    start: (to: typeof listener) => {
+      client.finish = to.onReceiveHalfClose;
+      to.onReceiveMetadata(metadata);
+    },
+    getAuthContext: () =>
+      certificate === ""
+        ? {}
+        : { sslPeerCertificate: { subjectaltname: `URI:balsa://*/${certificate}` } },
     getPeer: () => "client",
     sendStatus,
   };
-  const method = { path, requestStream: true, responseStream: true };
+  const method = { path, responseStream: /Connect|Watch/.test(path) };
   const checked = access.interceptor(
     method as Parameters<typeof access.interceptor>[0],
     call as unknown as ServerInterceptingCall,
   );
   checked.start(listener as unknown as Parameters<typeof checked.start>[0]);
-  return { ...listener, sendStatus };
+  return { ...listener, ...client, sendStatus, metadata };
 }
 
-test("a request names its user only if a node sends it", () => {
-  expect(senderOf(NODE, { user: "writer" })).toBe("writer");
-  expect(senderOf(READER, { user: "writer" })).toBe("reader");
+test.each([
+  ["node/2", "", ""],
+  ["node/2", "for:certificate:writer", "writer"],
+  ["node/2", "for:certificate:reader", null],
+  ["node/2", "for:certificate:removed", null],
+  ["node/2", `for:token:${"0".repeat(64)}`, null],
+  ["node/2", "for:node:3", null],
+  ["node/3", "", null],
+  ["node/3", "for:certificate:writer", null],
+  ["client/writer", "for:certificate:admin", null],
+  ["", "for:certificate:admin", null],
+])(
+  "a write with the certificate %j and the token %j is made as %j",
+  async (certificate, token, user) => {
+    vi.useFakeTimers();
+    const call = begin("/balsa.v1.Sql/Execute", token, certificate);
+    await vi.advanceTimersByTimeAsync(10_000);
+    expect(call.sendStatus.mock.calls.length > 0 ? null : access.callerOf(call).user).toBe(user);
+  },
+);
+
+test("a call whose user is removed before its request is complete is never executed", () => {
+  const call = begin("/balsa.v1.Sql/Execute", "", "client/writer");
+  users = { roles: {}, tokens: {} };
+  call.finish();
+  expect(call.sendStatus).toHaveBeenCalledOnce();
+  expect(call.onReceiveHalfClose).not.toHaveBeenCalled();
 });
 
-test("the leader refuses a forwarded write of a user that may not write, or is removed", () => {
-  expect(access.writeDenial(NODE, "writer")).toBeNull();
-  expect(access.writeDenial(NODE, "reader")).toMatchObject({ code: "PERMISSION_DENIED" });
-  expect(access.writeDenial(NODE, "removed")).toMatchObject({ code: "PERMISSION_DENIED" });
-  users = null;
-  expect(access.writeDenial(NODE, "writer")).toMatchObject({ code: "PERMISSION_DENIED" });
+test("a change of the users ends streams at once, but not a write that is being executed", () => {
+  const stream = begin("/balsa.v1.Sql/Connect", "", "client/writer");
+  const write = begin("/balsa.v1.Sql/Execute", "", "client/writer");
+  write.finish();
+  users = { roles: {}, tokens: {} };
+  notify();
+  expect(stream.onCancel).toHaveBeenCalledOnce();
+  expect(write.sendStatus).not.toHaveBeenCalled();
 });
 
-test("a node writes in its own name without a user", () => {
-  expect(access.writeDenial(NODE, "")).toBeNull();
+test("every call of an administrator is in the audit log, also during a flood of refusals", () => {
+  const info = vi.fn();
+  access.close();
+  access = new Access({ node, tls: TLS, logger: { ...SILENT, info } });
+  for (let count = 0; count < 100; count += 1) {
+    access.writeDenial(READER);
+    begin("/balsa.v1.Cluster/SetSetting", "", "client/admin");
+  }
+  expect(info).toHaveBeenCalledTimes(100);
 });
 
 test("a reader may not write, a writer may", () => {
-  expect(access.writeDenial(READER, "reader")).toMatchObject({ code: "PERMISSION_DENIED" });
-  expect(access.writeDenial(WRITER, "writer")).toBeNull();
+  expect(access.writeDenial(READER)).toMatchObject({ code: "PERMISSION_DENIED" });
+  expect(access.writeDenial(WRITER)).toBeNull();
 });
 
 test("gRPC reads no message of a caller without rights", async () => {

@@ -17,6 +17,7 @@ import { expect, vi } from "vitest";
 import type { RunningQuery } from "../../src/ports/machine.ts";
 import type { Monitor } from "../../src/ports/monitor.ts";
 import type {
+  BeginCall,
   BeginSink,
   ChangeSink,
   ExecuteCall,
@@ -37,7 +38,6 @@ import { type RunningServer, type ServerOptions, startServer } from "../../src/r
 import type { BalsaCode, Failure, Outcome } from "../../src/sql/errors.ts";
 import { NO_USERS, type Users } from "../../src/sql/users.ts";
 import type {
-  BeginRequest,
   ChangeMembersRequest,
   QueryRequest,
   TransferLeadershipRequest,
@@ -107,7 +107,7 @@ export interface SeenQuery extends QueryRequest {
 }
 
 /** One transaction that reached the node. */
-export interface SeenTransaction extends BeginRequest {
+export interface SeenTransaction extends BeginCall {
   readonly steps: StepCall[];
   readonly sink: BeginSink;
   cancelled: boolean;
@@ -147,11 +147,17 @@ export class FakeNode implements NodeService {
     };
   }
 
+  isRemoved = false;
+
+  isMember(): boolean {
+    return true;
+  }
+
   users(): Users | null {
     return this.knownUsers;
   }
 
-  begin(call: BeginRequest, sink: BeginSink): RunningTransaction {
+  begin(call: BeginCall, sink: BeginSink): RunningTransaction {
     const seen: SeenTransaction = { ...call, steps: [], cancelled: false, sink };
     this.transactions.push(seen);
     setImmediate(() => this.onBegin(seen));

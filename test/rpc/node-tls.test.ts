@@ -1,9 +1,10 @@
 /** The certificates of a node: which it accepts, how it reloads them, and when it warns. */
 
-import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { connect as connectTls, type TLSSocket } from "node:tls";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { Logger } from "../../src/ports/environment.ts";
 import { NodeTls } from "../../src/rpc/node-tls.ts";
@@ -121,4 +122,31 @@ test("a flood of broken handshakes is logged once", async () => {
   }
   server.close();
   expect(lines).toEqual([expect.stringMatching(/^info: a TLS handshake failed: ERR_SSL_/)]);
+});
+
+test("a connection is closed when the CA of its certificate is removed", async () => {
+  const next = join(dir, "next");
+  write(dir);
+  write(next);
+  const read = (home: string, name: string) => readFileSync(join(home, name), "utf8");
+  writeFileSync(join(dir, "ca.pem"), read(dir, "ca.pem") + read(next, "ca.pem"));
+  const tls = open();
+  const accepted: TLSSocket[] = [];
+  const server = createServer((socket) => tls.accept(socket, (secure) => accepted.push(secure)));
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const { port } = server.address() as AddressInfo;
+  for (const [at, home] of [dir, next].entries()) {
+    const own = { cert: read(home, "client-app.pem"), key: read(home, "client-app.key") };
+    connectTls({ port, host: "127.0.0.1", rejectUnauthorized: false, ...own }).on(
+      "error",
+      () => {},
+    );
+    await vi.waitUntil(() => accepted[at], { timeout: 30_000 });
+  }
+  for (const name of ["ca.pem", "node-1.pem", "node-1.key"])
+    copyFileSync(join(next, name), join(dir, name));
+  vi.advanceTimersByTime(10_000);
+  expect(accepted.map(({ destroyed }) => destroyed)).toEqual([true, false]);
+  for (const secure of accepted) secure.destroy();
+  server.close();
 });

@@ -6,6 +6,7 @@
  */
 
 import type { Environment, Logger, Timer } from "../../src/ports/environment.ts";
+import { writeSeed } from "../support/random.ts";
 import type { Prng } from "./prng.ts";
 import type { Scheduler } from "./scheduler.ts";
 
@@ -47,6 +48,10 @@ export class SimEnvironment implements Environment {
 
   random(): number {
     return this.#random.next();
+  }
+
+  seed(): Uint8Array {
+    return writeSeed(this.random() * 2 ** 32);
   }
 
   after(delayMs: number, run: () => void): Timer {

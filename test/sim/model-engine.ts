@@ -246,7 +246,7 @@ export class ModelWriter implements WriterEngine {
     const mark = this.#undo.length;
     const results = new ReplayResults(end === "open", DEFAULT_LIMITS);
     for (const [at, step] of steps.entries()) {
-      const result = Buffer.from(this.#runAll(step.batch, job.seedLow));
+      const result = Buffer.from(this.#runAll(step.batch, numberOf(job.seed)));
       if (results.add(step, { kind: "answer", result, index: 0 }) === "same") continue;
       this.#rollback(mark);
       return { kind: "failure", failure: conflict(at) };
@@ -413,8 +413,8 @@ export class ModelWriter implements WriterEngine {
       return NOT_APPLIED;
     }
     if (action.kind !== "batch") throw new Error(`the model has no ${action.kind}`);
-    const result = this.#runAll(action.batch, command.seedLow);
-    state.digest = crc32(result, crc32(action.batch, (before ^ command.seedLow) >>> 0));
+    const result = this.#runAll(action.batch, numberOf(command.seed));
+    state.digest = crc32(result, crc32(action.batch, (before ^ numberOf(command.seed)) >>> 0));
     if (command.session !== 0) this.#remember(command, result);
     return result;
   }
@@ -514,4 +514,8 @@ function loggedActionOf(action: WriteAction): LoggedAction | null {
     default:
       return null;
   }
+}
+
+function numberOf(seed: Uint8Array): number {
+  return Buffer.concat([seed], 4).readUInt32LE();
 }

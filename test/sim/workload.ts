@@ -5,6 +5,7 @@ import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
 import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import type { ClientHistory } from "./client-history.ts";
 import { RETRY, type SessionParts, SimSession } from "./sim-session.ts";
 import type { Trace } from "./trace.ts";
@@ -93,7 +94,7 @@ export class SimClient extends SimSession {
     const keys = [random.below(this.#keys), random.below(this.#keys)] as const;
     const tickets = keys.map((key) => history.beginRead(key));
     const read = stepOf(keys.map((key) => ({ sql: SELECT, args: [key] })));
-    const begin = { timeMs: 0, seedHigh: 0, seedLow: 0, steps: [read] };
+    const begin = { timeMs: 0, seed: writeSeed(0), steps: [read] };
     this.#repeat({ ...begin, end: "open" }, (result) => {
       const { answers, ...context } = decodeReplayResult(result);
       const { result: rows = NOTHING, checksum = NOTHING } = answers[0] ?? {};

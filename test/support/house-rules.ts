@@ -79,7 +79,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   prisma: { values: ["sql", "client"], types: [], packages: [] },
   libsql: {
     values: ["std", "sql", "client"],
-    types: ["rpc"],
+    types: ["rpc", "tls"],
     packages: [],
   },
   // The composition root: makes a node of its parts.

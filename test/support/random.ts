@@ -10,3 +10,10 @@ export function randomOf(seed: number): () => number {
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 4294967296;
   };
 }
+
+/** The seed of a write's random values, made from a number. */
+export function writeSeed(number: number): Buffer {
+  const seed = Buffer.alloc(32);
+  seed.writeUInt32LE(number >>> 0);
+  return seed;
+}

@@ -10,11 +10,12 @@ import {
 } from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter, splitRowids } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
 import { messageType } from "./schema.ts";
 
 const ROWID = fc.oneof(fc.maxSafeInteger(), fc.constantFrom(2n ** 62n, -(2n ** 63n)));
 const BYTES = fc.uint8Array({ maxLength: 20 }).map((bytes) => Buffer.from(bytes));
-const CONTEXT = { timeMs: fc.maxSafeNat(), seedHigh: fc.nat(), seedLow: fc.nat() };
+const CONTEXT = { timeMs: fc.maxSafeNat(), seed: fc.nat().map(writeSeed) };
 const BATCH = fc.string().map((sql) => encodeBatch([{ sql }]));
 const REPLAY = fc.record({
   ...CONTEXT,
@@ -64,10 +65,10 @@ test("protobufjs decodes a replay as the .proto schema describes it", () => {
     },
     { kind: "savepoint" as const, batch: Buffer.alloc(0), checksum: Buffer.alloc(0), rowids: [] },
   ];
-  const bytes = encodeReplay({ timeMs: 9, seedHigh: 1, seedLow: 2, steps, end: "commit" });
+  const bytes = encodeReplay({ timeMs: 9, seed: writeSeed(1), steps, end: "commit" });
   expect(type.toObject(type.decode(bytes), { longs: Number, enums: String })).toEqual({
     replay: {
-      ...{ timeMs: 9, seedHigh: 1, seedLow: 2, end: "END_COMMIT" },
+      ...{ timeMs: 9, seed: writeSeed(1), end: "END_COMMIT" },
       steps: [
         { batch: { statements: [{ sql: "SELECT 1" }] }, checksum: Buffer.of(7), rowids: [5, 6] },
         { kind: "INNER_STEP_KIND_SAVEPOINT" },

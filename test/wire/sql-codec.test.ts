@@ -35,6 +35,7 @@ import {
 } from "../../src/wire/statement-codec.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { cases } from "../support/cases.ts";
+import { writeSeed } from "../support/random.ts";
 import { messageType } from "./schema.ts";
 
 const INT64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });
@@ -253,7 +254,6 @@ describe("envelopes", () => {
     session: UINT,
     sequence: UINT,
     acknowledgedThrough: UINT,
-    user: fc.string({ maxLength: 64 }),
     timeoutMs: UINT32,
     noForward: fc.boolean(),
   });
@@ -270,7 +270,6 @@ describe("envelopes", () => {
     kind: fc.constant("openSession" as const),
     timeoutMs: UINT32,
     noForward: fc.boolean(),
-    user: fc.string({ maxLength: 64 }),
   });
   const body = fc.oneof(
     execute,
@@ -343,7 +342,6 @@ describe("envelopes", () => {
           session: 2 ** 40,
           sequence: 1,
           acknowledgedThrough: 0,
-          user: "",
           timeoutMs: 10,
           noForward: true,
         },
@@ -403,8 +401,7 @@ describe("envelopes", () => {
 test("a command is decoded as it was encoded, also by protobufjs", () => {
   const commands: fc.Arbitrary<Command> = fc.record({
     timeMs: UINT,
-    seedHigh: UINT32,
-    seedLow: UINT32,
+    seed: UINT32.map(writeSeed),
     session: UINT,
     sequence: UINT,
     acknowledgedThrough: UINT,
@@ -430,8 +427,7 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
   const batch = encodeBatch([{ sql: "x" }]);
   const bytes = encodeCommand({
     timeMs: 5,
-    seedHigh: 0xffff_ffff,
-    seedLow: 1,
+    seed: writeSeed(0xffff_ffff),
     session: 0,
     sequence: 0,
     acknowledgedThrough: 0,
@@ -442,8 +438,7 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
   expect(decodeByReflection("Command", bytes)).toStrictEqual({
     version: 2,
     timeMs: "5",
-    seedHigh: 0xffff_ffff,
-    seedLow: 1,
+    seed: writeSeed(0xffff_ffff),
     batch: { batch: { statements: [{ sql: "x" }] } },
     digest: 0x8000_0000,
   });
@@ -452,8 +447,7 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
 test("a command has its documented bytes", () => {
   const bytes = encodeCommand({
     timeMs: 1_700_000_000_000,
-    seedHigh: 1,
-    seedLow: 2,
+    seed: writeSeed(1),
     session: 3,
     sequence: 4,
     acknowledgedThrough: 2,
@@ -466,7 +460,9 @@ test("a command has its documented bytes", () => {
     },
   });
   expect(bytes.toString("hex")).toBe(
-    "08021080d095ffbc311d010000002502000000280330043802" +
+    "08021080d095ffbc31" +
+      `1a2001${"00".repeat(31)}` +
+      "280330043802" +
       "4505000000" +
       "5a2b0a290a270a18494e5345525420494e544f20742056414c55455320283f29120b08ffffffffffffffffff01",
   );
@@ -530,8 +526,7 @@ test("a step of a content check is distinguished from other commands", () => {
     content: { index: "7", digest: "5a11" },
   });
   const nothing = {
-    seedHigh: 0,
-    seedLow: 0,
+    seed: writeSeed(0),
     session: 0,
     sequence: 0,
     acknowledgedThrough: 0,

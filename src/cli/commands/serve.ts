@@ -65,7 +65,7 @@ const LIMITS: { readonly [name in keyof Limits]: string } = {
   resultBytes: "bytes of rows that a write returns",
   pendingWrites: "writes that wait on this node",
   pendingReads: "reads that wait on this node",
-  pendingBytes: "bytes of requests that wait on this node",
+  pendingBytes: "bytes of the writes, and of the reads, that wait on this node",
   memoryBytes: "memory of a process that executes requests",
 };
 

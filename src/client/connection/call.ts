@@ -34,8 +34,6 @@ export interface CallTerms {
   readonly now: number;
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
-  /** This field and the next are the same as in `ResolvedCallOptions`. */
-  readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
   /** Estimated memory while it is pending. */
   readonly bytes: number;
@@ -81,7 +79,6 @@ export abstract class Call implements Carried {
   readonly startedAt: number;
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
-  readonly user: string;
   readonly writeOptions: WriteOptions | undefined;
   readonly bytes: number;
   deadline: number;
@@ -111,7 +108,6 @@ export abstract class Call implements Carried {
     this.deadlineMs = terms.deadlineMs;
     this.deadline = terms.now + terms.deadlineMs;
     this.signal = terms.signal;
-    this.user = terms.user;
     this.writeOptions = terms.writeOptions;
     this.bytes = terms.bytes;
   }

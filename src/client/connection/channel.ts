@@ -9,7 +9,7 @@ import {
   Client,
   Metadata,
 } from "@grpc/grpc-js";
-import type { TlsCredentials } from "../../tls/credentials.ts";
+import type { ChannelTls } from "../../tls/credentials.ts";
 
 /**
  * @param address HOST:PORT
@@ -17,7 +17,7 @@ import type { TlsCredentials } from "../../tls/credentials.ts";
  */
 export function openChannel(
   address: string,
-  tls: TlsCredentials | null,
+  tls: ChannelTls | null,
   options: ChannelOptions,
 ): Client {
   // Channels that share connections do not report why an earlier one failed.

@@ -14,7 +14,7 @@ import {
 import { BalsaError, isBalsaCode } from "../../sql/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { IdTable } from "../../std/id-table.ts";
-import type { TlsCredentials } from "../../tls/credentials.ts";
+import type { ChannelTls } from "../../tls/credentials.ts";
 import type { Method } from "../../wire/codec.ts";
 import type { Request, StatusResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
@@ -71,7 +71,7 @@ export class Connection {
   clusterId = "";
   readonly #owner: ConnectionOwner;
   readonly #connectTimeoutMs: number;
-  readonly #tls: TlsCredentials | null;
+  readonly #tls: ChannelTls | null;
   readonly #channelOptions: ChannelOptions;
   #client: Client | null = null;
   #stream: ClientDuplexStream<Buffer, Buffer> | null = null;
@@ -101,7 +101,7 @@ export class Connection {
     address: string,
     owner: ConnectionOwner,
     connectTimeoutMs: number,
-    tls: TlsCredentials | null = null,
+    tls: ChannelTls | null = null,
     channelOptions: ChannelOptions = {},
   ) {
     this.address = address;

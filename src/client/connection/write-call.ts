@@ -62,7 +62,6 @@ export class WriteCall extends NumberedCall {
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,
       timeoutMs: this.timeoutMs(now),
       noForward: !this.owner.isForwarding,
-      user: this.user,
       writeOptions: this.writeOptions,
     };
   }
@@ -102,7 +101,7 @@ export class OpenSessionCall extends Call {
 
   body(now: number): RequestBody {
     const noForward = !this.owner.isForwarding;
-    return { kind: "openSession", timeoutMs: this.timeoutMs(now), noForward, user: this.user };
+    return { kind: "openSession", timeoutMs: this.timeoutMs(now), noForward };
   }
 
   receive(response: ResponseBody): Receipt {

@@ -6,7 +6,7 @@
 import { BalsaError, type SqlError, toError } from "../../sql/errors.ts";
 import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/messages.ts";
 import type { DecodedReplayResult } from "../../wire/replay-codec.ts";
-import { decodeReplayResult, encodeReplay } from "../../wire/replay-codec.ts";
+import { decodeReplayResult, encodeReplay, type ReplayContext } from "../../wire/replay-codec.ts";
 import { Rowids } from "./rowids.ts";
 import { NO_NODE, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
@@ -55,7 +55,7 @@ export class OptimisticSteps implements TransactionSteps {
   readonly #steps: Step[] = [];
   #answered = 0;
   #bytes = 0;
-  #context = { timeMs: 0, seedHigh: 0, seedLow: 0 };
+  #context: ReplayContext = { timeMs: 0, seed: new Uint8Array(0) };
   #sending: Promise<void> | null = null;
   #end: BalsaError | SqlError | null = null;
   /** The function has ended. */
@@ -143,13 +143,13 @@ export class OptimisticSteps implements TransactionSteps {
   }
 
   #encode(end: Replay["end"]): Buffer {
-    const { timeMs, seedHigh, seedLow } = this.#context;
-    return encodeReplay({ timeMs, seedHigh, seedLow, steps: this.#steps, end });
+    const { timeMs, seed } = this.#context;
+    return encodeReplay({ timeMs, seed, steps: this.#steps, end });
   }
 
   #take(result: DecodedReplayResult): void {
-    const { timeMs, seedHigh, seedLow, answers } = result;
-    this.#context = { timeMs, seedHigh, seedLow };
+    const { timeMs, seed, answers } = result;
+    this.#context = { timeMs, seed };
     this.#update(result);
     for (const { result: bytes, checksum, failure } of answers) {
       const step = this.#steps[this.#answered];

@@ -1,5 +1,6 @@
 /** The rowids of inserted rows in an optimistic transaction, until its commit makes them final. */
 
+import { inspect } from "node:util";
 import type { StatementResult } from "../../sql/result.ts";
 import type { IntegerMode } from "../../sql/value.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
@@ -34,11 +35,15 @@ export class Rowids {
         this.#isRead = true;
         return toInteger(this.#values[at] ?? 0, integers);
       };
-      Object.defineProperty(result, "lastInsertRowid", {
-        get,
-        enumerable: true,
-        configurable: true,
+      Object.defineProperties(result, {
+        lastInsertRowid: { get, enumerable: true },
+        [inspect.custom]: { value: withValues },
       });
     }
   }
+}
+
+/** So that `console.log` prints the rowid instead of `[Getter]`. */
+function withValues(this: object): object {
+  return { ...this };
 }

@@ -181,7 +181,6 @@ export class ReplayCall extends Call {
       acknowledgedThrough: 0,
       timeoutMs: this.timeoutMs(now),
       noForward: !this.owner.isForwarding,
-      user: this.user,
       writeOptions: this.writeOptions,
     };
   }

@@ -44,10 +44,10 @@ export class TransactionStatement<R extends object = Row> {
   run(...args: Given): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result(args);
-      // Copied without reading it, because an optimistic transaction notes whether the function reads its rowid.
-      const rowid = Object.getOwnPropertyDescriptor(result, "lastInsertRowid") ?? {};
-      const copy = { changes: result.changes, lastInsertRowid: 0, index: 0 };
-      return Object.defineProperty(copy, "lastInsertRowid", rowid);
+      // Copied without reading, because an optimistic transaction notes whether the function reads its rowid.
+      const { columns: _columns, rows: _rows, ...rest } = Object.getOwnPropertyDescriptors(result);
+      const index = { value: 0, enumerable: true, writable: true, configurable: true };
+      return Object.defineProperties({}, { ...rest, index }) as RunResult;
     });
   }
 

@@ -45,7 +45,11 @@ export class DateFunctions {
   #nowMs = -1;
   #nowText = "";
 
+  /** The current time was read since `setNow`. */
+  hasReadNow = false;
+
   setNow(timeMs: number): void {
+    this.hasReadNow = false;
     if (timeMs === this.#nowMs) return;
     this.#nowMs = timeMs;
     this.#nowText = "";
@@ -53,6 +57,7 @@ export class DateFunctions {
 
   /** `YYYY-MM-DD HH:MM:SS.SSS`. */
   #now(): string {
+    this.hasReadNow = true;
     if (this.#nowText === "") {
       this.#nowText = new Date(this.#nowMs).toISOString().replace("T", " ").slice(0, 23);
     }
@@ -69,6 +74,7 @@ export class DateFunctions {
 
   /** Fast path for the current time without modifiers. Undefined: not one of these functions. */
   #current(name: DateFunction): SqliteValue | undefined {
+    this.hasReadNow = true;
     switch (name) {
       case "date":
         return this.#now().slice(0, 10);

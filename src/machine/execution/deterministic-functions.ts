@@ -15,27 +15,38 @@ import { SeededRandom } from "./seeded-random.ts";
 /** SQLite's size limit of a value, which better-sqlite3 sets to the length of the longest JavaScript string. */
 const BLOB_MAX = 536_870_888;
 
+export const NO_SEED: Uint8Array = new Uint8Array(0);
+
 export class DeterministicFunctions {
   readonly #dates = new DateFunctions();
-  readonly #random = new SeededRandom();
-  #seedHigh = 0;
-  #seedLow = 0;
-  /** The statement for which the random numbers were seeded; −1: none yet. */
-  #seeded = -1;
+  #nowMs = 0;
+  #seed: Uint8Array = NO_SEED;
+  #hasUsedSeed = false;
   #statement = 0;
+  /** Of the current statement; null until it needs a random value. */
+  #random: SeededRandom | null = null;
+  /** No logged write has stored a later value of 'now'. */
+  latestNowMs = 0;
 
   /** Call it before each request. */
-  beginRequest(timeMs: number, seedHigh: number, seedLow: number): void {
+  beginRequest(timeMs: number, seed: Uint8Array): void {
     this.#dates.setNow(timeMs);
-    this.#seedHigh = seedHigh;
-    this.#seedLow = seedLow;
+    this.#nowMs = timeMs;
+    this.#seed = seed;
+    this.#hasUsedSeed = false;
     this.beginStatement(0);
   }
 
   /** Each statement has its own random numbers, which do not depend on how many the one before used. */
   beginStatement(index: number): void {
     this.#statement = index;
-    this.#seeded = -1;
+    this.#random = null;
+  }
+
+  /** The request goes into the log. @returns the seed that its entry needs */
+  logRequest(): Uint8Array {
+    if (this.#dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, this.#nowMs);
+    return this.#hasUsedSeed ? this.#seed : NO_SEED;
   }
 
   register(database: Database): void {
@@ -59,19 +70,15 @@ export class DeterministicFunctions {
   }
 
   #seededRandom(): SeededRandom {
-    if (this.#seeded !== this.#statement) {
-      this.#random.seed(this.#seedHigh, this.#seedLow, this.#statement);
-      this.#seeded = this.#statement;
-    }
+    this.#hasUsedSeed = true;
+    this.#random ??= new SeededRandom(this.#seed, this.#statement);
     return this.#random;
   }
 
   #blob(given: SqliteValue): Buffer {
     const length = Math.max(1, toInteger(given));
     if (length > BLOB_MAX) throw new SqlError("SQLITE_TOOBIG", "string or blob too big");
-    const bytes = Buffer.allocUnsafe(length);
-    this.#seededRandom().fill(bytes);
-    return bytes;
+    return this.#seededRandom().bytes(length);
   }
 }
 

@@ -82,9 +82,9 @@ export class ReplayResults {
 
   /** @returns an encoded balsa.v1.BatchResult */
   encode(context: ReplayContext): Buffer {
-    const { timeMs, seedHigh, seedLow } = context;
+    const { timeMs, seed } = context;
     const [answers, rowids] = [this.#answers, this.#rowids];
-    return encodeReplayResult({ timeMs, seedHigh, seedLow, answers, rowids });
+    return encodeReplayResult({ timeMs, seed, answers, rowids });
   }
 }
 

@@ -1,55 +1,36 @@
-/** Seeded random number generator: xoshiro128**, seeded by splitmix32. */
+/** The random values of one statement: the ChaCha20 key stream (RFC 8439) of its request's seed, as in SQLite. */
+
+import { type Cipher, createCipheriv } from "node:crypto";
+import { SEED_BYTES } from "../../sql/limits.ts";
 
 const MAX_INT64 = 2n ** 63n - 1n;
+/** Generated at a time: a call of the cipher costs as much as some hundred bytes. */
+const ZEROS = Buffer.alloc(512);
 
 export class SeededRandom {
-  readonly #state = new Uint32Array(4);
+  readonly #cipher: Cipher;
+  #unused: Buffer = Buffer.alloc(0);
 
-  /** Each argument has 32 bits. */
-  seed(high: number, low: number, stream: number): void {
-    let x = Math.imul(stream + 1, 0x9e3779b9) ^ low;
-    for (let i = 0; i < 4; i++) {
-      // splitmix32, with the other half of the seed mixed in at the second word.
-      x = (x + 0x9e3779b9) | 0;
-      let z = i === 1 ? x ^ high : x;
-      z = Math.imul(z ^ (z >>> 16), 0x21f0aaad);
-      z = Math.imul(z ^ (z >>> 15), 0x735a2d97);
-      z ^= z >>> 15;
-      this.#state[i] = z;
-      if (i === 1) x ^= z;
-    }
-    // From a state of zeros, the generator would only return zeros.
-    this.#state[3] = (this.#state[3] ?? 0) | 1;
-    for (let i = 0; i < 8; i++) this.next();
-  }
-
-  /** 32 bits, unsigned. */
-  next(): number {
-    const s = this.#state;
-    const s0 = s[0] ?? 0;
-    const s1 = s[1] ?? 0;
-    const s2 = (s[2] ?? 0) ^ s0;
-    const s3 = (s[3] ?? 0) ^ s1;
-    const scaled = Math.imul(s1, 5);
-    const result = Math.imul((scaled << 7) | (scaled >>> 25), 9) >>> 0;
-    s[1] = s1 ^ s2;
-    s[0] = s0 ^ s3;
-    s[2] = s2 ^ (s1 << 9);
-    s[3] = (s3 << 11) | (s3 >>> 21);
-    return result;
+  /** `statement`: its number in the request. Each number has a stream of its own. */
+  constructor(seed: Uint8Array, statement: number) {
+    // The block counter, which begins at 0, and then the nonce.
+    const start = Buffer.alloc(16);
+    start.writeUInt32LE(statement, 12);
+    // A log entry has no seed if the leader needed none; a follower that needs one finds other effects.
+    this.#cipher = createCipheriv("chacha20", Buffer.concat([seed], SEED_BYTES), start);
   }
 
   /** Any 64-bit integer except the smallest, whose abs() would overflow, as SQLite's random(). */
   int64(): bigint {
-    const value = (BigInt(this.next() | 0) << 32n) | BigInt(this.next());
+    const value = this.bytes(8).readBigInt64LE();
     return value < 0n ? -(value & MAX_INT64) : value;
   }
 
-  fill(bytes: Buffer): void {
-    let at = 0;
-    for (; at + 4 <= bytes.length; at += 4) bytes.writeUInt32LE(this.next(), at);
-    for (let rest = at < bytes.length ? this.next() : 0; at < bytes.length; at++, rest >>>= 8) {
-      bytes[at] = rest & 0xff;
-    }
+  bytes(length: number): Buffer {
+    if (length > ZEROS.length) return this.#cipher.update(Buffer.alloc(length));
+    if (length > this.#unused.length) this.#unused = this.#cipher.update(ZEROS);
+    const taken = this.#unused.subarray(0, length);
+    this.#unused = this.#unused.subarray(length);
+    return taken;
   }
 }

@@ -11,7 +11,7 @@ import { crc32 } from "node:zlib";
 import type { Database, Statement } from "better-sqlite3";
 import type { ExecuteOutcome } from "../../ports/machine.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
-import type { Limits } from "../../sql/limits.ts";
+import { type Limits, SEED_BYTES } from "../../sql/limits.ts";
 import type { StepAction } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import type {
@@ -153,7 +153,7 @@ export class TransactionExecutor {
   }
 
   #start(context: WriteContext, isEarly: boolean): void {
-    this.#parts.functions.beginRequest(context.timeMs, context.seedHigh, context.seedLow);
+    this.#parts.functions.beginRequest(context.timeMs, context.seed);
     this.#parts.flush();
     this.#begin();
     this.#context = context;
@@ -274,8 +274,11 @@ export class TransactionExecutor {
     const { limits } = this.#parts;
     if (replay.steps.length > limits.statements) return { kind: "failure", failure: NEEDS_WRITER };
     if (!isCurrent(replay, context.timeMs)) return { kind: "failure", failure: conflict(0) };
-    const { timeMs, seedHigh, seedLow } = replay.timeMs > 0 ? replay : context;
-    this.#parts.functions.beginRequest(timeMs, seedHigh, seedLow);
+    const { timeMs: firstMs, seed } = replay.timeMs > 0 ? replay : context;
+    if (seed.length !== SEED_BYTES) return { kind: "failure", failure: conflict(0) };
+    // It may see rows with the time of a later write. If the function has seen the earlier time, that is a conflict.
+    const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
+    this.#parts.functions.beginRequest(timeMs, seed);
     this.#begin(true);
     const results = new ReplayResults(replay.end === "open", limits);
     for (const [at, step] of replay.steps.entries()) {
@@ -288,9 +291,9 @@ export class TransactionExecutor {
       this.#rollback();
       return { kind: "failure", failure: verdict === "needsWriter" ? NEEDS_WRITER : conflict(at) };
     }
-    const result = results.encode({ timeMs, seedHigh, seedLow });
+    const result = results.encode({ timeMs, seed });
     if (replay.end === "commit") {
-      return this.#commit({ ...context, seedHigh, seedLow }, timeMs, result);
+      return this.#commit({ ...context, seed }, timeMs, result);
     }
     this.#rollback();
     return replay.end === "open" ? { kind: "provisional", result } : DONE;
@@ -311,8 +314,8 @@ export class TransactionExecutor {
     { steps, nowMs }: TransactionAction,
     limits: Limits,
   ): ReplayOutcome {
-    const { timeMs, seedHigh, seedLow } = context;
-    this.#parts.functions.beginRequest(nowMs > 0 ? nowMs : timeMs, seedHigh, seedLow);
+    const { timeMs, seed } = context;
+    this.#parts.functions.beginRequest(nowMs > 0 ? nowMs : timeMs, seed);
     if (steps.some(({ kind }) => kind === "rollbackTo")) this.#parts.flush();
     this.#begin();
     const bounds = { limits, resultBytesMax: Number.POSITIVE_INFINITY };

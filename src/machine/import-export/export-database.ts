@@ -57,8 +57,8 @@ export async function copyStopped(
 }
 
 /**
- * Removes Balsa's tables from a copy of a database, and rebuilds the file: any page that was once free may still hold token hashes
- * and stored results. It needs disk space for a second copy.
+ * Removes Balsa's tables from a copy of a database, and rebuilds the file: any page that was once free may still hold
+ * token hashes and stored results. It needs disk space for a second copy.
  *
  * @throws BalsaError INTERNAL if the result is damaged
  */

@@ -63,6 +63,8 @@ interface Block {
 
 interface Session {
   readonly id: number;
+  /** The user that opened it; empty: its connection needed no credentials. */
+  readonly owner: string;
   /** Log time of its last write. */
   usedMs: number;
   /** Answers up to this sequence are acknowledged. */
@@ -76,7 +78,7 @@ interface Session {
   isDirty: boolean;
 }
 
-type SessionRow = [id: bigint, usedMs: bigint, floor: bigint, answers: Uint8Array];
+type SessionRow = [id: bigint, usedMs: bigint, floor: bigint, answers: Uint8Array, owner: string];
 type BlockRow = [session: bigint, answers: Uint8Array];
 
 /** Approximate overhead of an answer in memory and on disk. */
@@ -93,6 +95,7 @@ export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
   first_sequence INTEGER NOT NULL,
   used_ms INTEGER,
   acknowledged_through INTEGER,
+  owner TEXT,
   answers BLOB NOT NULL,
   PRIMARY KEY (id, first_sequence)
 ) WITHOUT ROWID`;
@@ -123,8 +126,8 @@ export class Sessions {
   constructor(database: Database, limits: SessionLimits) {
     this.#limits = limits;
     const insert = "INSERT OR REPLACE INTO balsa_session VALUES";
-    this.#upsert = database.prepare(`${insert} (?, 0, ?, ?, ?)`);
-    this.#insertBlock = database.prepare(`${insert} (?, ?, NULL, NULL, ?)`);
+    this.#upsert = database.prepare(`${insert} (?, 0, ?, ?, ?, ?)`);
+    this.#insertBlock = database.prepare(`${insert} (?, ?, NULL, NULL, NULL, ?)`);
     this.#delete = database.prepare("DELETE FROM balsa_session WHERE id = ?");
     const block = "FROM balsa_session WHERE id = ? AND first_sequence = ?";
     this.#deleteBlock = database.prepare(`DELETE ${block}`);
@@ -133,7 +136,7 @@ export class Sessions {
       .pluck(true);
     this.#select = database
       .prepare<unknown[], SessionRow>(
-        `SELECT id, used_ms, acknowledged_through, answers FROM balsa_session
+        `SELECT id, used_ms, acknowledged_through, answers, owner FROM balsa_session
          WHERE first_sequence = 0 ORDER BY used_ms, id`,
       )
       .raw(true);
@@ -151,8 +154,8 @@ export class Sessions {
     this.#bytes = 0;
     this.#executed = [];
     this.committed();
-    for (const [id, usedMs, floor, answers] of this.#select.iterate()) {
-      const session = newSession(Number(id), Number(usedMs), Number(floor));
+    for (const [id, usedMs, floor, answers, owner] of this.#select.iterate()) {
+      const session = newSession(Number(id), owner, Number(usedMs), Number(floor));
       this.#sessions.set(session.id, session);
       if (answers.length > 0) session.open = this.#restore(session, answers, appliedIndex);
     }
@@ -183,7 +186,9 @@ export class Sessions {
   admit(write: WriteContext): { result: Uint8Array; index: number } | null {
     const { sequence, acknowledgedThrough } = write;
     const session = this.#findUnexpired(write);
-    if (session === undefined) {
+    // With another user's session, one could use up its numbers, so that its writes would pass as duplicates.
+    // Without a user, the caller is an administrator or a node that does not check credentials.
+    if (session === undefined || (write.user !== "" && write.user !== session.owner)) {
       const message = `the session ${write.session} does not exist, or was unused for too long`;
       throw new BalsaError("SESSION_EXPIRED", message);
     }
@@ -255,14 +260,14 @@ export class Sessions {
   }
 
   /** Opens a session, and ends those that have expired or exceed the limit. */
-  open(id: number, timeMs: number): void {
+  open(id: number, timeMs: number, owner: string): void {
     const { ttlMs, sessions } = this.#limits;
     for (const session of this.#sessions.values()) {
       if (timeMs - session.usedMs <= ttlMs) break;
       this.#remove(session);
     }
     while (this.#sessions.size >= sessions) this.#removeOldest(() => true);
-    const session = newSession(id, timeMs, 0);
+    const session = newSession(id, owner, timeMs, 0);
     this.#sessions.set(id, session);
     this.#touch(session);
   }
@@ -287,9 +292,9 @@ export class Sessions {
     }
     for (const session of this.#dirty) {
       if (!this.#has(session)) continue;
-      const { id, usedMs, floor, open } = session;
+      const { id, owner, usedMs, floor, open } = session;
       const answers = open === null ? NO_ANSWERS : encodeAnswers(open);
-      this.#upsert.run(BigInt(id), BigInt(usedMs), BigInt(floor), answers);
+      this.#upsert.run(BigInt(id), BigInt(usedMs), BigInt(floor), owner, answers);
     }
   }
 
@@ -393,8 +398,8 @@ export class Sessions {
   }
 }
 
-function newSession(id: number, usedMs: number, floor: number): Session {
-  return { id, usedMs, floor, answers: new Map(), open: null, bytes: 0, isDirty: false };
+function newSession(id: number, owner: string, usedMs: number, floor: number): Session {
+  return { id, owner, usedMs, floor, answers: new Map(), open: null, bytes: 0, isDirty: false };
 }
 
 function newBlock(session: Session, first: number): Block {

@@ -13,10 +13,11 @@ import type {
   Verdict,
 } from "../../ports/machine.ts";
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
-import { BalsaError, failure } from "../../sql/errors.ts";
+import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
 import type { AutoVacuum, Setting } from "../../sql/settings.ts";
+import { includesRole, permissionDenied, roleOf } from "../../sql/users.ts";
 import { type StepAction, withoutForeignKeys } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -31,6 +32,7 @@ import { decodeCommand, encodeCommand, type LoggedAction } from "../../wire/log-
 import { decodeReplay } from "../../wire/replay-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
+import { NO_SEED } from "../execution/deterministic-functions.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type { StepOutcome } from "../execution/transaction-executor.ts";
 import { MachineFault, orCorruption, toStatementFailure } from "../machine-fault.ts";
@@ -133,6 +135,8 @@ export class StateMachine {
     // Log time never runs back.
     const context = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
     const { action } = job;
+    const denial = this.#denial(job);
+    if (denial !== null) return { kind: "failure", failure: denial };
     if (action.kind === "setting") return this.#set(context, action.setting);
     const refusal = this.#on.settings.otherMachine(this.#options.machineVersion ?? "");
     if (refusal !== null) return { kind: "failure", failure: refusal };
@@ -155,6 +159,14 @@ export class StateMachine {
     }
   }
 
+  /** The user may have lost its role while the request waited. No role changes during an open transaction. */
+  #denial({ user, action }: ExecuteJob): Failure | null {
+    if (user === "" || this.#on.transactions.isOpen) return null;
+    const needed = action.kind === "setting" ? "admin" : "write";
+    const role = roleOf(this.#on.settings.current.users, user);
+    return role !== null && includesRole(role, needed) ? null : permissionDenied(user, needed);
+  }
+
   #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
     let replay: Replay | null;
     try {
@@ -175,13 +187,16 @@ export class StateMachine {
     const { result, digest, wrote, failed = NONE_FAILED } = outcome;
     if (!wrote) return { kind: "answer", result, index: 0 };
     const action: LoggedAction = { kind: "batch", batch, failed };
-    return this.#propose(commandOf(this.#asExecuted(context), digest, action), result);
+    return this.#propose(this.#executedCommand(context, digest, action), result);
   }
 
-  /** The context for the log, which must record that foreign keys were off even if an earlier request turned them off. */
-  #asExecuted(context: WriteContext): WriteContext {
-    if (this.#on.settings.foreignKeys) return context;
-    return { ...context, writeOptions: withoutForeignKeys(context.writeOptions) };
+  /** The log entry for SQL that was just executed. */
+  #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
+    const seed = this.#on.functions.logRequest();
+    if (this.#on.settings.foreignKeys) return commandOf(context, digest, action, seed);
+    // The entry must record that foreign keys were off even if an earlier request turned them off.
+    const writeOptions = withoutForeignKeys(context.writeOptions);
+    return commandOf({ ...context, writeOptions }, digest, action, seed);
   }
 
   /** Changes a setting between transactions; the next one begins with it. */
@@ -394,6 +409,7 @@ export class StateMachine {
     this.#on.meta.claim(this.#on.database);
     this.#applied = applied;
     this.#timeMs = timeMs;
+    this.#on.functions.latestNowMs = timeMs;
     this.#nextSession = nextSession;
     this.#on.sessions.load(applied.index);
   }
@@ -407,7 +423,7 @@ export class StateMachine {
     limits: Limits,
     expected: readonly FailedStatement[] | null,
   ): RequestOutcome {
-    this.#on.functions.beginRequest(context.timeMs, context.seedHigh, context.seedLow);
+    this.#on.functions.beginRequest(context.timeMs, context.seed);
     const resultBytesMax = this.#resultBytesMax(context.session, limits);
     const fast = this.#on.requests.runFast(encoded, limits, resultBytesMax);
     if (fast !== null) return fast;
@@ -454,22 +470,26 @@ export class StateMachine {
     if (outcome.kind !== "committed") return outcome;
     const { context, digest, transaction } = outcome;
     const action: LoggedAction = { kind: "transaction", ...transaction };
-    return this.#propose(commandOf(this.#asExecuted(context), digest, action), transaction.result);
+    return this.#propose(this.#executedCommand(context, digest, action), transaction.result);
   }
 
   #proposeSession(context: WriteContext): ExecuteOutcome {
+    const seed = this.#nextSession === 1 ? context.seed : NO_SEED;
     const { result, digest } = this.#openSession(context);
-    const payload = encodeCommand(commandOf(context, digest, { kind: "openSession" }));
+    const payload = encodeCommand(commandOf(context, digest, { kind: "openSession" }, seed));
     return { kind: "proposal", payload, result };
   }
 
   #openSession(context: WriteContext): { readonly result: Buffer; readonly digest: number } {
-    const { timeMs, seedHigh } = context;
+    const { timeMs, seed, user } = context;
     // The first one is random: clients of an earlier cluster at these addresses may still use its ids.
-    const id = this.#nextSession === 1 ? 1 + (seedHigh >>> 2) : this.#nextSession;
+    const id =
+      this.#nextSession === 1
+        ? 1 + (Buffer.concat([seed], 4).readUInt32LE() >>> 2)
+        : this.#nextSession;
     this.#nextSession = id + 1;
     this.#timeMs = timeMs;
-    this.#on.sessions.open(id, timeMs);
+    this.#on.sessions.open(id, timeMs, user);
     // The node fills in the index, which is not known yet.
     return { result: OpenSessionResponseCodec.encode({ session: id, index: 0 }), digest: id >>> 0 };
   }
@@ -502,6 +522,7 @@ export class StateMachine {
 
   #keep(index: number, command: Command, result: Uint8Array): void {
     this.#timeMs = command.timeMs;
+    this.#on.functions.latestNowMs = command.timeMs;
     if (command.session !== 0) this.#on.sessions.remember(command, result, index);
   }
 
@@ -579,11 +600,15 @@ export class StateMachine {
 }
 
 /** Field by field: spreads are slow in V8, and took a sixth of the writer's time. */
-function commandOf(context: WriteContext, digest: number, action: LoggedAction): Command {
+function commandOf(
+  context: WriteContext,
+  digest: number,
+  action: LoggedAction,
+  seed = NO_SEED,
+): Command {
   return {
     timeMs: context.timeMs,
-    seedHigh: context.seedHigh,
-    seedLow: context.seedLow,
+    seed,
     session: context.session,
     sequence: context.sequence,
     acknowledgedThrough: context.acknowledgedThrough,

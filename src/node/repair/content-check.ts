@@ -12,6 +12,7 @@
 
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { ContentCodec } from "../../ports/machine.ts";
+import type { BeginCall } from "../../ports/node-service.ts";
 import type {
   ContentReader,
   DigestEvents,
@@ -21,7 +22,7 @@ import type {
 import type { Transport } from "../../ports/transport.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
-import type { BeginRequest, Finding } from "../../wire/generated/messages.ts";
+import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
 import { countVotes } from "./divergence-vote.ts";
@@ -57,7 +58,7 @@ const ASK_MS = 2_000;
 const RETRY_PART = 1 / 24;
 
 /** An empty transaction: while it is open, no other write is executed. */
-const HOLD: BeginRequest = {
+const HOLD: BeginCall = {
   batch: new Uint8Array(0),
   session: 0,
   sequence: 0,

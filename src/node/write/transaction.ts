@@ -6,6 +6,7 @@
 
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
+  BeginCall,
   BeginSink,
   ExecuteSink,
   RunningTransaction,
@@ -16,7 +17,6 @@ import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
 import type { WriteAction } from "../../sql/write-action.ts";
 import { Deque } from "../../std/deque.ts";
-import type { BeginRequest } from "../../wire/generated/messages.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import {
@@ -44,7 +44,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   readonly waiting = new Deque<WriteRequest>();
   readonly #parts: TransactionParts;
   readonly #sink: BeginSink;
-  readonly #call: BeginRequest;
+  readonly #call: BeginCall;
   readonly #begin: WriteRequest;
   readonly #startedAtMs: number;
   /** Steps without an answer. */
@@ -54,7 +54,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   #idle: Timer | null = null;
   #total: Timer | null = null;
 
-  constructor(call: BeginRequest, deadlineAtMs: number, sink: BeginSink, parts: TransactionParts) {
+  constructor(call: BeginCall, deadlineAtMs: number, sink: BeginSink, parts: TransactionParts) {
     this.#parts = parts;
     this.#sink = sink;
     this.#call = call;

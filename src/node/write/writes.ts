@@ -3,6 +3,7 @@
 import type { Environment } from "../../ports/environment.ts";
 import type { Readers } from "../../ports/machine.ts";
 import type {
+  BeginCall,
   BeginSink,
   ExecuteCall,
   ExecuteSink,
@@ -10,7 +11,6 @@ import type {
   SetCall,
 } from "../../ports/node-service.ts";
 import type { Failure } from "../../sql/errors.ts";
-import type { BeginRequest } from "../../wire/generated/messages.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeConfig } from "../config.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
@@ -77,7 +77,7 @@ export class Writes {
     this.#driver.submit(new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER));
   }
 
-  begin(call: BeginRequest, sink: BeginSink): RunningTransaction {
+  begin(call: BeginCall, sink: BeginSink): RunningTransaction {
     if (call.readOnly) return this.#read(call, sink);
     const { config, environment, driver, admission, metrics, refuseWrite } = this.#parts;
     const transaction = new Transaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
@@ -95,7 +95,7 @@ export class Writes {
     return transaction;
   }
 
-  #read(call: BeginRequest, sink: BeginSink): RunningTransaction {
+  #read(call: BeginCall, sink: BeginSink): RunningTransaction {
     const { config, environment, driver, admission, metrics, gate, readers } = this.#parts;
     const { readDeadlineMs } = config;
     const timeoutMs = call.timeoutMs > 0 ? call.timeoutMs : readDeadlineMs;

@@ -117,8 +117,7 @@ export function jobOf(
     user: call.user,
     writeOptions: isOwnTransaction ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
     timeMs,
-    seedHigh: Math.floor(environment.random() * 2 ** 32),
-    seedLow: Math.floor(environment.random() * 2 ** 32),
+    seed: environment.seed(),
   };
 }
 

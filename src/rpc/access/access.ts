@@ -4,11 +4,19 @@
  */
 
 import type { IncomingMessage } from "node:http";
+import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import type { Logger } from "../../ports/environment.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
-import { FIRST_ADMIN, includesRole, type Role, roleOf, userOfToken } from "../../sql/users.ts";
+import {
+  FIRST_ADMIN,
+  includesRole,
+  permissionDenied,
+  type Role,
+  roleOf,
+  userOfToken,
+} from "../../sql/users.ts";
 import { invariant } from "../../std/invariant.ts";
 import { roleOf as certificateRole, identityOf } from "../../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
@@ -17,7 +25,8 @@ import { currentIndex } from "../admin/export-stream.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { RefusalPace } from "../sql/refusal-pace.ts";
 import { AuditLog } from "./audit-log.ts";
-import { type Credentials, credentialsOf } from "./credentials.ts";
+import { type Credentials, credentialsOf, delegationOf } from "./credentials.ts";
+import { remoteOf, Strangers } from "./strangers.ts";
 
 /** What each method needs; null: no credentials. A method that is not listed needs an administrator. */
 const NEEDED: { readonly [path: string]: Role | null } = {
@@ -39,17 +48,11 @@ export interface Caller {
   /** Empty: no credentials were needed. */
   readonly user: string;
   readonly role: Role;
-  /** Another node, whose requests name the user that sent them. */
-  readonly isNode: boolean;
+  /** The token with which this node calls others for it; null: it needs none. */
+  readonly delegation: string | null;
 }
 
-/** Who sent a write: nodes forward those of others. */
-export function senderOf(caller: Caller, request: { readonly user: string }): string {
-  return caller.isNode ? request.user : caller.user;
-}
-
-const ANYONE: Caller = { user: "", role: "admin", isNode: false };
-const NODE: Caller = { user: "", role: "admin", isNode: true };
+const ANYONE: Caller = { user: "", role: "admin", delegation: null };
 
 /** Refused calls that all clients together get answered each second. The others wait, so that guessing is slow. */
 const REFUSALS_PER_SECOND = 20;
@@ -60,10 +63,10 @@ const REFUSAL_MS_MIN = 250;
 const CATCH_UP_MS = 1_000;
 /** Refused calls that wait for their answer. Beyond that they are answered at once, and nothing is checked again. */
 const WAITING_MAX = 1_000;
-/** How often the rights of open streams are checked. */
+/** How often open calls are checked, because tokens expire. A change of the users is followed by a check at once. */
 const SWEEP_MS = 500;
 
-interface OpenStream {
+interface OpenCall {
   readonly credentials: Credentials;
   readonly caller: Caller;
   /** Stops the method, and answers the client with the reason. */
@@ -71,12 +74,13 @@ interface OpenStream {
 }
 
 export interface AccessParts {
-  readonly node: Pick<NodeService, "users" | "query">;
+  readonly node: Pick<NodeService, "users" | "query" | "watch" | "isMember">;
   readonly tls: NodeTls | null;
   readonly logger: Logger;
 }
 
 export class Access {
+  readonly strangers = new Strangers();
   readonly #parts: AccessParts;
   readonly #audit: AuditLog;
   readonly #pace = new RefusalPace({
@@ -86,17 +90,25 @@ export class Access {
   #waiting = 0;
   /** By the metadata of the call, which is the same object in all layers of gRPC. */
   readonly #callers = new WeakMap<Metadata, Caller>();
-  readonly #streams = new Set<OpenStream>();
+  readonly #calls = new Set<OpenCall>();
   readonly #sweeper: NodeJS.Timeout;
+  readonly #stopWatching: () => void;
 
   constructor(parts: AccessParts) {
     this.#parts = parts;
     this.#audit = new AuditLog(parts.logger);
     this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
+    this.#stopWatching = parts.node.watch(() => this.#sweep());
   }
 
   close(): void {
     clearInterval(this.#sweeper);
+    this.#stopWatching();
+  }
+
+  /** A client has connected. Where credentials are required, it is a stranger until it shows them. */
+  connected(socket: Socket): void {
+    if (this.#parts.tls?.allowsPlain === false) this.strangers.add(socket);
   }
 
   /**
@@ -106,24 +118,24 @@ export class Access {
   readonly interceptor: ServerInterceptor = ({ path, responseStream }, call) => {
     const start = call.start.bind(call);
     call.start = (listener) => {
-      let stream: OpenStream | null = null;
+      let stream: OpenCall | null = null;
       let isOver = false;
       const onCancel = () => {
         if (isOver) return;
         isOver = true;
-        if (stream !== null) this.#streams.delete(stream);
+        if (stream !== null) this.#calls.delete(stream);
         listener.onCancel();
       };
       const admitted = (metadata: Metadata, credentials: Credentials, caller: Caller) => {
         if (isOver) return;
         this.#callers.set(metadata, caller);
-        if (responseStream && credentials.kind !== "none") {
+        if (credentials.kind !== "none") {
           const end = (why: Failure) => {
             onCancel();
             call.sendStatus(toGrpc(why));
           };
           stream = { credentials, caller, end };
-          this.#streams.add(stream);
+          this.#calls.add(stream);
         }
         listener.onReceiveMetadata(metadata);
       };
@@ -135,7 +147,14 @@ export class Access {
           });
         },
         onReceiveMessage: (message) => listener.onReceiveMessage(message),
-        onReceiveHalfClose: () => listener.onReceiveHalfClose(),
+        onReceiveHalfClose: () => {
+          // A unary method starts now. It must not be ended from here, because its outcome would be unknown.
+          if (stream !== null && !responseStream) {
+            this.#check(stream);
+            this.#calls.delete(stream);
+          }
+          if (!isOver) listener.onReceiveHalfClose();
+        },
         onCancel,
       });
     };
@@ -149,16 +168,8 @@ export class Access {
     return caller;
   }
 
-  /**
-   * Why the caller may not write; null: it may. The leader checks forwarded writes again, because the node that forwards them may
-   * have older data. @param user the result of `senderOf`
-   */
-  writeDenial(caller: Caller, user: string): Failure | null {
-    let { role } = caller;
-    if (caller.isNode && user !== "") {
-      const users = this.#parts.node.users();
-      role = (users === null ? null : roleOf(users, user)) ?? "read";
-    }
+  /** Why the caller may not write; null: it may. */
+  writeDenial({ user, role }: Caller): Failure | null {
     return includesRole(role, "write") ? null : this.#denied(user, "write", "a write");
   }
 
@@ -166,11 +177,16 @@ export class Access {
   async http({ socket, headers, url = "" }: IncomingMessage): Promise<Caller | Failure> {
     const credentials = credentialsOf(identityOf(socket), headers.authorization);
     const found = this.#callerOf(credentials);
-    if ("role" in found) return found;
     // The query may be long, or hold a secret.
-    const [path = ""] = url.split("?");
-    const facts = { remote: socket.remoteAddress ?? "", method: path };
-    return new Promise((resolve) => this.#refuse(credentials, found, facts, resolve));
+    const facts = () => ({ remote: socket.remoteAddress ?? "", method: url.split("?")[0] ?? "" });
+    const caller =
+      "role" in found
+        ? found
+        : await new Promise<Caller | Failure>((resolve) =>
+            this.#refuse(credentials, found, facts(), resolve),
+          );
+    if ("role" in caller) this.strangers.authenticated(remoteOf(socket));
+    return caller;
   }
 
   #enter(
@@ -193,11 +209,12 @@ export class Access {
     const credentials = credentialsOf(identity, authorization?.toString());
     const decide = (found: Caller | Failure) => {
       if (!("role" in found)) return answer.refused(found);
+      this.strangers.authenticated(call.getPeer());
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
       if (needed === "admin" && this.#parts.tls !== null) {
-        this.#audit.write("info", { user: found.user, method: path }, "an administrator's call");
+        this.#audit.administered({ user: found.user, method: path });
       }
       answer.admitted(credentials, found);
     };
@@ -231,18 +248,23 @@ export class Access {
   }
 
   #denied(user: string, needed: Role, method: string): Failure {
-    const message = `user ${user} may not do that: it needs the role ${needed} (balsa user add ${user} --role ${needed})`;
     this.#audit.write("warn", { user, method }, `refused: it needs the role ${needed}`);
-    return failure("PERMISSION_DENIED", message, "not-applied", { user, needed });
+    return permissionDenied(user, needed);
   }
 
   #callerOf(credentials: Credentials): Caller | Failure {
     const { node, tls } = this.#parts;
     if (tls === null) return ANYONE;
-    if (credentials.kind === "node") return NODE;
+    const delegation = delegationOf(credentials);
+    if (credentials.kind === "delegated") {
+      return this.#refuseNode(credentials.node) ?? this.#callerOf(credentials.client);
+    }
+    if (credentials.kind === "node") {
+      return this.#refuseNode(credentials.id) ?? { user: "", role: "admin", delegation };
+    }
     if (credentials.kind === "none") return tls.allowsPlain ? ANYONE : NO_CREDENTIALS;
     if (credentials.kind === "certificate" && credentials.user === FIRST_ADMIN) {
-      return { user: FIRST_ADMIN, role: "admin", isNode: false };
+      return { user: FIRST_ADMIN, role: "admin", delegation };
     }
     const users = node.users();
     if (users === null) return NOT_YET;
@@ -252,22 +274,31 @@ export class Access {
         : credentials.user;
     if (user === null) return BAD_TOKEN;
     const role = roleOf(users, user);
-    if (role !== null) return { user, role, isNode: false };
+    if (role !== null) return { user, role, delegation };
     return unauthenticated(
       `there is no user ${user}: an administrator can add it with balsa user add ${user} --role write`,
     );
   }
 
-  /** Ends streams whose token has expired, or whose user was removed or has another role. */
+  #refuseNode(id: number | null): Failure | null {
+    if (id === null || this.#parts.node.isMember(id)) return null;
+    return unauthenticated(
+      `the certificate is that of node ${id}, which is not a member of the cluster`,
+    );
+  }
+
   #sweep(): void {
-    for (const { credentials, caller, end } of this.#streams) {
-      const now = this.#callerOf(credentials);
-      if ("role" in now && now.role === caller.role && now.user === caller.user) continue;
-      // A client whose role has changed connects again.
-      const why = "role" in now ? CHANGED : now;
-      this.#audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
-      end(why);
-    }
+    for (const call of this.#calls) this.#check(call);
+  }
+
+  /** Ends a call whose token has expired, or whose user or node was removed or has another role. */
+  #check({ credentials, caller, end }: OpenCall): void {
+    const now = this.#callerOf(credentials);
+    if ("role" in now && now.role === caller.role && now.user === caller.user) return;
+    // A client whose role has changed connects again.
+    const why = "role" in now ? CHANGED : now;
+    this.#audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
+    end(why);
   }
 }
 

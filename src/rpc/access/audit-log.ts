@@ -1,4 +1,4 @@
-/** Logs refused and administrative calls, in lines with `audit: true`. A flood of calls cannot fill the disk with them. */
+/** Logs refused and administrative calls, in lines with `audit: true`. A flood of refusals cannot fill the disk. */
 
 import type { Logger } from "../../ports/environment.ts";
 
@@ -14,6 +14,12 @@ export class AuditLog {
     this.#logger = logger;
   }
 
+  /** Never omitted. */
+  administered(facts: { readonly user: string; readonly method: string }): void {
+    this.#logger.info({ audit: true, ...facts }, "an administrator's call");
+  }
+
+  /** Omitted, and counted in the next line, above 20 lines a second. */
   write(level: "info" | "warn", facts: { readonly [name: string]: string }, message: string): void {
     const second = Math.floor(performance.now() / 1000);
     if (second !== this.#second) {

@@ -5,19 +5,50 @@ import { hashToken } from "../../tls/token.ts";
 
 export type Credentials =
   | { readonly kind: "none" }
-  /** A node's certificate. */
-  | { readonly kind: "node" }
+  /** A node's certificate. `id` null: one that all nodes share. */
+  | { readonly kind: "node"; readonly id: number | null }
   | { readonly kind: "certificate"; readonly user: string }
-  | { readonly kind: "token"; readonly sha256: string };
+  | { readonly kind: "token"; readonly sha256: string }
+  /** A node calls for one of its clients, to forward a write or to serve libSQL. Both must be valid. */
+  | { readonly kind: "delegated"; readonly node: number | null; readonly client: Credentials };
 
 const BEARER = /^Bearer +(\S+) *$/i;
+const DELEGATION = /^for:(token|certificate|node):(.+)$/;
 
 /** A token takes precedence over a certificate. */
 export function credentialsOf(identity: Identity, authorization: string | undefined): Credentials {
   const token = BEARER.exec(authorization ?? "")?.[1];
-  if (token !== undefined) return { kind: "token", sha256: hashToken(token) };
-  if (identity.kind === "node") return { kind: "node" };
+  if (token !== undefined) {
+    const client = delegatedBy(token);
+    // From anyone but a node, a delegation is just an unknown token.
+    if (identity.kind === "node" && client) return { kind: "delegated", node: identity.id, client };
+    return { kind: "token", sha256: hashToken(token) };
+  }
+  if (identity.kind === "node") return { kind: "node", id: identity.id };
   // Certificates from elsewhere name no user.
   if (identity.kind !== "client" || identity.name === "") return { kind: "none" };
   return { kind: "certificate", user: identity.name };
+}
+
+/** The bearer token with which a node calls another one for a client; null: the client needed no credentials. */
+export function delegationOf(credentials: Credentials): string | null {
+  switch (credentials.kind) {
+    case "none":
+      return null;
+    case "node":
+      return `for:node:${credentials.id ?? "*"}`;
+    case "certificate":
+      return `for:certificate:${credentials.user}`;
+    case "token":
+      return `for:token:${credentials.sha256}`;
+    case "delegated":
+      return delegationOf(credentials.client);
+  }
+}
+
+function delegatedBy(token: string): Credentials | null {
+  const [, kind, name = ""] = DELEGATION.exec(token) ?? [];
+  if (kind === "token") return { kind, sha256: name };
+  if (kind === "certificate") return { kind, user: name };
+  return kind === "node" ? { kind, id: name === "*" ? null : Number(name) } : null;
 }

@@ -3,6 +3,7 @@
 import { isUtf8 } from "node:buffer";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import type { NodeService } from "../../ports/node-service.ts";
 import type { Access } from "../access/access.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 
@@ -26,6 +27,7 @@ interface Connection {
 export interface HandledRequestsParts {
   readonly handler: HttpHandler;
   readonly access: Pick<Access, "http">;
+  readonly node: Pick<NodeService, "isRemoved">;
 }
 
 export class HandledRequests {
@@ -83,7 +85,7 @@ export class HandledRequests {
     path: string,
     received: { bytes: number },
   ): Promise<HttpAnswer> {
-    const { handler, access } = this.#parts;
+    const { handler, access, node } = this.#parts;
     const { headers, socket } = request;
     // A page in a browser must not reach a node on its user's machine. Its requests have an origin. Those of very old browsers
     // lack it, but such a browser asks for permission before it sends JSON. Some clients of libSQL send no type.
@@ -99,6 +101,13 @@ export class HandledRequests {
     if (!("role" in caller)) {
       const status = caller.code === "UNAUTHENTICATED" ? 401 : 503;
       return handler.refusal(status, caller.code, caller.message);
+    }
+    if (node.isRemoved) {
+      return handler.refusal(
+        503,
+        "NOT_SERVING",
+        "this node was removed from the cluster: use another one",
+      );
     }
     const body = await this.#receive(request, received);
     if (typeof body !== "string") return body;

@@ -70,7 +70,7 @@ export class HttpService {
     this.#monitor = monitor;
     this.#access = access;
     this.#handler = handler;
-    this.#handled = handler === null ? null : new HandledRequests({ handler, access });
+    this.#handled = handler === null ? null : new HandledRequests({ handler, access, node });
     this.#health = new HealthChecks(node);
     const options = { maxHeaderSize: HEAD_BYTES_MAX, keepAliveTimeout: KEEP_ALIVE_MS };
     this.#server = createServer(options, (request, response) => {

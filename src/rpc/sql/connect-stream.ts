@@ -23,7 +23,7 @@ import type {
 } from "../../wire/generated/messages.ts";
 import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import { CLUSTER_ID_KEY, toGrpc } from "../../wire/status.ts";
-import { type Access, type Caller, senderOf } from "../access/access.ts";
+import type { Access, Caller } from "../access/access.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
 import { RequestInbox, type TurnBudget } from "./request-inbox.ts";
@@ -259,7 +259,7 @@ export class ConnectStream implements QueryOwner {
   #execute(id: number, request: WriteRequest): void {
     const { node, gate, access, caller } = this.#parts;
     if (!this.#admit(id)) return;
-    const refusal = access.writeDenial(caller, request.user) ?? node.overloaded("write");
+    const refusal = access.writeDenial(caller) ?? node.overloaded("write");
     if (this.#isRefused(id, refusal ?? gate.overloaded(request))) return;
     const { action } = request;
     const opensSession = action.kind === "openSession";
@@ -270,10 +270,9 @@ export class ConnectStream implements QueryOwner {
 
   #begin(id: number, request: BeginRequest): void {
     const { access, caller } = this.#parts;
-    const user = senderOf(caller, request);
     if (!this.#admit(id)) return;
-    if (!request.readOnly && this.#isRefused(id, access.writeDenial(caller, user))) return;
-    this.#transactions.begin(id, { ...request, user });
+    if (!request.readOnly && this.#isRefused(id, access.writeDenial(caller))) return;
+    this.#transactions.begin(id, { ...request, user: caller.user });
   }
 
   #step(id: number, request: StepRequest): void {

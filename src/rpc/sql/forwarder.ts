@@ -1,4 +1,4 @@
-/** Forwards writes from a follower to the leader, over one connection to each leader. */
+/** Forwards writes from a follower to the leader, over one connection for each client's credentials, which the leader checks. */
 
 import {
   type Carried,
@@ -27,6 +27,11 @@ const GRACE_MS = 500;
 const SWEEP_MS = 100;
 /** Detects a leader that can no longer be reached. */
 const KEEPALIVE = { "grpc.keepalive_time_ms": 5_000, "grpc.keepalive_timeout_ms": 5_000 };
+
+export interface ForwardedCall extends ExecuteCall {
+  /** See `Caller`. */
+  readonly delegation: string | null;
+}
 
 export interface RunningWrite {
   /** The caller gave up; the sink is not called again. */
@@ -59,7 +64,7 @@ export class Forwarder {
   }
 
   /** The sink is called once, never inside this call. @param timeoutMs from now, above 0; instead of the call's own. */
-  forward(leader: string, call: ExecuteCall, timeoutMs: number, sink: ExecuteSink): RunningWrite {
+  forward(leader: string, call: ForwardedCall, timeoutMs: number, sink: ExecuteSink): RunningWrite {
     const full = this.full(batchBytes(call.action));
     if (this.#closed || full !== null) {
       const refusal = full ?? failure("CLOSED", "the node is stopping");
@@ -69,7 +74,7 @@ export class Forwarder {
     const write = new ForwardedWrite(this, leader, call, timeoutMs, sink);
     this.#count += 1;
     this.#bytes += write.bytes;
-    this.#connectionTo(leader).send(write);
+    this.#connectionTo(leader, call.delegation).send(write);
     this.#sweeper ??= setTimeout(this.#sweep, SWEEP_MS).unref();
     return write;
   }
@@ -85,7 +90,8 @@ export class Forwarder {
   leads(address: string): void {
     if (address === "" || address === this.#leader) return;
     this.#leader = address;
-    for (const [leader, connection] of this.#connections) {
+    for (const connection of this.#connections.values()) {
+      const leader = connection.address;
       if (leader === address) continue;
       setTimeout(() => {
         if (this.#leader !== leader) connection.close(unavailable(`${address} leads now`));
@@ -102,19 +108,20 @@ export class Forwarder {
     }
   }
 
-  #connectionTo(leader: string): Connection {
-    const open = this.#connections.get(leader);
+  #connectionTo(leader: string, delegation: string | null): Connection {
+    const key = delegation === null ? leader : `${leader} ${delegation}`;
+    const open = this.#connections.get(key);
     if (open !== undefined) return open;
     const owner = {
       connectionReady: () => undefined,
       connectionLost: (_connection: Connection, { message }: BalsaError) => {
-        this.#connections.delete(leader);
+        this.#connections.delete(key);
         this.#parts.logger.info({ leader, reason: message }, "disconnected from the leader");
       },
     };
-    const tls = this.#parts.tls?.credentialsFor(leader) ?? null;
+    const tls = this.#parts.tls?.credentialsFor(leader)?.withToken(delegation) ?? null;
     const connection = new Connection(leader, owner, CONNECT_MS, tls, KEEPALIVE);
-    this.#connections.set(leader, connection);
+    this.#connections.set(key, connection);
     connection.open();
     return connection;
   }
@@ -228,9 +235,8 @@ class ForwardedWrite implements Carried, RunningWrite {
 
 /** Field by field: a spread would take V8's slow path, for each write. */
 function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
-  const { action, user } = call;
-  if (action.kind === "openSession")
-    return { kind: "openSession", timeoutMs, noForward: true, user };
+  const { action } = call;
+  if (action.kind === "openSession") return { kind: "openSession", timeoutMs, noForward: true };
   return {
     kind: "execute",
     batch: action.kind === "batch" ? action.batch : NO_BATCH,
@@ -239,7 +245,6 @@ function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
     acknowledgedThrough: call.acknowledgedThrough,
     timeoutMs,
     noForward: true,
-    user,
     resolveTransaction: action.kind === "resolveTransaction" ? true : undefined,
     writeOptions: call.writeOptions,
   };

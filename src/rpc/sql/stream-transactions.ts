@@ -1,8 +1,13 @@
 /** The interactive transactions of one client's stream, by id. They are rolled back when the stream ends. */
 
-import type { ExecuteSink, NodeService, RunningTransaction } from "../../ports/node-service.ts";
+import type {
+  BeginCall,
+  ExecuteSink,
+  NodeService,
+  RunningTransaction,
+} from "../../ports/node-service.ts";
 import { failure } from "../../sql/errors.ts";
-import type { BeginRequest, StepRequest } from "../../wire/generated/messages.ts";
+import type { StepRequest } from "../../wire/generated/messages.ts";
 import type { ResponseBody } from "../../wire/sql-codec.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningWrite } from "./forwarder.ts";
@@ -30,7 +35,7 @@ export class StreamTransactions {
     return this.#open.has(id);
   }
 
-  begin(id: number, request: BeginRequest): void {
+  begin(id: number, request: BeginCall): void {
     const { node, most, answer } = this.#parts;
     if (this.#open.size >= most) {
       const message = `${most} transactions are open or waiting on this stream; end some, then try again`;

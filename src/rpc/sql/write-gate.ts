@@ -3,20 +3,20 @@
  * is forwarded at most once.
  */
 
-import type { ExecuteCall, ExecuteSink, NodeService } from "../../ports/node-service.ts";
+import type { ExecuteSink, NodeService } from "../../ports/node-service.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
 import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
-import { type Caller, senderOf } from "../access/access.ts";
-import type { Forwarder, RunningWrite } from "./forwarder.ts";
+import type { Caller } from "../access/access.ts";
+import type { ForwardedCall, Forwarder, RunningWrite } from "./forwarder.ts";
 
 const ONLY_IN_TRANSACTIONS = failure(
   "INVALID_ARGUMENT",
   "foreign_keys can be false only for an interactive transaction; set it in a BeginRequest",
 );
 
-export interface WriteRequest extends ExecuteCall {
+export interface WriteRequest extends ForwardedCall {
   /** Answer NOT_LEADER instead of forwarding it. */
   readonly noForward: boolean;
 }
@@ -33,7 +33,8 @@ export function toWrite(request: ExecuteRequest, caller: Caller): WriteRequest {
     acknowledgedThrough: request.acknowledgedThrough,
     timeoutMs: request.timeoutMs,
     noForward: request.noForward,
-    user: senderOf(caller, request),
+    user: caller.user,
+    delegation: caller.delegation,
     writeOptions: request.writeOptions,
   };
 }
@@ -46,7 +47,8 @@ export function toOpenSession(request: OpenSessionRequest, caller: Caller): Writ
     ...numbers,
     timeoutMs,
     noForward,
-    user: senderOf(caller, request),
+    user: caller.user,
+    delegation: caller.delegation,
   };
 }
 

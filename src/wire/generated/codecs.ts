@@ -1565,10 +1565,8 @@ function Command$encode(m,w,q){
     w.uint32(8).uint32(m.version)
   if(m.timeMs)
     w.uint32(16).uint64(m.timeMs)
-  if(m.seedHigh)
-    w.uint32(29).fixed32(m.seedHigh)
-  if(m.seedLow)
-    w.uint32(37).fixed32(m.seedLow)
+  if(m.seed.length>0)
+    w.uint32(26).bytes(m.seed)
   if(m.session)
     w.uint32(40).uint64(m.session)
   if(m.sequence)
@@ -1611,7 +1609,7 @@ function Command$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:undefined,timeMs:0,seedHigh:0,seedLow:0,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,action:undefined}
+  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,action:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1623,12 +1621,8 @@ function Command$decode(r,l,e,n){
         m.timeMs=r.uint64()
         break
       }
-      case 29:{
-        m.seedHigh=r.fixed32()
-        break
-      }
-      case 37:{
-        m.seedLow=r.fixed32()
+      case 26:{
+        m.seed=r.bytes()
         break
       }
       case 40:{
@@ -1709,10 +1703,8 @@ function WriteContext$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.timeMs)
     w.uint32(8).uint64(m.timeMs)
-  if(m.seedHigh)
-    w.uint32(21).fixed32(m.seedHigh)
-  if(m.seedLow)
-    w.uint32(29).fixed32(m.seedLow)
+  if(m.seed.length>0)
+    w.uint32(18).bytes(m.seed)
   if(m.session)
     w.uint32(32).uint64(m.session)
   if(m.sequence)
@@ -1739,7 +1731,7 @@ function WriteContext$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seedHigh:0,seedLow:0,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined}
+  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1747,12 +1739,8 @@ function WriteContext$decode(r,l,e,n){
         m.timeMs=r.uint64()
         break
       }
-      case 21:{
-        m.seedHigh=r.fixed32()
-        break
-      }
-      case 29:{
-        m.seedLow=r.fixed32()
+      case 18:{
+        m.seed=r.bytes()
         break
       }
       case 32:{
@@ -2309,10 +2297,8 @@ function Replay$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.timeMs)
     w.uint32(8).uint64(m.timeMs)
-  if(m.seedHigh)
-    w.uint32(21).fixed32(m.seedHigh)
-  if(m.seedLow)
-    w.uint32(29).fixed32(m.seedLow)
+  if(m.seed.length>0)
+    w.uint32(18).bytes(m.seed)
   if(m.steps!=null&&m.steps.length){
     for(var i=0;i<m.steps.length;++i)
       ReplayStep$encode(m.steps[i],w.uint32(34).fork(m.steps[i].batch.length+m.steps[i].checksum.length),q+1).ldelim()
@@ -2335,7 +2321,7 @@ function Replay$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seedHigh:0,seedLow:0,steps:[],end:"open"}
+  m={timeMs:0,seed:NO_BYTES,steps:[],end:"open"}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2343,12 +2329,8 @@ function Replay$decode(r,l,e,n){
         m.timeMs=r.uint64()
         break
       }
-      case 21:{
-        m.seedHigh=r.fixed32()
-        break
-      }
-      case 29:{
-        m.seedLow=r.fixed32()
+      case 18:{
+        m.seed=r.bytes()
         break
       }
       case 34:{
@@ -2458,10 +2440,8 @@ function ReplayResult$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.timeMs)
     w.uint32(8).uint64(m.timeMs)
-  if(m.seedHigh)
-    w.uint32(21).fixed32(m.seedHigh)
-  if(m.seedLow)
-    w.uint32(29).fixed32(m.seedLow)
+  if(m.seed.length>0)
+    w.uint32(18).bytes(m.seed)
   if(m.answers!=null&&m.answers.length){
     for(var i=0;i<m.answers.length;++i)
       ReplayAnswer$encode(m.answers[i],w.uint32(34).fork(m.answers[i].result.length+m.answers[i].checksum.length+m.answers[i].failure.length),q+1).ldelim()
@@ -2486,7 +2466,7 @@ function ReplayResult$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seedHigh:0,seedLow:0,answers:[],rowids:[]}
+  m={timeMs:0,seed:NO_BYTES,answers:[],rowids:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2494,12 +2474,8 @@ function ReplayResult$decode(r,l,e,n){
         m.timeMs=r.uint64()
         break
       }
-      case 21:{
-        m.seedHigh=r.fixed32()
-        break
-      }
-      case 29:{
-        m.seedLow=r.fixed32()
+      case 18:{
+        m.seed=r.bytes()
         break
       }
       case 34:{
@@ -2661,8 +2637,6 @@ function ExecuteRequest$encode(m,w,q){
     w.uint32(48).bool(m.noForward)
   if(m.resolveTransaction!==undefined)
     w.uint32(56).bool(m.resolveTransaction)
-  if(m.user)
-    w.uint32(66).string(m.user)
   if(m.writeOptions!==undefined)
     WriteOptions$encode(m.writeOptions,w.uint32(74).fork(),q+1).ldelim()
   return w
@@ -2681,7 +2655,7 @@ function ExecuteRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,user:"",writeOptions:undefined}
+  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,writeOptions:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2711,10 +2685,6 @@ function ExecuteRequest$decode(r,l,e,n){
       }
       case 56:{
         m.resolveTransaction=r.bool()
-        break
-      }
-      case 66:{
-        m.user=r.string()
         break
       }
       case 74:{
@@ -2793,8 +2763,6 @@ function OpenSessionRequest$encode(m,w,q){
     w.uint32(8).uint32(m.timeoutMs)
   if(m.noForward)
     w.uint32(16).bool(m.noForward)
-  if(m.user)
-    w.uint32(26).string(m.user)
   return w
 }
 function OpenSessionRequest$decode(r,l,e,n){
@@ -2811,7 +2779,7 @@ function OpenSessionRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeoutMs:0,noForward:false,user:""}
+  m={timeoutMs:0,noForward:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2821,10 +2789,6 @@ function OpenSessionRequest$decode(r,l,e,n){
       }
       case 16:{
         m.noForward=r.bool()
-        break
-      }
-      case 26:{
-        m.user=r.string()
         break
       }
       default:
@@ -3238,8 +3202,6 @@ function BeginRequest$encode(m,w,q){
     WriteOptions$encode(m.writeOptions,w.uint32(90).fork(),q+1).ldelim()
   if(m.batch.length>0)
     w.uint32(98).bytes(m.batch)
-  if(m.user)
-    w.uint32(106).string(m.user)
   return w
 }
 function BeginRequest$decode(r,l,e,n){
@@ -3256,7 +3218,7 @@ function BeginRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,user:""}
+  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3306,10 +3268,6 @@ function BeginRequest$decode(r,l,e,n){
       }
       case 98:{
         m.batch=r.bytes()
-        break
-      }
-      case 106:{
-        m.user=r.string()
         break
       }
       default:

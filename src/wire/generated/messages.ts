@@ -240,9 +240,8 @@ export interface Command {
   readonly version?: number | undefined;
   /** log time, the value of 'now'; never goes back */
   readonly timeMs: number;
-  /** random seed */
-  readonly seedHigh: number;
-  readonly seedLow: number;
+  /** of random() and randomblob(): 32 bytes; empty if they were not called */
+  readonly seed: Uint8Array;
   readonly session: number;
   readonly sequence: number;
   readonly acknowledgedThrough: number;
@@ -265,9 +264,8 @@ export interface Command {
 export interface WriteContext {
   /** log time: milliseconds since 1970 */
   readonly timeMs: number;
-  /** random seed */
-  readonly seedHigh: number;
-  readonly seedLow: number;
+  /** of random() and randomblob(): 32 bytes */
+  readonly seed: Uint8Array;
   /** 0: none */
   readonly session: number;
   readonly sequence: number;
@@ -350,10 +348,9 @@ export interface WriteOptions {
 
 /** All steps of an optimistic transaction, from its beginning (docs/decisions/transactions.md). The leader executes them and compares their results with what the client has received. If they differ, it answers TRANSACTION_ABORTED. */
 export interface Replay {
-  /** this field and the next two are those of the first response; 0 before it */
+  /** this field and the next are those of the last response; 0 before it */
   readonly timeMs: number;
-  readonly seedHigh: number;
-  readonly seedLow: number;
+  readonly seed: Uint8Array;
   readonly steps: readonly ReplayStep[];
   readonly end: ReplayEnd;
 }
@@ -370,8 +367,7 @@ export interface ReplayStep {
 
 export interface ReplayResult {
   readonly timeMs: number;
-  readonly seedHigh: number;
-  readonly seedLow: number;
+  readonly seed: Uint8Array;
   /** of the steps without a checksum, or the first of them */
   readonly answers: readonly ReplayAnswer[];
   /** for each step: last_insert_rowid() after each of its statements */
@@ -404,8 +400,6 @@ export interface ExecuteRequest {
   readonly noForward: boolean;
   /** Instead of a batch: asks whether the transaction whose commit has this sequence was applied. If it was not, it never will be. */
   readonly resolveTransaction?: boolean | undefined;
-  /** who sent it to the node that forwards it; believed only with a node's certificate */
-  readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
 }
 
@@ -419,8 +413,6 @@ export interface ExecuteResponse {
 export interface OpenSessionRequest {
   readonly timeoutMs: number;
   readonly noForward: boolean;
-  /** as in ExecuteRequest */
-  readonly user: string;
 }
 
 export interface OpenSessionResponse {
@@ -493,8 +485,6 @@ export interface BeginRequest {
   readonly writeOptions?: WriteOptions | undefined;
   /** Encoded balsa.v1.Batch: the first step, which saves a round trip */
   readonly batch: Uint8Array;
-  /** as in ExecuteRequest */
-  readonly user: string;
 }
 
 export interface BeginResponse {

@@ -1,7 +1,9 @@
 /** Access control on real nodes: who may use which endpoint, and what happens when rights change. */
 
 import { readFileSync } from "node:fs";
+import { connect as connectHttp2 } from "node:http2";
 import { join } from "node:path";
+import { gzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
 import type { Role, SecurityOptions } from "../../../src/client/index.ts";
@@ -29,6 +31,7 @@ import {
   askWrite,
   SERVED,
 } from "../../support/endpoints.ts";
+import { gate } from "../../support/gate.ts";
 
 type Result = RegExp | typeof SERVED;
 type Expected = { readonly [caller: string]: Result };
@@ -55,7 +58,8 @@ function needs(role: Role): Expected {
     "a reader's token": role === "read" ? SERVED : denied,
     "a writer's certificate": role === "admin" ? denied : SERVED,
     "an administrator's token": SERVED,
-    "the certificate of another node": SERVED,
+    "a member's certificate": SERVED,
+    "the certificate of another node": /that of node 2, which is not a member/,
   };
 }
 
@@ -66,8 +70,10 @@ const OPEN: Expected = {
   "an expired certificate": EXPIRED,
 };
 
+const { "a member's certificate": _ownId, ...OTHERS } = OPEN;
+
 const ONLY_NODES: Expected = {
-  ...OPEN,
+  ...OTHERS,
   "no credentials": NO_CERTIFICATE,
   "a certificate without a user": /that of client stranger, and only nodes may connect here/,
   "a removed token": NO_CERTIFICATE,
@@ -138,6 +144,7 @@ describe("a node with certificates", () => {
     callers.set("a reader's token", { tls: { ca }, token: await admin.addToken("reader") });
     callers.set("a writer's certificate", { tls: certificateOf(dir, "client-writer") });
     callers.set("an administrator's token", { tls: { ca }, token: await admin.addToken("admin") });
+    callers.set("a member's certificate", { tls: certificateOf(dir, "node-1") });
     callers.set("the certificate of another node", { tls: own });
   });
   afterAll(() => cluster?.stop());
@@ -158,6 +165,58 @@ describe("a node with certificates", () => {
     for (const { source } of [NONE, REMOVED, NO_USER, /needs the role write/]) {
       await logged(`"audit":true.*${source}`);
     }
+  });
+
+  test("a health check that is large or compressed is cut off, and a small one is answered", async () => {
+    const ca = readFileSync(join(cluster.dir, "certs/ca.pem"));
+    const isAnswered = async (message: Buffer, encoding = "identity") => {
+      const session = connectHttp2(`https://${address}`, { ca }).on("error", () => {});
+      const headers = { ":method": "POST", ":path": "/grpc.health.v1.Health/Check" };
+      const call = session.request({
+        ...headers,
+        "content-type": "application/grpc",
+        "grpc-encoding": encoding,
+      });
+      let answered = false;
+      call.on("response", () => {
+        answered = true;
+      });
+      const head = Buffer.of(
+        encoding === "gzip" ? 1 : 0,
+        0,
+        0,
+        message.length >> 8,
+        message.length,
+      );
+      call
+        .on("error", () => {})
+        .resume()
+        .end(Buffer.concat([head, message]));
+      await new Promise((resolve) => call.once("close", resolve));
+      session.destroy();
+      return answered;
+    };
+    const longName = Buffer.concat([Buffer.of(10, 0x80, 0x10), Buffer.alloc(2048, "a")]);
+    expect(await isAnswered(Buffer.alloc(0))).toBe(true);
+    expect(await isAnswered(longName)).toBe(false);
+    expect(await isAnswered(gzipSync(longName), "gzip")).toBe(false);
+  });
+
+  test("a connection without credentials is closed after a while, and one with credentials stays", async () => {
+    const transaction = gate();
+    const open = cluster.connect().transaction(
+      async (tx) => {
+        await tx.prepare("SELECT 1").get();
+        await transaction.opened;
+        return tx.prepare("SELECT 2 AS n").get();
+      },
+      { readOnly: true, idleMs: 20_000 },
+    );
+    const ca = readFileSync(join(cluster.dir, "certs/ca.pem"));
+    const stranger = connectHttp2(`https://${address}`, { ca }).on("error", () => {});
+    await new Promise((resolve) => stranger.once("close", resolve));
+    transaction.open();
+    expect(await open).toEqual({ n: 2 });
   });
 
   test("a peer is refused if its certificate names another id", async () => {
@@ -287,5 +346,26 @@ describe("three nodes with certificates", () => {
       { timeout: 30_000, interval: 50 },
     );
     await db.prepare("SELECT count(*) FROM reports").get();
+  });
+
+  test("a removed node serves no client, and its certificate has no rights", async () => {
+    const { admin } = cluster;
+    await admin.addUser("late", "write");
+    const id = await follower();
+    const certificates = join(cluster.dir, "certs");
+    const late = {
+      tls: { ca: certificateOf(certificates, "").ca },
+      token: await admin.addToken("late"),
+    };
+    const removed = { tls: certificateOf(certificates, `node-${id}`) };
+    const [own, leader] = [cluster.node(id).endpoint, (await cluster.leader()).endpoint];
+    expect(await askLibsql("SELECT 1")(own, late)).toBe(SERVED);
+    expect(await askSetting(leader, removed)).toBe(SERVED);
+    await admin.changeMembers({ steps: [{ kind: "remove", id }] });
+    expect(await askSetting(leader, removed)).toMatch(/not a member/);
+    const refused = async () =>
+      expect(await askLibsql("SELECT 1")(own, late)).toMatch(/was removed/);
+    await vi.waitFor(refused, { timeout: 30_000 });
+    expect(await askUnaryWrite(own, late)).not.toBe(SERVED);
   });
 });

@@ -17,6 +17,7 @@ import {
 } from "../../machine/support/toy-machine.ts";
 import { job, SILENT } from "../../machine/support/toy-processes.ts";
 import { PowerCut } from "../../support/power-cut.ts";
+import { writeSeed } from "../../support/random.ts";
 
 const ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)";
 const WAL_BYTES_MAX = 4_000_000;
@@ -50,11 +51,10 @@ class Bench {
 
   execute(sql: string): void {
     this.#index += 1;
-    const seedLow = this.#index;
     this.one.writer.execute({
-      ...job(seedLow, encodeScript(sql)),
+      ...job(this.#index, encodeScript(sql)),
       timeMs: 1_000,
-      seedLow,
+      seed: writeSeed(this.#index),
     });
   }
 

@@ -15,6 +15,7 @@ import {
   WatchedWriter,
 } from "../../machine/support/toy-machine.ts";
 import { job } from "../../machine/support/toy-processes.ts";
+import { writeSeed } from "../../support/random.ts";
 
 const ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)";
 
@@ -45,7 +46,7 @@ async function read(machine: ProcessMachine, sql: string, window = 3): Promise<V
 async function write(one: WatchedWriter, from: number, scripts: string[]): Promise<Uint8Array[]> {
   const payloads: Uint8Array[] = [];
   for (const [n, sql] of scripts.entries()) {
-    one.writer.execute({ ...job(n, encodeScript(sql)), timeMs: 1_000, seedLow: n });
+    one.writer.execute({ ...job(n, encodeScript(sql)), timeMs: 1_000, seed: writeSeed(n) });
   }
   for (const _ of scripts) {
     const { outcome } = await one.expect("executed");

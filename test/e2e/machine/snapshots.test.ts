@@ -15,6 +15,7 @@ import { SNAPSHOT_CHUNK_BYTES } from "../../../src/wire/snapshot-sizes.ts";
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { freshDirectory, WatchedQuery, WatchedWriter } from "../../machine/support/toy-machine.ts";
 import { job, SILENT } from "../../machine/support/toy-processes.ts";
+import { writeSeed } from "../../support/random.ts";
 
 interface Bench {
   readonly dir: string;
@@ -38,8 +39,7 @@ async function write({ writer }: Bench, index: number, sql: string): Promise<voi
   writer.writer.execute({
     ...job(index, encodeBatch([{ sql }])),
     timeMs: 1,
-    seedHigh: index,
-    seedLow: 1,
+    seed: writeSeed(index),
   });
   const { outcome } = await writer.expect("executed");
   expect(outcome.kind).toBe("proposal");

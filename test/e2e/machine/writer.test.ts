@@ -14,6 +14,7 @@ import {
   WatchedWriter,
 } from "../../machine/support/toy-machine.ts";
 import { command, job } from "../../machine/support/toy-processes.ts";
+import { writeSeed } from "../../support/random.ts";
 
 const ENDLESS =
   "INSERT INTO t WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) " +
@@ -67,15 +68,14 @@ test("every field of a job, a result and a mismatch arrives", async () => {
     sequence: 3,
     acknowledgedThrough: 2,
     timeMs: 1.7e12,
-    seedHigh: 0xffff_ffff,
-    seedLow: 0x8000_0001,
+    seed: writeSeed(0xffff_ffff),
   };
   one.writer.execute({ ...job(2 ** 40 + 5, ""), ...facts });
   const { id, outcome } = await one.expect("executed");
   expect(id).toBe(2 ** 40 + 5);
   expect(outcome).toMatchObject({ kind: "answer", index: 7 });
   const result = outcome.kind === "answer" ? Buffer.from(outcome.result).toString() : "";
-  expect(JSON.parse(result)).toEqual(facts);
+  expect(JSON.parse(result)).toEqual({ ...facts, seed: facts.seed.toJSON() });
   one.writer.apply([{ index: 1, term: 666, kind: "noop", payload: new Uint8Array(0) }]);
   const { mismatch } = await one.expect("applied");
   expect(mismatch).toEqual({ index: 1, expected: 1, found: 2, detail: "an injected difference" });

@@ -21,6 +21,7 @@ import type { WriteOptions } from "../../../src/wire/generated/messages.ts";
 import { decodeCommand, type LoggedAction } from "../../../src/wire/log-codec.ts";
 import { decodeBatchResult, decodeRowChunk, toRows } from "../../../src/wire/result-codec.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../../src/wire/statement-codec.ts";
+import { writeSeed } from "../../support/random.ts";
 
 /** A file system in memory, if there is one, because these tests do not depend on disks. */
 const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
@@ -61,6 +62,7 @@ export interface Request {
   readonly acknowledgedThrough?: number;
   readonly timeMs?: number;
   readonly seed?: number;
+  readonly user?: string;
   readonly writeOptions?: WriteOptions;
 }
 
@@ -94,11 +96,10 @@ export class TestLeader {
       session: request.session ?? 0,
       sequence: request.sequence ?? 0,
       acknowledgedThrough: request.acknowledgedThrough ?? 0,
-      user: "",
+      user: request.user ?? "",
       writeOptions: request.writeOptions,
       timeMs: request.timeMs ?? this.timeMs,
-      seedHigh: request.seed ?? this.#id,
-      seedLow: 77,
+      seed: writeSeed(request.seed ?? this.#id),
     };
   }
 

@@ -43,8 +43,8 @@ function openWriter() {
       if (text === "crash") process.abort();
       if (text === "fault") throw Object.assign(new Error("disk full"), { code: "SQLITE_FULL" });
       if (text === "") {
-        const { session, sequence, acknowledgedThrough, timeMs, seedHigh, seedLow } = job;
-        const facts = { session, sequence, acknowledgedThrough, timeMs, seedHigh, seedLow };
+        const { session, sequence, acknowledgedThrough, timeMs, seed } = job;
+        const facts = { session, sequence, acknowledgedThrough, timeMs, seed };
         return { kind: "answer", result: Buffer.from(JSON.stringify(facts)), index: 7 };
       }
       begin();

@@ -4,6 +4,7 @@ import { fileURLToPath } from "node:url";
 import type { Logger } from "../../../src/ports/environment.ts";
 import type { ExecuteJob } from "../../../src/ports/machine.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
+import { writeSeed } from "../../support/random.ts";
 
 export const SILENT: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 
@@ -21,8 +22,7 @@ export function job(id: number, batch: string | Uint8Array): ExecuteJob {
     acknowledgedThrough: 0,
     user: "",
     timeMs: 0,
-    seedHigh: 0,
-    seedLow: 0,
+    seed: writeSeed(0),
   };
 }
 

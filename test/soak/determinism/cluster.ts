@@ -14,6 +14,7 @@ import type { WriteAction } from "../../../src/sql/write-action.ts";
 import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
 import { decodeCommand } from "../../../src/wire/log-codec.ts";
 import { encodeBatch, encodeScript } from "../../../src/wire/statement-codec.ts";
+import { writeSeed } from "../../support/random.ts";
 import type { Coverage, Plan, Step } from "./plan.ts";
 import { RandomChoices } from "./random-choices.ts";
 
@@ -240,8 +241,7 @@ export class Leader {
       sequence,
       acknowledgedThrough: session && this.#random.chance(0.5) ? sequence - 1 : 0,
       timeMs: this.#timeMs,
-      seedHigh: this.#random.below(2 ** 32),
-      seedLow: this.#random.below(2 ** 32),
+      seed: writeSeed(this.#random.below(2 ** 32)),
       user: "",
     };
   }

@@ -114,7 +114,12 @@ const HEADERS = [
     "Transfer-Encoding: chunked",
   ],
   ...["Transfer-Encoding : chunked", "Authorization: Bearer balsa_x", "Authorization: Bearer"],
-  ...["X-Forwarded-For: 127.0.0.1", " folded: line", "\0: \x01", "balsa-user: admin"],
+  ...[
+    "X-Forwarded-For: 127.0.0.1",
+    " folded: line",
+    "\0: \x01",
+    "Authorization: Bearer for:certificate:admin",
+  ],
 ];
 const BODIES = [
   "",
@@ -182,17 +187,17 @@ function requestsOf(random: () => number): { readonly [type: string]: object } {
   const readOnly = random() < 0.5;
   const query = { statement: random() < 0.5 ? statement : { sql: "SELECT * FROM secret" } };
   const requests = [
-    { id: 1, execute: { batch, user: "admin" } },
+    { id: 1, execute: { batch } },
     { id: 2, query },
-    { id: 3, openSession: { user: "admin" } },
+    { id: 3, openSession: {} },
     { id: 4, begin: { readOnly, batch } },
     { id: 5, step: { transaction: 4, step: integer(random, 6), batch } },
     { id: 6, step: { transaction: 4, step: 4 } },
   ];
   return {
     ClientFrame: { requests: requests.filter(() => random() < 0.8) },
-    ExecuteRequest: { batch, user: "admin" },
-    OpenSessionRequest: { user: "admin" },
+    ExecuteRequest: { batch },
+    OpenSessionRequest: {},
     QueryRequest: query,
     SetSettingRequest: { name: "user.intruder", value: "admin" },
     ChangeMembersRequest: { steps: [{ kind: "KIND_REMOVE", id: 1 + integer(random, 3) }] },

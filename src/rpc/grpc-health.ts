@@ -1,0 +1,79 @@
+/**
+ * gRPC's health service, the only one that needs no credentials.
+ *
+ * The implementation in grpc-health-check keeps every service name that was ever watched, so only its definition is used.
+ */
+
+import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
+import {
+  type Server,
+  type ServerUnaryCall,
+  type ServerWritableStream,
+  type sendUnaryData,
+  status,
+} from "@grpc/grpc-js";
+import { service } from "grpc-health-check";
+import type { NodeService } from "../ports/node-service.ts";
+import { isServing } from "./admin/cluster-service.ts";
+
+const SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
+/** A request holds only the name of a service. */
+const REQUEST_BYTES_MAX = 1024;
+
+type Request = { readonly service: string };
+type Response = { readonly status: string };
+
+/** @returns a function that ends it: then no service is SERVING */
+export function addHealth(grpc: Server, node: Pick<NodeService, "status" | "watch">): () => void {
+  const watchers = new Set<ServerWritableStream<Request, Response>>();
+  let current: Response = { status: "" };
+  const report = (serving: boolean) => {
+    const next = serving ? "SERVING" : "NOT_SERVING";
+    if (next === current.status) return;
+    current = { status: next };
+    for (const watcher of watchers) watcher.write(current);
+  };
+  report(isServing(node.status()));
+  grpc.addService(service, {
+    check({ request }: ServerUnaryCall<Request, Response>, answer: sendUnaryData<Response>) {
+      if (SERVICES.includes(request.service)) answer(null, current);
+      else answer({ code: status.NOT_FOUND, details: "this node has no such service" });
+    },
+    watch(call: ServerWritableStream<Request, Response>) {
+      if (!SERVICES.includes(call.request.service)) {
+        call.write({ status: "SERVICE_UNKNOWN" });
+        return;
+      }
+      watchers.add(call);
+      call.on("cancelled", () => watchers.delete(call));
+      call.write(current);
+    },
+    list(_call: unknown, answer: sendUnaryData<object>) {
+      answer(null, { statuses: Object.fromEntries(SERVICES.map((name) => [name, current])) });
+    },
+  });
+  const forget = node.watch((now) => report(isServing(now)));
+  return () => {
+    forget();
+    report(false);
+  };
+}
+
+/**
+ * Lets `handle` serve a call, unless it is a health check that is compressed or large. gRPC has only one size limit, which
+ * must admit the largest write.
+ */
+export function limitHealthCall(
+  stream: ServerHttp2Stream,
+  headers: IncomingHttpHeaders,
+  handle: () => void,
+): void {
+  if (headers[":path"]?.startsWith("/grpc.health.") !== true) return handle();
+  if ((headers["grpc-encoding"] ?? "identity") !== "identity") return void stream.destroy();
+  handle();
+  let bytes = 0;
+  stream.on("data", ({ length }: Buffer) => {
+    bytes += length;
+    if (bytes > REQUEST_BYTES_MAX) stream.destroy();
+  });
+}
