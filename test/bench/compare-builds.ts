@@ -1,60 +1,62 @@
-/** Compares this build with another checkout. Their runs alternate, so that a drift of the machine affects both alike. */
+/**
+ * Compares the rates of writes and reads with those of another built checkout.
+ *
+ * Both clusters run all the time and take the load in turns of a quarter of a second. The speed of a shared machine changes
+ * within seconds, so only neighbouring turns can be compared.
+ */
 
-import { execFile } from "node:child_process";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
-import { median } from "./measure.ts";
+import { join, resolve } from "node:path";
+import * as own from "./bed.ts";
+import { closedLoop, median } from "./measure.ts";
 import type { Settings } from "./settings.ts";
 
-const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+const TURN_SECONDS = 0.25;
+const ROWS = 10_000;
 
-type Figure = { readonly [name: string]: unknown };
-type Rates = { readonly own: number[]; readonly other: number[] };
+type Call = (caller: number, turn: number) => Promise<unknown>;
 
-/** @returns for each figure with a rate, the median rate of both builds and their ratio */
-export async function compareBuilds(
-  settings: Settings,
-  metrics: readonly string[],
-): Promise<Figure[]> {
-  const rates = new Map<string, Rates>();
-  for (const metric of metrics) {
-    for (let round = 0; round < settings.rounds; round += 1) {
-      const order = round % 2 === 0 ? (["other", "own"] as const) : (["own", "other"] as const);
-      for (const build of order) {
-        for (const figure of await measure(
-          build === "own" ? ROOT : settings.against,
-          metric,
-          settings,
-        )) {
-          console.log(JSON.stringify({ build, ...figure }));
-          if (typeof figure["perSecond"] !== "number") continue;
-          const name = labelOf(figure);
-          const both = rates.get(name) ?? { own: [], other: [] };
-          both[build].push(figure["perSecond"]);
-          rates.set(name, both);
-        }
+/** @returns for writes and reads, the median rates and the quartiles of the ratio own / other */
+export async function compareBuilds(settings: Settings): Promise<Record<string, unknown>[]> {
+  // The client and the nodes must be of one build.
+  const other: typeof own = await import(join(resolve(settings.against), "test/bench/bed.ts"));
+  const beds = [await own.Bed.make(settings, () => {}), await other.Bed.make(settings, () => {})];
+  try {
+    for (const bed of beds) await bed.fill(ROWS);
+    const writes = beds.map((bed): Call => {
+      const insert = bed.db.prepare(own.INSERT);
+      return () => insert.run(bed.key(), own.TEXT);
+    });
+    const reads = beds.map((bed): Call => {
+      const select = bed.db.prepare(own.SELECT);
+      return (caller, turn) => select.get(((caller * 7919 + turn) % ROWS) + 1);
+    });
+    const figures = [];
+    for (const [metric, calls] of Object.entries({ read: reads, write: writes })) {
+      for (const call of calls) await closedLoop(64, settings.warmup, call);
+      for (const clients of settings.callers) {
+        figures.push({ metric, clients, ...(await alternate(calls, clients, settings.rounds)) });
       }
     }
+    return figures;
+  } finally {
+    for (const bed of beds) await bed.cluster.stop();
   }
-  return [...rates].map(([metric, both]) => {
-    const [own, other] = [median(both.own), median(both.other)];
-    return { metric, own, other, ratio: (own / other).toFixed(3) };
-  });
 }
 
-/** Runs a checkout's own benchmark, because the client and the nodes must be of one build. */
-async function measure(cwd: string, metric: string, settings: Settings): Promise<Figure[]> {
-  const { warmup, window, windows, callers, tls } = settings;
-  const options = Object.entries({ metric, warmup, window, windows, callers });
-  const args = [...options.map(([name, value]) => `--${name}=${value}`), ...(tls ? ["--tls"] : [])];
-  const command = ["--import", "tsx", "test/bench/main.ts", ...args];
-  const { stdout } = await promisify(execFile)(process.execPath, command, { cwd });
-  const lines = stdout.split("\n").filter((line) => line.startsWith("{"));
-  return lines.map((line) => JSON.parse(line));
-}
-
-/** The texts of a figure and its number of clients, which identify it among those of a run. */
-function labelOf(figure: Figure): string {
-  const texts = Object.values(figure).filter((value) => typeof value === "string");
-  return [...texts, figure["clients"] ?? []].flat().join(" ");
+async function alternate(calls: readonly Call[], clients: number, rounds: number) {
+  const builds = calls.map((call) => ({ call, rates: [] as number[] }));
+  for (let round = 0; round < rounds; round += 1) {
+    for (const { call, rates } of round % 2 === 0 ? builds : builds.toReversed()) {
+      rates.push((await closedLoop(clients, TURN_SECONDS, call)).perSecond);
+    }
+  }
+  const [ours = [], theirs = []] = builds.map(({ rates }) => rates);
+  const ratios = ours.map((rate, at) => rate / (theirs[at] ?? 0)).sort((a, b) => a - b);
+  const quartile = (number: number) => ratios[Math.floor((ratios.length * number) / 4)]?.toFixed(3);
+  return {
+    own: median(ours),
+    other: median(theirs),
+    ratio: quartile(2),
+    quartiles: `${quartile(1)} to ${quartile(3)}`,
+  };
 }

@@ -102,7 +102,7 @@ async function main(): Promise<void> {
     return;
   }
   if (settings.against !== "") {
-    console.log(`\n${table(await compareBuilds(settings, names))}\nload average ${loadAverage()}`);
+    console.log(`\n${table(await compareBuilds(settings))}\nload average ${loadAverage()}`);
     return;
   }
   const figures: { readonly [name: string]: unknown }[] = [];

@@ -29,7 +29,7 @@ export interface Settings {
   readonly peers: string;
   /** Directory of another built checkout to compare with; empty: none. */
   readonly against: string;
-  /** Runs of each build in that comparison. */
+  /** Turns of each build in that comparison. */
   readonly rounds: number;
 }
 
@@ -45,8 +45,8 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --mib 1024       size of the database (restart, restore)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
-  --against DIR    another built checkout: measures both builds alternately, and prints the ratio of their rates
-  --rounds 4       runs of each build (--against)`;
+  --against DIR    another built checkout: compares the rates of writes and reads of both builds, instead of --metric
+  --rounds 200     turns of each build (--against)`;
 
 /** @throws RangeError or TypeError for invalid options. */
 export function settingsOf(args: readonly string[]): Settings {
@@ -66,7 +66,7 @@ export function settingsOf(args: readonly string[]): Settings {
       tls: { type: "boolean", default: false },
       peers: { type: "string", default: "" },
       against: { type: "string", default: "" },
-      rounds: { type: "string", default: "4" },
+      rounds: { type: "string", default: "200" },
     },
   });
   return {
