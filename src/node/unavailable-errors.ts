@@ -30,7 +30,7 @@ export function notLeader({ id, leader }: RaftStatus, addressOf: (id: NodeId) =>
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
     const way =
-      "stop it, make a compact file with balsa export --dir --compact, and begin with that";
+      "stop it, make a compact file with balsa export --dir, and begin with that";
     return failure("REFUSED", `this node is alone, and a cluster must serve meanwhile: ${way}`);
   }
   if (role !== "leader") return null;

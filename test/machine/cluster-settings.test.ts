@@ -165,7 +165,7 @@ test("a node stops at a log entry of an unknown version", () => {
   const leader = family();
   const payload = Buffer.from(leader.log[0]?.payload ?? []);
   // The version is field 1, which comes first.
-  expect([payload[0], payload[1]]).toStrictEqual([8, 1]);
+  expect([payload[0], payload[1]]).toStrictEqual([8, 2]);
   payload[1] = 99;
   const log = [...leader.log, { index: 2, term: 1, kind: "command" as const, payload }];
   const core = openCore({ path: freshPath() });

@@ -12,12 +12,15 @@ import {
 } from "../../src/machine/ipc/frames.ts";
 import {
   decodeEntries,
+  decodeJob,
   decodeOutcome,
   encodeEntries,
+  encodeJob,
   encodeOutcome,
 } from "../../src/machine/ipc/pipe-messages.ts";
 import type { ExecuteOutcome } from "../../src/ports/machine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
+import { writeSeed } from "../support/random.ts";
 
 interface Frame {
   readonly type: number;
@@ -138,4 +141,13 @@ test("encoded log entries and outcomes keep every field", () => {
     const encoded = new Uint8Array(Buffer.concat(encodeOutcome(outcome)));
     expect(decodeOutcome(encoded)).toEqual(outcome);
   }
+});
+
+test("a job keeps its context when the pipe reuses the buffer of its frame", () => {
+  const numbers = { id: 1, session: 2, sequence: 3, acknowledgedThrough: 2, timeMs: 5 };
+  const job = { ...numbers, user: "ana", seed: writeSeed(7), action: { kind: "commit" } } as const;
+  const frame = Buffer.concat(encodeJob(job));
+  const decoded = decodeJob(1, frame);
+  frame.fill(0xff);
+  expect(decoded).toEqual(job);
 });

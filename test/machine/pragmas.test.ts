@@ -159,6 +159,7 @@ test.each([
   "PRAGMA",
   "SELECT 1\v",
   "SELECT 'open",
+  "SELECT a AS pragma_x FROM t",
 ])("%j gives the rows or the error that SQLite gives", (sql) => {
   const database = open();
   const cache = new StatementCache(database, "read");
@@ -181,6 +182,7 @@ test("a pragma that writes cannot be run as a table, with EXPLAIN, or on the tem
   const reader = openReader(leader.path);
   for (const sql of [
     "SELECT * FROM pragma_optimize(0x10002)",
+    "SELECT * FROM 'pragma_optimize'",
     "EXPLAIN PRAGMA cache_size = 1",
     "PRAGMA temp.user_version = 1",
     "PRAGMA writable_schema == ON",
@@ -207,4 +209,20 @@ test("the writer compiles the statements of clients in defensive mode", () => {
   const statements = ["INSERT INTO f VALUES (1)", "INSERT INTO t VALUES (1)", "DROP TABLE f"];
   for (const sql of statements) leader.run(sql);
   expect(statements.map((sql) => modes.get(sql))).toEqual([false, false, false]);
+});
+
+test("no table of Balsa's can be read or changed, however its name is quoted", () => {
+  const leader = leaderWithSchema("CREATE VIRTUAL TABLE f USING fts5(x)");
+  const listed = leader.all("PRAGMA table_list").filter(({ type }) => type !== "view");
+  const own = listed.map(({ name }) => `${name}`).filter((name) => !/^(f$|f_|sqlite_)/.test(name));
+  expect(own).toEqual(expect.arrayContaining(["balsa_meta", "balsa_canary"]));
+  for (const name of own.flatMap((each) => [
+    each,
+    `'${each}'`,
+    `[${each}]`,
+    `'${each.toUpperCase()}'`,
+  ])) {
+    expect(leader.fail(`DELETE FROM ${name}`).code, name).toBe("REFUSED");
+    expect(leader.fail(`INSERT INTO f SELECT count(*) FROM ${name}`).code, name).toBe("REFUSED");
+  }
 });

@@ -44,8 +44,10 @@ export class DeterministicFunctions {
   }
 
   /** The request goes into the log. @returns the seed that its entry needs */
-  logRequest(): Uint8Array {
-    if (this.#dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, this.#nowMs);
+  logRequest(logTimeMs: number): Uint8Array {
+    // The client of an optimistic transaction supplies its time, and must not move that of others ahead.
+    const nowMs = Math.min(this.#nowMs, logTimeMs);
+    if (this.#dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
     return this.#hasUsedSeed ? this.#seed : NO_SEED;
   }
 

@@ -240,11 +240,10 @@ export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Ui
 export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
   const reader = new MessageReader(payload);
   const kind = ACTIONS[reader.uint32()] ?? "batch";
+  // From a copy, because a transaction keeps its context while the pipe reuses its buffer.
+  const context = WriteContextCodec.decode(Buffer.from(reader.bytes()));
   // Extended in place: a spread or Object.assign is slow in V8.
-  const job: WriteContext & { id?: number; action?: WriteAction } = WriteContextCodec.read(
-    reader,
-    reader.uint32(),
-  );
+  const job: WriteContext & { id?: number; action?: WriteAction } = context;
   job.id = id;
   job.action = decodeAction(kind, payload.subarray(reader.pos));
   return job as ExecuteJob;

@@ -192,7 +192,7 @@ export class StateMachine {
 
   /** The log entry for SQL that was just executed. */
   #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
-    const seed = this.#on.functions.logRequest();
+    const seed = this.#on.functions.logRequest(context.timeMs);
     if (this.#on.settings.foreignKeys) return commandOf(context, digest, action, seed);
     // The entry must record that foreign keys were off even if an earlier request turned them off.
     const writeOptions = withoutForeignKeys(context.writeOptions);

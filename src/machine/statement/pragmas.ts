@@ -4,6 +4,7 @@
  * SQLite executes many pragmas while it compiles them, even if a syntax error follows. So it never sees a client's text of one.
  */
 
+import Database from "better-sqlite3";
 import { BalsaError, SqlError } from "../../sql/errors.ts";
 import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../sql/settings.ts";
 import { foldCase, isOperator, nameAt, type Token, unquote } from "../../sql/tokenizer.ts";
@@ -186,6 +187,17 @@ export function readerPragmaText(pragma: Pragma): string {
 }
 
 const TABLE_PREFIX = "pragma_";
+let sqlitePragmas: ReadonlySet<string> | null = null;
+
+/** Any other name after the prefix is an ordinary identifier. */
+function isKnownToSqlite(pragma: string): boolean {
+  if (sqlitePragmas === null) {
+    const database = new Database(":memory:");
+    sqlitePragmas = new Set(database.prepare<[], string>("PRAGMA pragma_list").pluck().all());
+    database.close();
+  }
+  return sqlitePragmas.has(pragma);
+}
 
 /** A table such as `pragma_table_info` executes its pragma. @throws BalsaError REFUSED unless that pragma only reads */
 export function checkPragmaTable(name: string): void {
@@ -195,7 +207,7 @@ export function checkPragmaTable(name: string): void {
     const advice = `use PRAGMA ${pragma} for that of the cluster`;
     throw new BalsaError("REFUSED", `${name} would show the setting of one connection; ${advice}`);
   }
-  if (!isReadable(pragma))
+  if (!isReadable(pragma) && isKnownToSqlite(pragma))
     throw new BalsaError("REFUSED", `${name} is not allowed: ${OTHER_PRAGMAS}`);
 }
 

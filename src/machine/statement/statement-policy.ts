@@ -77,7 +77,8 @@ const NODE_TABLES = new Set([
 ]);
 
 const STATISTICS = /^sqlite_stat[0-9]$/;
-const OWN_TABLES = new Set(["balsa_meta", "balsa_session", "balsa_scratch"]);
+/** Balsa's tables, also the temporary ones of the writer's connection. */
+const OWN_TABLE = /^balsa_(meta|session|scratch|canary(_node|_parent|_rowid)?)$/;
 
 function refused(message: string): BalsaError {
   return new BalsaError("REFUSED", message);
@@ -119,7 +120,7 @@ export function classify(
     );
   }
   if (shape.explain) return "inspection";
-  for (const name of shape.names) checkPragmaTable(name);
+  for (const name of [...shape.names, ...shape.strings]) checkPragmaTable(name);
   if (mode === "write") refuseNodeNames(shape);
   if (mode === "write" && undeclared !== null) refuseUndeclared(shape, undeclared);
   if (mode === "write" && onlySelects(shape)) {
@@ -160,8 +161,8 @@ function refuseReservedNames({ verb, names, functions, strings }: StatementShape
   for (const name of ["load_extension", "fts3_tokenizer"]) {
     if (functions.has(name)) throw refused(`${name}() is not allowed: ${NODE_FUNCTIONS[name]}`);
   }
-  for (const own of OWN_TABLES) {
-    if (strings.has(own)) {
+  for (const own of strings) {
+    if (OWN_TABLE.test(own)) {
       throw refused(`'${own}' is Balsa's own table; if a value is meant, pass it as a parameter`);
     }
   }

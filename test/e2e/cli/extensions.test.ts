@@ -67,7 +67,7 @@ describe("a cluster with extensions", () => {
     const verified = await balsa("verify", ...endpoints);
     expect(verified, verified.err).toMatchObject({ code: 0 });
     const [plain, failed] = [join(home, "plain.db"), join(home, "failed.db")];
-    const exported = await balsa("export", plain, "--compact", ...endpoints, ...both());
+    const exported = await balsa("export", plain, ...endpoints, ...both());
     expect(exported, exported.err).toMatchObject({ code: 0 });
     const without = await balsa("export", failed, ...endpoints);
     expect(without).toMatchObject({
