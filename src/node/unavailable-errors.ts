@@ -29,8 +29,7 @@ export function notLeader({ id, leader }: RaftStatus, addressOf: (id: NodeId) =>
 /** @returns why this node's database cannot be compacted, during which it applies nothing; null: it can */
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
-    const way =
-      "stop it, make a compact file with balsa export --dir, and begin with that";
+    const way = "stop it, make a compact file with balsa export --dir, and begin with that";
     return failure("REFUSED", `this node is alone, and a cluster must serve meanwhile: ${way}`);
   }
   if (role !== "leader") return null;
