@@ -104,7 +104,10 @@ describe("one cluster", () => {
 
   test("balsa restore brings back deleted rows, and balsa archive checks the backup", async () => {
     const db = cluster.connect();
-    await db.exec("CREATE TABLE lost (n); INSERT INTO lost VALUES (1), (2)");
+    await db.exec("CREATE TABLE lost (n)");
+    // Moments before the archive's first copy of the database cannot be restored.
+    await db.archived(db.seenIndex, { deadlineMs: 60_000 });
+    await db.exec("INSERT INTO lost VALUES (1), (2)");
     const before = db.seenIndex;
     const { index } = await db.prepare("DELETE FROM lost").run();
     await db.archived(index, { deadlineMs: 60_000 });
