@@ -456,13 +456,15 @@ export class ModelWriter implements WriterEngine {
   #remember({ session: id, sequence, acknowledgedThrough }: Command, result: Uint8Array): void {
     const session = this.#file.state.sessions.get(id);
     if (session === undefined) throw new BalsaError("SESSION_EXPIRED", "no such session");
-    const before: Session = { floor: session.floor, results: new Map(session.results) };
+    const { floor } = session;
+    const results = [...session.results];
     session.results.set(sequence, result);
     session.floor = Math.max(session.floor, acknowledgedThrough);
     for (const old of session.results.keys()) {
       if (old <= session.floor) session.results.delete(old);
     }
-    this.#undo.push((state) => state.sessions.set(id, before));
+    // A step also runs on snapshots, so each run must make its own object.
+    this.#undo.push((state) => state.sessions.set(id, { floor, results: new Map(results) }));
   }
 }
 

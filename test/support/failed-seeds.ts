@@ -12,6 +12,8 @@ export const FAILED_SEEDS = {
     2119,
     // The simulator miscounted broken nodes.
     3106,
+    // A snapshot of the simulator's model shared a session object with its source.
+    9025,
     // A repaired node served reads before it had applied later entries.
     2055842874,
     // A follower with a hung disk kept an old leader in office.
