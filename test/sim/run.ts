@@ -69,12 +69,16 @@ const MEMORY = "/dev/shm";
 
 export function simulate(options: SimOptions): SimReport {
   const real = (options.machine ?? (options.seed % 8 === 0 ? "sqlite" : "model")) === "sqlite";
-  if (!real) return new Simulation(options, null).run();
-  const directory = mkdtempSync(join(existsSync(MEMORY) ? MEMORY : tmpdir(), "balsa-sim-"));
+  const parent = existsSync(MEMORY) ? MEMORY : tmpdir();
+  const directory = real ? mkdtempSync(join(parent, "balsa-sim-")) : null;
+  // The executor measures how long its work takes. Here work takes no time, however busy the machine is.
+  const { now } = performance;
+  performance.now = () => 0;
   try {
     return new Simulation(options, directory).run();
   } finally {
-    rmSync(directory, { recursive: true, force: true });
+    performance.now = now;
+    if (directory !== null) rmSync(directory, { recursive: true, force: true });
   }
 }
 

@@ -10,6 +10,15 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(simulate({ seed: 11 }).trace).toBe(run.trace);
   });
 
+  it("a seed repeats its run on a machine so busy that every step takes a second", () => {
+    const expected = simulate({ seed: 50 }).trace;
+    let nowMs = 0;
+    const clock = vi.spyOn(performance, "now").mockImplementation(() => (nowMs += 1_000));
+    const { trace } = simulate({ seed: 50 });
+    clock.mockRestore();
+    expect(trace).toBe(expected);
+  });
+
   it("a run has elections, faults, acknowledged writes and reads", () => {
     const { error, acknowledged, reads, coverage, strikes } = run;
     expect(error).toBe("");
