@@ -107,6 +107,8 @@ export class Raft {
         break;
       case "peerReset":
         core.leadership?.progressOf(input.peer)?.forget();
+        // Unsent messages assume the log of the former directory.
+        core.send = core.send.filter(({ to }) => to !== input.peer);
         break;
       case "transferLeadership":
         this.#onTransfer(input.to);

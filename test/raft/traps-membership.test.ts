@@ -199,6 +199,16 @@ test("A12: a peer's progress is discarded when another node takes its id", () =>
   expect(sent[0]?.entries.map(({ index }) => index)).toEqual([1, 2]);
 });
 
+test("A12: a heartbeat that was made for a peer is not sent to the node that takes its id", () => {
+  const subject = aSettledLeader();
+  // Long enough for a heartbeat, whose effects are not taken yet.
+  for (let ticks = 0; ticks < 3; ticks += 1) subject.raft.step({ kind: "tick" });
+  subject.raft.step({ kind: "peerReset", peer: 3 });
+  const heartbeats = ofKind(subject.settle(), "Heartbeat");
+  const commits = heartbeats.filter(({ leaderCommit }) => leaderCommit > 0);
+  expect(new Set(commits.map(({ to }) => to))).toEqual(new Set([2]));
+});
+
 test("A12: a node that replaces another neither votes nor campaigns before it has committed its admission", () => {
   const subject = new Subject({ votesFrom: 3 });
   subject.receive(requestVote({ term: 6, lastLogIndex: 9, lastLogTerm: 5 }));

@@ -2,8 +2,10 @@
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
+import type { Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, describe, expect, test, vi } from "vitest";
+import type { PeerHello } from "../../src/ports/transport.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";
 import { ownPlatform } from "../../src/rpc/peer/platform.ts";
@@ -22,6 +24,7 @@ import {
   closeEverything,
   closeLater,
   dial,
+  EventRecorder,
   eventually,
   helloOf,
   type PeerNode,
@@ -106,6 +109,40 @@ describe("peers", () => {
     one.transport.send(2, [readIndex(1, 2, 5)], 0);
     await eventually(() => expect(two.recorder.received()).toEqual([readIndex(1, 2, 5)]));
   });
+
+  test.each([
+    { directory: "the same", incarnation: helloOf(2).incarnation, arriving: [5, 6] },
+    { directory: "another", incarnation: "f".repeat(32), arriving: [6] },
+  ])(
+    "of the messages sent during and after a reconnect, $arriving reach $directory directory",
+    async ({ incarnation, arriving }) => {
+      const listeners = [await bindListener(), await bindListener()] as const;
+      const peers = new Map(listeners.map(({ address }, at) => [at + 1, formatAddress(address)]));
+      const timing = { helloMs: 60_000 };
+      const one = startPeerNode({ id: 1, listener: listeners[0], peers, timing });
+      const dialed: Socket[] = [];
+      listeners[1].open({ http2: (socket) => socket.destroy(), peer: (s) => dialed.push(s) });
+      /** Answers the next connection of node 1 as a new process of node 2. */
+      const answer = async (hello: PeerHello, whileDialing: () => void) => {
+        await eventually(() => expect(dialed).toHaveLength(1));
+        whileDialing();
+        const transport = new PeerTransport({ id: 2, peers: new Map(), logger: SILENT });
+        const recorder = new EventRecorder();
+        transport.start(recorder, () => hello);
+        closeLater(() => stopTransport(transport));
+        transport.accept(dialed.pop() as Socket);
+        await eventually(() => expect(one.transport.counts().get(2)?.connected).toBe(true));
+        return { transport, recorder };
+      };
+      const send = (context: number) => one.transport.send(2, [readIndex(1, 2, context)], 0);
+      await stopTransport((await answer(helloOf(2), () => {})).transport);
+      const { recorder } = await answer({ ...helloOf(2), incarnation }, () => send(5));
+      send(6);
+      const expected = arriving.map((context) => readIndex(1, 2, context));
+      await eventually(() => expect(recorder.received()).toContainEqual(readIndex(1, 2, 6)));
+      expect(recorder.received()).toEqual(expected);
+    },
+  );
 });
 
 describe("the log of a transport", () => {

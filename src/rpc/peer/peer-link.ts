@@ -114,6 +114,8 @@ export class PeerLink {
   /** Place of the address that is dialed. */
   #at = 0;
   #state: State = { kind: "stopped" };
+  /** The directory that answered last; null before the first connection. */
+  #incarnation: string | null = null;
   #failures = 0;
   /** Since when no connection was established; null while there is one. */
   #failingSinceMs: number | null = null;
@@ -342,7 +344,13 @@ export class PeerLink {
     this.#unanswered = 0;
     this.#takenBytes = 0;
     this.#complained = false;
-    for (const one of held) this.#write(one);
+    // What was meant for another directory assumes that directory's log: a heartbeat could commit entries that this one lacks.
+    const isReplaced = this.#incarnation !== null && this.#incarnation !== hello.incarnation;
+    this.#incarnation = hello.incarnation;
+    for (const one of held) {
+      if (isReplaced) this.#droppedDown += one.count;
+      else this.#write(one);
+    }
     this.#parts.events.established(hello, route);
   }
 
