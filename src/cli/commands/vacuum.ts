@@ -1,10 +1,11 @@
 /**
  * `balsa vacuum`: returns unused space of the databases to the disk, one node at a time. A node is slow meanwhile, so a leader
- * first transfers the leadership, and the next node waits until this one has caught up.
+ * first transfers the leadership. A node catches up before its turn, so that it has applied the latest deletions, and after it.
  */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
-import type { ClusterAdmin, NodeStatus } from "../../client/index.ts";
+import type { ClusterAdmin } from "../../client/index.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { parseId } from "../options.ts";
@@ -19,6 +20,9 @@ const POLL_MS = 200;
 
 /** Time limit for finding the leader and for a transfer of the leadership. */
 const LEADER_MS_MAX = 10_000;
+
+/** A leader gives a transfer up after a second, which a successor with a busy disk can exceed. */
+const TRANSFERS_MAX = 10;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
@@ -41,9 +45,9 @@ async function vacuumNodes(options: VacuumOptions, output: Output): Promise<Exit
     chosen.sort((a, b) => Number(a.id === leader) - Number(b.id === leader));
     let status: ExitCode = EXIT.ok;
     for (const { id, address } of chosen) {
-      const isLeader = (await admin.leader()).id === id;
+      await untilCaughtUp(admin, id, deadlineMs, "while it serves");
       try {
-        if (isLeader && members.length > 1) await admin.transferLeadership();
+        if (members.length > 1) await stepDown(admin, id);
         output.err(`compacting the database of node ${id}\n`);
         const { before, after } = await withAdmin(options, (patient) => patient.vacuum(address));
         output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
@@ -54,23 +58,45 @@ async function vacuumNodes(options: VacuumOptions, output: Output): Promise<Exit
         status = EXIT.failed;
         continue;
       }
-      await untilCaughtUp(admin, id, Date.now() + deadlineMs);
+      await untilCaughtUp(admin, id, deadlineMs, "always");
     }
     return status;
   });
 }
 
-async function untilCaughtUp(admin: ClusterAdmin, id: number, deadline: number): Promise<void> {
+/** Makes sure that another node leads. */
+async function stepDown(admin: ClusterAdmin, id: number): Promise<void> {
+  for (let attempt = 1; (await admin.leader()).id === id; attempt += 1) {
+    try {
+      await admin.transferLeadership();
+      return;
+    } catch (error) {
+      const isLate = error instanceof BalsaError && error.code === "UNAVAILABLE";
+      if (!isLate || attempt === TRANSFERS_MAX) throw error;
+      await sleep(POLL_MS);
+    }
+  }
+}
+
+/** Waits until a node has applied all that is committed now. "while it serves": not for a node that is down or unavailable. */
+async function untilCaughtUp(
+  admin: ClusterAdmin,
+  id: number,
+  limitMs: number,
+  wait: "always" | "while it serves",
+): Promise<void> {
+  const deadline = Date.now() + limitMs;
   const { commitIndex } = await admin.leader();
-  const hasAll = (status: NodeStatus | null) =>
-    status?.id === id && status.appliedIndex >= commitIndex;
-  while (!(await admin.status()).nodes.some(({ status }) => hasAll(status))) {
+  for (;;) {
+    const status = (await admin.status()).nodes.find((node) => node.status?.id === id)?.status;
+    if (status != null && status.appliedIndex >= commitIndex) return;
+    if (wait === "while it serves" && status?.unavailableReason !== "") return;
     if (Date.now() >= deadline) {
       throw new CliError(
         EXIT.failed,
         `node ${id} has not caught up in time; other nodes were not compacted`,
       );
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }

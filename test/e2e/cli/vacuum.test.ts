@@ -70,7 +70,7 @@ test("balsa vacuum names a node that is down, and compacts the others", async ()
   expect(err).toMatch(
     new RegExp(`^node ${node.id} at \\S+ was not compacted: connection refused$`, "m"),
   );
-  expect(out.match(/ bytes before, /g)).toHaveLength(2);
+  expect(out.match(/ bytes before, /g), err).toHaveLength(2);
 });
 
 test("balsa vacuum shrinks the files of all nodes during writes and reads", async () => {

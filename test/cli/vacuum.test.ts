@@ -1,0 +1,65 @@
+/** The order of the steps of `balsa vacuum`, with two fake nodes. */
+
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { runProgram } from "../../src/cli/program.ts";
+import { formatAddress } from "../../src/rpc/addresses.ts";
+import { FakeNode, failure, serve } from "../rpc/fake-node.ts";
+import { closeEverything } from "../rpc/loopback.ts";
+
+let leader: FakeNode;
+let follower: FakeNode;
+
+beforeEach(async () => {
+  leader = new FakeNode();
+  follower = new FakeNode();
+  const [member] = leader.current.members;
+  if (member === undefined) throw new Error("a fake node is a member");
+  const members = [];
+  for (const [at, node] of [leader, follower].entries()) {
+    const own = { id: at + 1, address: formatAddress((await serve(node)).address) };
+    node.become({ ...own, role: node === leader ? "leader" : "follower" });
+    members.push({ ...member, ...own });
+  }
+  for (const node of [leader, follower])
+    node.become({ members, commitIndex: 11, appliedIndex: 11 });
+});
+
+afterEach(closeEverything);
+
+async function vacuum(node: FakeNode) {
+  let text = "";
+  const print = (more: string) => {
+    text += more;
+  };
+  const argv = ["vacuum", "--node", `${node.current.id}`, "--endpoints", leader.current.address];
+  return { code: await runProgram(argv, { out: print, err: print }, false), text };
+}
+
+test("a node that lags behind is compacted only when it has applied all committed writes", async () => {
+  follower.become({ appliedIndex: 6 });
+  vi.spyOn(follower, "status").mockImplementation(() => {
+    follower.become({ appliedIndex: Math.min(11, follower.current.appliedIndex + 1) });
+    return follower.current;
+  });
+  const compactedAt: number[] = [];
+  vi.spyOn(follower, "vacuum").mockImplementation((sink) => {
+    compactedAt.push(follower.current.appliedIndex);
+    sink.done(2, 1);
+  });
+  expect(await vacuum(follower)).toMatchObject({ code: 0 });
+  expect(compactedAt).toEqual([11]);
+});
+
+test("a leader is compacted although its first transfer of the leadership takes too long", async () => {
+  leader.onTransfer = (_call, late) => {
+    late.failed(failure("UNAVAILABLE", "no node took over in time"));
+    leader.onTransfer = (_again, sink) => {
+      leader.become({ role: "follower" });
+      follower.become({ role: "leader" });
+      sink.done(2);
+    };
+  };
+  const { code, text } = await vacuum(leader);
+  expect(text).toContain("node 1: 4096 bytes before, 2048 after");
+  expect(code).toBe(0);
+});
