@@ -30,7 +30,7 @@ export function notLeader({ id, leader }: RaftStatus, addressOf: (id: NodeId) =>
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
     const way = "stop it, make a compact file with balsa export --dir, and begin with that";
-    return failure("REFUSED", `this node is alone, and a cluster must serve meanwhile: ${way}`);
+    return failure("REFUSED", `cannot vacuum a single-node cluster while it is running: ${way}`);
   }
   if (role !== "leader") return null;
   return failure("REFUSED", "this node leads: hand the leadership over first (balsa transfer)");

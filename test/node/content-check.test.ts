@@ -65,7 +65,7 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
       begin: (_terms, sink) => {
         events.push("writes held");
         transaction = sink;
-        return { step: () => ({ cancel() {} }), cancel: () => events.push("writes go on") };
+        return { step: () => ({ cancel() {} }), cancel: () => events.push("writes continue") };
       },
     },
     raft: {
@@ -76,7 +76,7 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
         return { kind: "accepted", first: at, last: at };
       },
     },
-    resumeApplying: () => events.push("applying goes on"),
+    resumeApplying: () => events.push("applying continues"),
     differs: (at, sources) => events.push(`differs at ${at.index}, take one of ${sources}`),
   });
 }
@@ -115,7 +115,7 @@ describe("a leader", () => {
     expect(events).toEqual(["writes held", "snapshot"]);
     expect(proposed).toEqual([BEGINNING]);
     finish("same");
-    expect(events).toEqual(["writes held", "snapshot", "writes go on"]);
+    expect(events).toEqual(["writes held", "snapshot", "writes continue"]);
     expect(untilReading()).toBe(DAY_MS);
   });
 
@@ -166,14 +166,14 @@ describe("a follower", () => {
     reading?.ready();
     expect(events).toEqual(["snapshot"]);
     reading?.opened({ index: 5, term: 1 });
-    expect(events).toEqual(["snapshot", "applying goes on"]);
+    expect(events).toEqual(["snapshot", "applying continues"]);
     expect(check.admit([beginning(6), write(7)])).toBe(2);
   });
 
   it("a follower continues without a snapshot when that takes too long, or when it becomes leader", () => {
     expect(check.admit([beginning(6)])).toBe(0);
     clock.advance(2_000);
-    expect(events).toEqual(["cancelled", "applying goes on"]);
+    expect(events).toEqual(["cancelled", "applying continues"]);
     expect(check.admit([beginning(6), beginning(7)])).toBe(1);
     expect(check.admit([beginning(7)])).toBe(0);
     role = "leader";
@@ -226,7 +226,7 @@ describe("a follower", () => {
     receive(2, 9, "new", true);
     receive(3, 9, "new", true);
     expect(sent).toEqual([]);
-    expect(events).toEqual(["applying goes on"]);
+    expect(events).toEqual(["applying continues"]);
   });
 
   it.each(["before", "after"])(

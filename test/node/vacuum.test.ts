@@ -19,7 +19,7 @@ describe("compacting the database of a node", () => {
     failed: ({ message }: Failure) => calls.push(`failed: ${message}`),
   };
   const BEGIN = ["pause", "suspend", "copy"];
-  const END = ["resume", "go on"];
+  const END = ["resume", "continue"];
 
   beforeEach(() => {
     calls = [];
@@ -41,7 +41,7 @@ describe("compacting the database of a node", () => {
       },
       refusal: () => refusal,
       driver: { suspend: () => calls.push("suspend"), resume: () => calls.push("resume") },
-      pause: (why) => calls.push(why === null ? "go on" : "pause"),
+      pause: (why) => calls.push(why === null ? "continue" : "pause"),
       replaced: ({ index }) => calls.push(`replaced ${index}`),
       broken: (error) => calls.push(`broken: ${error.message}`),
     });

@@ -85,7 +85,7 @@ export class Handover {
     if (this.#best(target) === NO_NODE) return this.#end("none");
     driver.drain(() => {
       if (this.#done !== done) return;
-      // A named target was reachable when this began. Right after the core's quorum check no peer counts as reachable.
+      // A named target was reachable when this began.
       const to = target === NO_NODE ? this.#best(NO_NODE) : target;
       if (to === NO_NODE) this.#end("none");
       else raft.step({ kind: "transferLeadership", to });

@@ -201,7 +201,11 @@ export function cpuTicks(pid: number): number {
   return Number(fields[11]) + Number(fields[12]);
 }
 
-/** Waits until a condition holds; the test's own timeout is the bound. */
+/** Waits until a condition holds, for at most a minute. */
 export async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((resolve) => setTimeout(resolve, 2));
+  const end = performance.now() + 60_000;
+  while (!condition()) {
+    if (performance.now() > end) throw new Error(`the condition was not met: ${condition}`);
+    await new Promise((resolve) => setTimeout(resolve, 2));
+  }
 }

@@ -187,11 +187,11 @@ export class Leader {
   }
 
   #wentOn(outcome: ExecuteOutcome): void {
-    this.#coverage.add("event: batch that goes on");
+    this.#coverage.add("event: batch that continues");
     if (outcome.kind !== "proposal") return;
     const { action } = decodeCommand(outcome.payload);
     const failed = action.kind === "batch" ? action.failed.length : 0;
-    this.#coverage.add("event: failed statement of a batch that goes on", failed);
+    this.#coverage.add("event: failed statement of a batch that continues", failed);
   }
 
   /** Runs without other writes, after a commit, as on a node. */

@@ -135,7 +135,7 @@ export function fewest<T>(
 export function describe(step: Step): string {
   switch (step.kind) {
     case "request":
-      return `${step.continuesOnError ? "-- goes on:\n" : ""}${describeStatements(step.statements)}`;
+      return `${step.continuesOnError ? "-- continues after an error:\n" : ""}${describeStatements(step.statements)}`;
     case "script":
       return step.sql;
     case "transaction":
