@@ -1,75 +1,79 @@
-/** Counts the requests under way, and refuses more at the limits. */
+/** Counts the requests under way, and refuses those of users that exceed their share of the limits. */
 
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
 import type { Limits } from "../sql/limits.ts";
+import { SharedLimit } from "../std/shared-limit.ts";
 
 type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
 
+type Kind = "write" | "read";
+
+/** `user` is empty for callers without credentials, which share as one user. */
 export class Admission {
   readonly #limits: Limits;
-  #writes = 0;
-  #reads = 0;
+  readonly #requests: { readonly [kind in Kind]: SharedLimit };
   /** Each kind has `pendingBytes` of its own, so that waiting reads cannot block writes. */
-  readonly #bytes = { write: 0, read: 0 };
+  readonly #bytes: { readonly [kind in Kind]: SharedLimit };
   /** One object for each limit, so that its encoding can be cached during an overload. */
   readonly #overloaded: { readonly [limit in Bound]: Failure };
 
   constructor(limits: Limits) {
+    const { pendingWrites, pendingReads, pendingBytes } = limits;
     this.#limits = limits;
+    this.#requests = { write: new SharedLimit(pendingWrites), read: new SharedLimit(pendingReads) };
+    this.#bytes = { write: new SharedLimit(pendingBytes), read: new SharedLimit(pendingBytes) };
     this.#overloaded = {
-      pendingWrites: overloaded("pendingWrites", limits.pendingWrites),
-      pendingReads: overloaded("pendingReads", limits.pendingReads),
-      pendingBytes: overloaded("pendingBytes", limits.pendingBytes),
+      pendingWrites: overloaded("pendingWrites", pendingWrites),
+      pendingReads: overloaded("pendingReads", pendingReads),
+      pendingBytes: overloaded("pendingBytes", pendingBytes),
     };
   }
 
   get pending(): { readonly writes: number; readonly reads: number; readonly bytes: number } {
     return {
-      writes: this.#writes,
-      reads: this.#reads,
-      bytes: this.#bytes.write + this.#bytes.read,
+      writes: this.#requests.write.total,
+      reads: this.#requests.read.total,
+      bytes: this.#bytes.write.total + this.#bytes.read.total,
     };
   }
 
   /** @returns why another request would be refused now; null: it would not. Counts nothing. */
-  full(kind: "write" | "read"): Failure | null {
-    const { pendingWrites, pendingReads, pendingBytes } = this.#limits;
-    if (this.#bytes[kind] >= pendingBytes) return this.#overloaded.pendingBytes;
-    if (kind === "read") return this.#reads >= pendingReads ? this.#overloaded.pendingReads : null;
-    return this.#writes >= pendingWrites ? this.#overloaded.pendingWrites : null;
+  full(kind: Kind, user = ""): Failure | null {
+    if (this.#bytes[kind].isExceeded(user, 1)) return this.#overloaded.pendingBytes;
+    return this.#requests[kind].isExceeded(user, 1) ? this.#tooMany(kind) : null;
   }
 
   /** Counts the request even if it is refused: each enter needs a leave. */
-  enterWrite(bytes: number): Failure | null {
-    this.#writes += 1;
-    this.#bytes.write += bytes;
-    return this.#check("pendingWrites", this.#writes, bytes);
+  enterWrite(bytes: number, user = ""): Failure | null {
+    return this.#enter("write", bytes, user);
   }
 
-  leaveWrite(bytes: number): void {
-    this.#writes -= 1;
-    this.#bytes.write -= bytes;
+  leaveWrite(bytes: number, user = ""): void {
+    this.#requests.write.add(user, -1);
+    this.#bytes.write.add(user, -bytes);
   }
 
-  enterRead(bytes: number): Failure | null {
-    this.#reads += 1;
-    this.#bytes.read += bytes;
-    return this.#check("pendingReads", this.#reads, bytes);
+  enterRead(bytes: number, user = ""): Failure | null {
+    return this.#enter("read", bytes, user);
   }
 
-  leaveRead(bytes: number): void {
-    this.#reads -= 1;
-    this.#bytes.read -= bytes;
+  leaveRead(bytes: number, user = ""): void {
+    this.#requests.read.add(user, -1);
+    this.#bytes.read.add(user, -bytes);
   }
 
-  #check(limit: "pendingWrites" | "pendingReads", count: number, bytes: number): Failure | null {
-    const { requestBytes, pendingBytes } = this.#limits;
+  #enter(kind: Kind, bytes: number, user: string): Failure | null {
+    this.#requests[kind].add(user, 1);
+    this.#bytes[kind].add(user, bytes);
+    const { requestBytes } = this.#limits;
     if (bytes > requestBytes) return tooLarge(bytes, requestBytes);
-    if (count > this.#limits[limit]) return this.#overloaded[limit];
-    const pending = limit === "pendingWrites" ? this.#bytes.write : this.#bytes.read;
-    if (pending > pendingBytes) return this.#overloaded.pendingBytes;
-    return null;
+    if (this.#requests[kind].isExceeded(user)) return this.#tooMany(kind);
+    return this.#bytes[kind].isExceeded(user) ? this.#overloaded.pendingBytes : null;
+  }
+
+  #tooMany(kind: Kind): Failure {
+    return kind === "write" ? this.#overloaded.pendingWrites : this.#overloaded.pendingReads;
   }
 }
 

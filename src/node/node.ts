@@ -533,9 +533,9 @@ export class Node implements NodeService {
   readonly upgrade: NodeService["upgrade"] = (call, sink) => this.#admin.upgrade(call, sink);
   readonly vacuum: NodeService["vacuum"] = (sink) => this.#storage.vacuum(sink);
 
-  readonly overloaded: NodeService["overloaded"] = (kind) => {
+  readonly overloaded: NodeService["overloaded"] = (kind, user) => {
     const isRefused = kind === "write" && (this.#leadingTerm === null || this.#refuseWrite());
-    const full = isRefused ? null : this.#admission.full(kind);
+    const full = isRefused ? null : this.#admission.full(kind, user);
     // The caller refuses the request, which does not reach the node.
     if (full !== null) this.metrics.answered(kind, full);
     return full;

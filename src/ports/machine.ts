@@ -146,6 +146,8 @@ export interface ReaderLimits {
   readonly window: number;
   /** See `hold`. Default false. */
   readonly isHeld?: boolean;
+  /** The user whose share of the readers the query counts towards. */
+  readonly user?: string | undefined;
 }
 
 export interface Readers {

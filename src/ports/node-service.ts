@@ -36,6 +36,11 @@ export interface BeginCall extends BeginRequest {
   readonly user: string;
 }
 
+export interface QueryCall extends QueryRequest {
+  /** As in `ExecuteCall`; absent for the reads of the node itself. */
+  readonly user?: string;
+}
+
 export interface ExecuteSink {
   /** `result`: encoded balsa.v1.BatchResult; for openSession an encoded OpenSessionResponse. */
   done(result: Uint8Array, index: number): void;
@@ -114,12 +119,12 @@ export interface NodeService {
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
   /** Begins an interactive transaction, which has the writer to itself until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
-  query(call: QueryRequest, sink: QueryCallSink): RunningQuery;
+  query(call: QueryCall, sink: QueryCallSink): RunningQuery;
   /**
    * @returns why another request would be refused because of too many pending ones; null: it would be served, or refused
    * for another reason. The same object while this lasts. Cheap.
    */
-  overloaded(kind: "write" | "read"): Failure | null;
+  overloaded(kind: "write" | "read", user: string): Failure | null;
   /**
    * @returns the leader's HOST:PORT, if this node would refuse a write with NOT_LEADER; else empty. Cheap.
    */

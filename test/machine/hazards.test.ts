@@ -469,7 +469,7 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([3, 5])("a file of format %i is refused and not changed", (format) => {
+  test.each([4, 6])("a file of format %i is refused and not changed", (format) => {
     const path = freshPath();
     openCore({ path }).close();
     const database = new Database(path);

@@ -6,7 +6,7 @@ import { QueryQueue } from "../../src/machine/reader/query-queue.ts";
 import { randomOf } from "../support/random.ts";
 
 function queue() {
-  const waiting = new QueryQueue();
+  const waiting = new QueryQueue(() => 0);
   const owner = {
     fetched: () => {},
     stepped: () => {},

@@ -72,9 +72,9 @@ function pool(readersMax: number) {
   });
   readers.start();
   children[0]?.receive(FROM_READER.ready, 0);
-  const ask = (window = Number.POSITIVE_INFINITY) => {
+  const ask = (window = Number.POSITIVE_INFINITY, user = "") => {
     const sink = new FakeSink();
-    const running = readers.query(new Uint8Array(1), { deadlineMs: 3_600_000, window }, sink);
+    const running = readers.query(new Uint8Array(1), { deadlineMs: 3_600_000, window, user }, sink);
     return { sink, running };
   };
   /** A stream that has a reader and waits for its client. */
@@ -142,4 +142,24 @@ test("a reader process is started when reads have waited for 50 ms, not for a sh
   burst();
   vi.advanceTimersByTime(60);
   expect(children.length).toBe(Math.min(2, availableParallelism()));
+});
+
+test("a user that occupies all readers loses one to another user, but not to its own reads", () => {
+  const { children, ask } = pool(2);
+  const first = ask(1, "greedy");
+  vi.advanceTimersByTime(100);
+  const second = ask(1, "greedy");
+  vi.advanceTimersByTime(100);
+  children[1]?.receive(FROM_READER.ready, 0);
+  vi.advanceTimersByTime(100);
+  ask(1, "greedy");
+  vi.advanceTimersByTime(3_000);
+  expect([first.sink.failure, second.sink.failure]).toEqual([null, null]);
+  const other = ask(1, "quiet");
+  vi.advanceTimersByTime(1_200);
+  expect([first.sink.failure, second.sink.failure?.code]).toEqual([null, "OVERLOADED"]);
+  const [, , third] = children;
+  third?.receive(FROM_READER.ready, 0);
+  third?.receive(FROM_READER.chunk, third.queries[0] ?? 0);
+  expect(other.sink.chunks).toBe(1);
 });

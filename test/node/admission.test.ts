@@ -66,3 +66,17 @@ test("a refusal can be predicted without counting the request, and is always the
   admission.enterWrite(100);
   expect(admission.full("write")).toMatchObject({ facts: { limit: "pendingBytes" } });
 });
+
+test("a user that fills a queue does not lock other users out, and the total stays bounded", () => {
+  const admission = new Admission({ ...limits, pendingWrites: 8, pendingReads: 8 });
+  for (let count = 0; count < 8; count += 1) {
+    expect(admission.enterWrite(1, "greedy")).toBeNull();
+    expect(admission.enterRead(1, "greedy")).toBeNull();
+  }
+  expect(admission.full("write", "greedy")?.code).toBe("OVERLOADED");
+  expect(admission.full("read", "greedy")?.code).toBe("OVERLOADED");
+  expect(admission.enterRead(1, "quiet")).toBeNull();
+  for (let count = 0; count < 8; count += 1)
+    expect(admission.enterWrite(1, `user${count}`)).toBeNull();
+  expect(admission.full("write", "late")?.code).toBe("OVERLOADED");
+});

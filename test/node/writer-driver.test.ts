@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from "vitest";
-import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
+import { NO_OWNER, WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import { type EntryId, votersOnly } from "../../src/raft/entry.ts";
 import { failure } from "../../src/sql/errors.ts";
@@ -69,6 +69,23 @@ describe("the writer driver", () => {
     driver.applicable(1);
     machine.writer.events.applied({ index: 1, term: 2 }, null);
   }
+
+  it("a setting overtakes queued writes, and interrupts a statement that keeps the writer", () => {
+    lead();
+    const { call } = request().request;
+    const submit = (id: number, action = call.action) => {
+      const sink = { done() {}, failed() {} };
+      driver.submit(new WriteRequest(id, { ...call, action }, Infinity, sink, NO_OWNER));
+    };
+    submit(1);
+    submit(2);
+    submit(3, { kind: "setting", setting: { name: "a", value: "b" } });
+    const busy = machine.writer;
+    for (let step = 0; step < 220 && machine.writer === busy; step += 1) clock.advance(50);
+    expect(machine.writer).not.toBe(busy);
+    machine.writer.ready(1);
+    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([3]);
+  });
 
   it("a leader executes nothing before the no-op of its term is applied", () => {
     driver.start(() => {});

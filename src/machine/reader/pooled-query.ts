@@ -14,6 +14,7 @@ export interface QueryOwner {
 export class PooledQuery implements RunningQuery {
   readonly statement: Uint8Array;
   readonly deadlineMs: number;
+  readonly user: string;
   readonly #sink: QuerySink;
   readonly #owner: QueryOwner;
   /** Chunks that may still be delivered. */
@@ -37,6 +38,7 @@ export class PooledQuery implements RunningQuery {
   ) {
     this.statement = statement;
     this.deadlineMs = limits.deadlineMs;
+    this.user = limits.user ?? "";
     this.credit = Math.max(1, limits.window);
     this.isHeld = limits.isHeld === true;
     this.#sink = parts.sink;

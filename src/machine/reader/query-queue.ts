@@ -1,9 +1,88 @@
-/** A queue of queries for a reader, without those whose clients receive nothing at the moment. */
+/** The queries that wait for a reader, with a queue for each user. */
 
 import { CancellableQueue } from "../../std/deque.ts";
 import type { PooledQuery } from "./pooled-query.ts";
 
 export class QueryQueue {
+  /** In the order in which the users take turns. */
+  readonly #queues = new Map<string, UserQueue>();
+  readonly #readersOf: (user: string) => number;
+
+  /** @param readersOf counts the readers that a user occupies */
+  constructor(readersOf: (user: string) => number) {
+    this.#readersOf = readersOf;
+  }
+
+  get size(): number {
+    let size = 0;
+    for (const queue of this.#queues.values()) size += queue.size;
+    return size;
+  }
+
+  sizeOf(user: string): number {
+    return this.#queues.get(user)?.size ?? 0;
+  }
+
+  add(query: PooledQuery): void {
+    this.#queueOf(query.user).add(query);
+  }
+
+  /** Adds queries at the front, in this order. */
+  putBack(queries: readonly PooledQuery[]): void {
+    for (const [user, queue] of this.#queues) {
+      const own = queries.filter((query) => query.user === user);
+      if (own.length > 0) queue.putBack(own);
+    }
+  }
+
+  /** Returns the next query of the user that occupies the fewest readers, and leaves it in the queue. */
+  first(): PooledQuery | null {
+    let best: PooledQuery | null = null;
+    for (const queue of this.#queues.values()) {
+      const query = queue.first();
+      if (query === null) continue;
+      if (best === null || this.#readersOf(query.user) < this.#readersOf(best.user)) best = query;
+    }
+    return best;
+  }
+
+  /** Removes the query that `first` returns, and ends the turn of its user. */
+  shift(): void {
+    const user = this.first()?.user;
+    if (user === undefined) return;
+    const queue = this.#queueOf(user);
+    queue.shift();
+    if (this.#queues.size === 1 || queue.size === 0) return;
+    this.#queues.delete(user);
+    this.#queues.set(user, queue);
+  }
+
+  /** Removes a query that has just ended. */
+  remove(query: PooledQuery): void {
+    this.#queueOf(query.user).remove(query);
+  }
+
+  /** Puts a query that is no longer held at the end. */
+  rejoin(query: PooledQuery): void {
+    this.#queueOf(query.user).rejoin(query);
+  }
+
+  drain(): PooledQuery[] {
+    return [...this.#queues.values()].flatMap((queue) => queue.drain());
+  }
+
+  #queueOf(user: string): UserQueue {
+    let queue = this.#queues.get(user);
+    if (queue === undefined) {
+      queue = new UserQueue();
+      this.#queues.set(user, queue);
+    }
+    return queue;
+  }
+}
+
+/** The queries of one user. Skips those whose clients receive nothing at the moment. */
+class UserQueue {
   readonly #queue = new CancellableQueue<PooledQuery>(({ ended }) => ended);
   readonly #held = new Set<PooledQuery>();
 

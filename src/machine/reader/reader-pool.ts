@@ -6,6 +6,7 @@
  * - A query that ignores its deadline or its cancellation is stopped by killing its reader.
  * - If queries wait and no reader is free, another process is started, up to `readersMax`.
  *   After that, a stream whose client is slow loses its reader.
+ * - Users take turns, and a user that occupies more readers than another loses one when the other has to wait.
  */
 
 import { availableParallelism } from "node:os";
@@ -29,7 +30,7 @@ export interface ReaderPoolOptions {
   readonly supply: ChildSupply;
   readonly readersMin: number;
   readonly readersMax: number;
-  /** Queries that may wait for a reader; further ones fail with OVERLOADED. */
+  /** Queries of one user that may wait for a reader; further ones fail with OVERLOADED. */
   readonly waitingMax: number;
   /** A stream loses its snapshot after this time. */
   readonly snapshotMsMax: number;
@@ -46,6 +47,8 @@ const LONG_MS = 10;
 const GROW_MS = 50;
 /** A slow client's stream keeps its reader for this time if other queries have none. */
 const PAUSED_MS_MAX = 1_000;
+/** Reads wait for this time before a user with more than its share of the readers loses one. */
+const RECLAIM_MS = 1_000;
 /** An additional reader ends after this time without a query. */
 const IDLE_MS_MAX = 30_000;
 const RESTART_MS_MAX = 5_000;
@@ -58,7 +61,7 @@ const FAILED_STARTS_MAX = 3;
 export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   readonly #options: ReaderPoolOptions;
   readonly #readers = new Set<ReaderClient>();
-  readonly #waiting = new QueryQueue();
+  readonly #waiting = new QueryQueue((user) => this.#occupiedBy(user).length);
   /** When the queue was last empty, or the readers for it last changed. */
   #pressedSinceMs = 0;
   #state: "new" | "open" | "suspended" | "closed" = "new";
@@ -116,7 +119,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   query(statement: Uint8Array, limits: ReaderLimits, sink: QuerySink): RunningQuery {
     const query = new PooledQuery(statement, limits, { sink, owner: this });
-    const refusal = this.#refusal();
+    const refusal = this.#refusal(query.user);
     if (refusal !== null) {
       setImmediate(() => query.fail(refusal));
       return query;
@@ -224,14 +227,14 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   // --- queries ----------------------------------------------------------------------------------------------------
 
-  #refusal(): Failure | null {
+  #refusal(user: string): Failure | null {
     if (this.#state === "closed") return failure("CLOSED", "the node is closing");
     if (this.#state === "new") {
       return failure("UNAVAILABLE", "the database has not been opened yet; try again");
     }
     if (this.#failedStarts >= FAILED_STARTS_MAX) return this.#noReader();
     const { waitingMax } = this.#options;
-    if (this.#waiting.size < waitingMax) return null;
+    if (this.#waiting.sizeOf(user) < waitingMax) return null;
     const message = `${waitingMax} reads are waiting already (option limits.pendingReads)`;
     return failure("OVERLOADED", message, "not-applied", { waiting: String(this.#waiting.size) });
   }
@@ -251,7 +254,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       reader.send(query);
     }
     if (query === null) this.#pressedSinceMs = performance.now();
-    else this.#grow();
+    else this.#grow(query.user);
     this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS).unref();
   }
 
@@ -383,13 +386,16 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /** Starts a reader if queries have waited for long enough; at the maximum, ends a paused stream. */
-  #grow(): void {
+  #grow(user: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
     const readers = [...this.#readers];
     if (readers.some((reader) => !reader.isReady)) return;
     const { readersMax } = this.#options;
-    if (readers.length >= readersMax) return this.#endPausedStream(nowMs);
+    if (readers.length >= readersMax) {
+      this.#endPausedStream(nowMs);
+      return this.#reclaimFor(user, nowMs);
+    }
     // More readers than processors do not make short queries faster.
     const isUseful = readers.length < availableParallelism();
     if (isUseful || readers.every((reader) => reader.isOccupied)) this.#startReader();
@@ -407,6 +413,31 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       `the stream was not read for more than ${PAUSED_MS_MAX} ms while other reads waited for a reader ` +
       "(option readersMax); read faster, in pages by key, or all at once";
     this.#endStream(longest, failure("SNAPSHOT_TOO_OLD", message));
+  }
+
+  /** Ends a query of the user that occupies the most readers, if it has at least two more than the waiting `user`. */
+  #reclaimFor(user: string, nowMs: number): void {
+    const readers = [...this.#readers];
+    if (nowMs - this.#pressedSinceMs < RECLAIM_MS || !readers.every(({ isOccupied }) => isOccupied))
+      return;
+    const most = readers
+      .map(({ running }) => this.#occupiedBy(running?.user))
+      .reduce((a, b) => (b.length > a.length ? b : a), []);
+    const reader = most.at(-1);
+    if (reader === undefined || most.length < this.#occupiedBy(user).length + 2) return;
+    this.#pressedSinceMs = nowMs;
+    const message =
+      `the read was stopped: its user occupied ${most.length} readers while another user waited for one ` +
+      "(option readersMax); try again with fewer long reads at once";
+    const why = failure("OVERLOADED", message, "not-applied", { limit: "readersMax" });
+    reader.running?.fail(why);
+    this.#stop(reader, "deadline", "another user needed a reader");
+  }
+
+  #occupiedBy(user: string | undefined): ReaderClient[] {
+    return [...this.#readers].filter(
+      ({ isOccupied, running }) => isOccupied && running?.user === user,
+    );
   }
 
   #startReader(): void {

@@ -11,7 +11,7 @@ import { FileChanged, isSqliteError, MachineFault } from "../machine-fault.ts";
 import { SESSION_SCHEMA } from "./sessions.ts";
 
 /** Version of Balsa's own tables. A file with another one is refused. */
-const FORMAT_VERSION = 4;
+const FORMAT_VERSION = 5;
 
 const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
   id INTEGER PRIMARY KEY CHECK (id = 1),

@@ -21,15 +21,15 @@ import { limitExceeded } from "../statement/request-limits.ts";
 export interface SessionLimits {
   /** Log time after which an unused session expires. Milliseconds, default 1 hour. */
   readonly ttlMs: number;
-  /** Number of sessions; another one ends the least recently used. Default 10,000. */
+  /** Number of sessions; another one ends the least recently used of the user with the most. Default 10,000. */
   readonly sessions: number;
   /** Unacknowledged answers of a session. Bytes, default 16 MiB. */
   readonly rememberedBytes: number;
   /** Number of unacknowledged writes of a session. Default 10,000. */
   readonly remembered: number;
   /**
-   * Unacknowledged answers of all sessions. Bytes, default 256 MiB. Above it, sessions with more than the average end, the least
-   * recently used first.
+   * Unacknowledged answers of all sessions. Bytes, default 256 MiB. Above it, the user with the most loses its sessions with more
+   * than its average, the least recently used first.
    */
   readonly allRememberedBytes: number;
 }
@@ -79,7 +79,7 @@ interface Session {
 }
 
 type SessionRow = [id: bigint, usedMs: bigint, floor: bigint, answers: Uint8Array, owner: string];
-type BlockRow = [session: bigint, answers: Uint8Array];
+type BlockKey = [session: bigint, first: bigint];
 
 /** Approximate overhead of an answer in memory and on disk. */
 const ANSWER_BYTES = 64;
@@ -87,17 +87,20 @@ const ANSWER_BYTES = 64;
 const BLOCK_BYTES = 16 * 1024;
 /** An answer of this size has a block of its own. */
 const LARGE_BYTES = 4 * 1024;
+/** Larger blocks are split into rows of this size: to compare a key, SQLite reads the whole row of a WITHOUT ROWID table. */
+const PART_BYTES = 32 * 1024;
 const NO_ANSWERS = Buffer.alloc(0);
 
-/** The row of sequence 0 is the session with its open block; the others are its closed blocks. */
+/** The row of sequence 0 is the session with its open block; the others are the parts of its closed blocks. */
 export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
   id INTEGER NOT NULL,
   first_sequence INTEGER NOT NULL,
+  part INTEGER NOT NULL,
   used_ms INTEGER,
   acknowledged_through INTEGER,
   owner TEXT,
   answers BLOB NOT NULL,
-  PRIMARY KEY (id, first_sequence)
+  PRIMARY KEY (id, first_sequence, part)
 ) WITHOUT ROWID`;
 
 export class Sessions {
@@ -121,18 +124,18 @@ export class Sessions {
   readonly #insertBlock: Statement;
   readonly #deleteBlock: Statement;
   readonly #selectBlock: Statement<unknown[], Uint8Array>;
-  readonly #selectBlocks: Statement<unknown[], BlockRow>;
+  readonly #selectBlocks: Statement<unknown[], BlockKey>;
 
   constructor(database: Database, limits: SessionLimits) {
     this.#limits = limits;
     const insert = "INSERT OR REPLACE INTO balsa_session VALUES";
-    this.#upsert = database.prepare(`${insert} (?, 0, ?, ?, ?, ?)`);
-    this.#insertBlock = database.prepare(`${insert} (?, ?, NULL, NULL, NULL, ?)`);
+    this.#upsert = database.prepare(`${insert} (?, 0, 0, ?, ?, ?, ?)`);
+    this.#insertBlock = database.prepare(`${insert} (?, ?, ?, NULL, NULL, NULL, ?)`);
     this.#delete = database.prepare("DELETE FROM balsa_session WHERE id = ?");
     const block = "FROM balsa_session WHERE id = ? AND first_sequence = ?";
     this.#deleteBlock = database.prepare(`DELETE ${block}`);
     this.#selectBlock = database
-      .prepare<unknown[], Uint8Array>(`SELECT answers ${block}`)
+      .prepare<unknown[], Uint8Array>(`SELECT answers ${block} ORDER BY part`)
       .pluck(true);
     this.#select = database
       .prepare<unknown[], SessionRow>(
@@ -141,8 +144,8 @@ export class Sessions {
       )
       .raw(true);
     this.#selectBlocks = database
-      .prepare<unknown[], BlockRow>(
-        "SELECT id, answers FROM balsa_session WHERE first_sequence > 0",
+      .prepare<unknown[], BlockKey>(
+        "SELECT id, first_sequence FROM balsa_session WHERE first_sequence > 0 AND part = 0",
       )
       .raw(true);
   }
@@ -159,13 +162,17 @@ export class Sessions {
       this.#sessions.set(session.id, session);
       if (answers.length > 0) session.open = this.#restore(session, answers, appliedIndex);
     }
-    for (const [id, answers] of this.#selectBlocks.iterate()) {
+    for (const [id, first] of this.#selectBlocks.all()) {
       const session = this.#sessions.get(Number(id));
       invariant(session !== undefined, "stored answers belong to a session");
-      const block = this.#restore(session, answers, appliedIndex);
+      const block = this.#restore(session, this.#readBlock([id, first]), appliedIndex);
       block.encoded = null;
       block.isStored = true;
     }
+  }
+
+  #readBlock(key: BlockKey): Uint8Array {
+    return Buffer.concat(this.#selectBlock.all(key));
   }
 
   #restore(session: Session, encoded: Uint8Array, index: number): Block {
@@ -210,8 +217,8 @@ export class Sessions {
   #resultOf(block: Block, sequence: number): Uint8Array {
     const found = block.results[block.sequences.indexOf(sequence)];
     if (found !== undefined) return found;
-    const key = [BigInt(block.session.id), BigInt(block.first)];
-    const encoded = block.encoded ?? this.#selectBlock.get(key) ?? NO_ANSWERS;
+    const key: BlockKey = [BigInt(block.session.id), BigInt(block.first)];
+    const encoded = block.encoded ?? this.#readBlock(key);
     for (const [each, result] of decodeAnswers(encoded)) if (each === sequence) return result;
     return invariant(false, `the answer to write ${sequence} is stored`) as never;
   }
@@ -231,8 +238,11 @@ export class Sessions {
     this.#append(session, write.sequence, result, index);
     this.#touch(session);
     while (this.#bytes > this.#limits.allRememberedBytes && this.#bytes > session.bytes) {
-      const average = (this.#bytes - session.bytes) / (this.#sessions.size - 1);
-      this.#removeOldest((each) => each !== session && each.bytes >= average);
+      const others = [...this.#sessions.values()].filter((each) => each !== session);
+      const { owner, average } = heaviestOwner(others, ({ bytes }) => bytes);
+      this.#removeOldest(
+        (each) => each !== session && each.owner === owner && each.bytes >= average,
+      );
     }
   }
 
@@ -266,7 +276,10 @@ export class Sessions {
       if (timeMs - session.usedMs <= ttlMs) break;
       this.#remove(session);
     }
-    while (this.#sessions.size >= sessions) this.#removeOldest(() => true);
+    while (this.#sessions.size >= sessions) {
+      const heaviest = heaviestOwner(this.#sessions.values(), () => 1);
+      this.#removeOldest((each) => each.owner === heaviest.owner);
+    }
     const session = newSession(id, owner, timeMs, 0);
     this.#sessions.set(id, session);
     this.#touch(session);
@@ -287,7 +300,11 @@ export class Sessions {
     for (const block of this.#closed) {
       const { session, first, last } = block;
       if (last <= session.floor || !this.#has(session)) continue;
-      this.#insertBlock.run(BigInt(session.id), BigInt(first), encodeAnswers(block));
+      const encoded = encodeAnswers(block);
+      for (let part = 0; part * PART_BYTES < encoded.length; part += 1) {
+        const bytes = encoded.subarray(part * PART_BYTES, (part + 1) * PART_BYTES);
+        this.#insertBlock.run(BigInt(session.id), BigInt(first), BigInt(part), bytes);
+      }
       block.isStored = true;
     }
     for (const session of this.#dirty) {
@@ -396,6 +413,27 @@ export class Sessions {
     invariant(oldest !== null, "a session can be removed");
     this.#remove(oldest);
   }
+}
+
+/** The user whose sessions weigh most, and their average weight. Names break ties, so that all nodes choose the same user. */
+function heaviestOwner(
+  sessions: Iterable<Session>,
+  weigh: (session: Session) => number,
+): { owner: string; average: number } {
+  const totals = new Map<string, { weight: number; count: number }>();
+  for (const session of sessions) {
+    const total = totals.get(session.owner) ?? { weight: 0, count: 0 };
+    if (total.count === 0) totals.set(session.owner, total);
+    total.weight += weigh(session);
+    total.count += 1;
+  }
+  let heaviest = { owner: "", weight: -1, average: 0 };
+  for (const [owner, { weight, count }] of totals) {
+    const isHeavier =
+      weight > heaviest.weight || (weight === heaviest.weight && owner < heaviest.owner);
+    if (isHeavier) heaviest = { owner, weight, average: weight / count };
+  }
+  return heaviest;
 }
 
 function newSession(id: number, owner: string, usedMs: number, floor: number): Session {

@@ -21,6 +21,7 @@ import type { Waiter } from "./read-gate.ts";
 
 export interface ReadTransactionParts {
   readonly id: NodeId;
+  readonly user: string;
   readonly environment: Environment;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
@@ -66,7 +67,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
 
   /** Counts the transaction until it ends. @returns why it must be refused; null: it need not */
   enter(): Failure | null {
-    return this.#parts.admission.enterRead(REQUEST_BYTES);
+    return this.#parts.admission.enterRead(REQUEST_BYTES, this.#parts.user);
   }
 
   /** The node is fresh enough. */
@@ -75,7 +76,11 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     const { id, driver, readers, readDeadlineMs } = this.#parts;
     this.#served = { node: id, index: driver.applied, lagMs };
     // An empty statement holds a snapshot.
-    this.#snapshot = readers.query(EMPTY, { deadlineMs: readDeadlineMs, window: 1 }, this);
+    this.#snapshot = readers.query(
+      EMPTY,
+      { deadlineMs: readDeadlineMs, window: 1, user: this.#parts.user },
+      this,
+    );
   }
 
   refuse(why: Failure): void {
@@ -85,10 +90,10 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   step(call: StepCall, sink: ExecuteSink): { cancel(): void } {
     const { environment, admission, metrics } = this.#parts;
     const bytes = bytesOf(call);
-    const full = admission.enterRead(bytes);
+    const full = admission.enterRead(bytes, this.#parts.user);
     const refusal = this.#refusal() ?? full;
     if (refusal !== null || call.step !== "run") {
-      admission.leaveRead(bytes);
+      admission.leaveRead(bytes, this.#parts.user);
       const isLast = call.step === "commit" || call.step === "rollback";
       if (refusal === null && isLast) this.#close(null);
       environment.defer(() => (refusal === null ? sink.done(EMPTY, 0) : sink.failed(refusal)));
@@ -111,7 +116,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     const step = this.#steps.shift();
     if (step === undefined) return;
     const { admission, metrics, readers } = this.#parts;
-    admission.leaveRead(bytesOf(step));
+    admission.leaveRead(bytesOf(step), this.#parts.user);
     if (this.#steps.length === 0) this.#startIdleTimer();
     const answer = readers.readStep?.(bytes) ?? { result: bytes };
     metrics.stepped(step.startedAtMs, "failure" in answer ? answer.failure : null, step.batch);
@@ -151,7 +156,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     this.#end = why;
     this.#close(why);
     for (const step of this.#steps.splice(0)) {
-      this.#parts.admission.leaveRead(bytesOf(step));
+      this.#parts.admission.leaveRead(bytesOf(step), this.#parts.user);
       step.sink.failed(why);
     }
     this.#sink.failed(why);
@@ -165,7 +170,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     this.#total?.cancel();
     this.#snapshot?.cancel();
     this.#end ??= failure("INVALID_ARGUMENT", "the transaction has ended");
-    this.#parts.admission.leaveRead(REQUEST_BYTES);
+    this.#parts.admission.leaveRead(REQUEST_BYTES, this.#parts.user);
   }
 }
 

@@ -2,11 +2,10 @@
 
 import type { Environment } from "../../ports/environment.ts";
 import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/machine.ts";
-import type { QueryCallSink, Served } from "../../ports/node-service.ts";
+import type { QueryCall, QueryCallSink, Served } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
-import type { QueryRequest } from "../../wire/generated/messages.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
@@ -31,10 +30,10 @@ export class Reads {
     this.#parts = parts;
   }
 
-  query(call: QueryRequest, sink: QueryCallSink): RunningQuery {
+  query(call: QueryCall, sink: QueryCallSink): RunningQuery {
     const { environment, admission, gate, refuseRead } = this.#parts;
     const query = new PendingQuery(call, sink, this.#parts);
-    const full = admission.enterRead(query.bytes);
+    const full = admission.enterRead(query.bytes, call.user);
     // A reader process takes an empty statement for a request to hold a snapshot.
     const isEmpty = call.statement.length === 0;
     const empty = isEmpty ? failure("INVALID_ARGUMENT", "the statement is empty") : null;
@@ -52,7 +51,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   readonly bytes: number;
   readonly deadlineAtMs: number;
   cancelled = false;
-  readonly #call: QueryRequest;
+  readonly #call: QueryCall;
   readonly #deadlineMs: number;
   readonly #sink: QueryCallSink;
   readonly #parts: ReadsParts;
@@ -63,7 +62,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   #served: Served | null = null;
   #ended = false;
 
-  constructor(call: QueryRequest, sink: QueryCallSink, parts: ReadsParts) {
+  constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
     const { readDeadlineMs, environment } = parts;
     this.bytes = call.statement.length + 64;
     this.#deadlineMs =
@@ -101,6 +100,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
       deadlineMs: this.#deadlineMs,
       window: this.#window,
       isHeld: this.#isHeld,
+      user: this.#call.user,
     };
     this.#running = readers.query(this.#call.statement, limits, this);
   }
@@ -124,7 +124,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   #end(why: Failure | null): void {
     this.#ended = true;
     const { admission, metrics } = this.#parts;
-    admission.leaveRead(this.bytes);
+    admission.leaveRead(this.bytes, this.#call.user);
     const { consistency, statement } = this.#call;
     metrics.read(this.deadlineAtMs - this.#deadlineMs, why, consistency, statement);
   }

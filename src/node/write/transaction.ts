@@ -70,7 +70,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   /** Waits for its turn among the writes. */
   start(refusal: Failure | null): void {
     const { admission, driver, environment } = this.#parts;
-    const full = admission.enterWrite(this.#begin.bytes);
+    const full = admission.enterWrite(this.#begin.bytes, this.#call.user);
     const why = refusal ?? full;
     if (why === null) driver.submit(this.#begin);
     else environment.defer(() => this.#begin.fail(why));
@@ -85,7 +85,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
     const isLast = step === "commit" || step === "rollback";
     const action = step === "run" ? { kind: step, batch } : { kind: step };
     const request = this.#request(action, deadlineAtMs, sink);
-    const full = admission.enterWrite(request.bytes);
+    const full = admission.enterWrite(request.bytes, this.#call.user);
     const refusal = this.#refusal() ?? full;
     if (refusal !== null) {
       environment.defer(() => {
@@ -119,7 +119,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
     this.#fail(why);
     if (!isBegun) return;
     const rollback = this.#request({ kind: "rollback" }, Number.POSITIVE_INFINITY, NO_SINK);
-    this.#parts.admission.enterWrite(rollback.bytes);
+    this.#parts.admission.enterWrite(rollback.bytes, this.#call.user);
     this.#parts.driver.abandon(this, rollback);
   }
 
@@ -158,7 +158,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   #answered(request: WriteRequest, why: Failure | null): void {
     const { action } = request.call;
     const { admission, metrics } = this.#parts;
-    admission.leaveWrite(request.bytes);
+    admission.leaveWrite(request.bytes, this.#call.user);
     if (!this.#steps.delete(request)) return;
     if (action.kind === "run") metrics.stepped(request.startedAtMs, why, action.batch);
     if (isEnd(request)) this.#close(why);

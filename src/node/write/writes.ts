@@ -48,8 +48,8 @@ export class Writes {
     this.#config = config;
     this.#driver = driver;
     this.#owner = {
-      answered: ({ bytes, startedAtMs, call: { action } }, why) => {
-        admission.leaveWrite(bytes);
+      answered: ({ bytes, startedAtMs, call: { action, user } }, why) => {
+        admission.leaveWrite(bytes, user);
         metrics.wrote(startedAtMs, why, action.kind === "batch" ? action.batch : undefined);
       },
       cancelled: (request) => driver.cancel(request),
@@ -61,7 +61,7 @@ export class Writes {
     const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
     request.startedAtMs = metrics.nowMs();
-    const full = admission.enterWrite(request.bytes);
+    const full = admission.enterWrite(request.bytes, call.user);
     const refusal = refuseWrite() ?? full;
     if (refusal === null) this.#driver.submit(request);
     else environment.defer(() => request.fail(refusal));
@@ -103,6 +103,7 @@ export class Writes {
     const transaction = new ReadTransaction(deadlineAtMs, sink, {
       id: config.id,
       environment,
+      user: call.user,
       readers,
       driver,
       admission,

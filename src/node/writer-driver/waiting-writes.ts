@@ -1,4 +1,4 @@
-/** Queue of requests that wait for the writer. */
+/** Queue of requests that wait for the writer. Settings, which include users, go before all other requests. */
 
 import { failure } from "../../sql/errors.ts";
 import { CancellableQueue, type Deque } from "../../std/deque.ts";
@@ -10,6 +10,23 @@ const EXECUTING_MAX = 256;
 export class WaitingWrites extends CancellableQueue<WriteRequest> {
   constructor() {
     super(({ stage }) => stage !== "waiting");
+  }
+
+  override push(request: WriteRequest): void {
+    if (request.isSetting) super.unshift([...this.#takeSettings(), request]);
+    else super.push(request);
+  }
+
+  override unshift(requests: readonly WriteRequest[]): void {
+    const settings = requests.filter(({ isSetting }) => isSetting);
+    const others = requests.filter(({ isSetting }) => !isSetting);
+    super.unshift([...settings, ...this.#takeSettings(), ...others]);
+  }
+
+  #takeSettings(): WriteRequest[] {
+    const settings: WriteRequest[] = [];
+    while (this.first()?.isSetting) settings.push(this.shift() as WriteRequest);
+    return settings;
   }
 
   /** Whether the writer can take another request. One that was in a writer when it ended runs alone. */

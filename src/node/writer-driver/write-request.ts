@@ -66,6 +66,10 @@ export class WriteRequest {
     this.isApart = call.action.kind === "setting";
   }
 
+  get isSetting(): boolean {
+    return this.call.action.kind === "setting";
+  }
+
   /** A transaction's answers before its end need not wait for Raft, because that does. */
   get isProvisional(): boolean {
     const { kind } = this.call.action;

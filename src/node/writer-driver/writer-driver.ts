@@ -84,6 +84,8 @@ const APPLY_BYTES_MAX = 4 * 1024 * 1024;
 const DEADLINE_CHECK_MS = 50;
 /** A request may run at least this long, even if its deadline passed while it waited. */
 const RUN_MS_MIN = 250;
+/** A setting waits this long for an open transaction, and twice as long for statements in the writer. */
+const SETTING_WAIT_MS = 5_000;
 
 type Mode = "closed" | "suspended" | "starting" | "following" | "leading";
 
@@ -122,6 +124,8 @@ export class WriterDriver {
   /** Since when the first request of `#executing` runs. */
   #headSinceMs = 0;
   #deadlineCheck: Timer | null = null;
+  /** The setting that is next in the queue. */
+  #nextSetting: { readonly id: number; readonly sinceMs: number } | null = null;
   /** Before a handover: nothing new is executed, and this runs once everything executed is committed. */
   #drained: (() => void) | null = null;
   #draining = false;
@@ -598,6 +602,7 @@ export class WriterDriver {
     const nowMs = this.#environment.monotonicMs();
     this.#waiting.expire(nowMs);
     this.#exclusive.expire(nowMs);
+    this.#preemptForSetting(nowMs);
     const head = this.#executing.first();
     if (head === undefined || this.#mode !== "leading") return;
     const { writeDeadlineMs } = this.#parts;
@@ -607,6 +612,20 @@ export class WriterDriver {
     head.fail(stoppedAfter(ranMs, writeDeadlineMs));
     this.#executing.shift();
     this.#replace("deadline", "a write passed its deadline");
+  }
+
+  /** Frees the writer for a setting that has waited too long, so that no user can prevent its own removal. */
+  #preemptForSetting(nowMs: number): void {
+    const next = this.#waiting.first();
+    if (this.#mode !== "leading" || !next?.isSetting) return;
+    if (this.#nextSetting?.id !== next.id) this.#nextSetting = { id: next.id, sinceMs: nowMs };
+    const waitedMs = nowMs - this.#nextSetting.sinceMs;
+    if (waitedMs < SETTING_WAIT_MS) return;
+    const reason = "an administrative call needed the writer";
+    const isBusy = this.#executing.first()?.isSetting === false;
+    // Interrupted statements are executed again after the setting.
+    if (isBusy && waitedMs >= 2 * SETTING_WAIT_MS) this.#replace("deadline", reason);
+    else this.#exclusive.abort(reason);
   }
 
   #checkMemory(bytes: number): void {

@@ -259,7 +259,7 @@ export class ConnectStream implements QueryOwner {
   #execute(id: number, request: WriteRequest): void {
     const { node, gate, access, caller } = this.#parts;
     if (!this.#admit(id)) return;
-    const refusal = access.writeDenial(caller) ?? node.overloaded("write");
+    const refusal = access.writeDenial(caller) ?? node.overloaded("write", caller.user);
     if (this.#isRefused(id, refusal ?? gate.overloaded(request))) return;
     const { action } = request;
     const opensSession = action.kind === "openSession";
@@ -294,8 +294,8 @@ export class ConnectStream implements QueryOwner {
   };
 
   #query(id: number, request: QueryRequest): void {
-    const { node, bounds } = this.#parts;
-    if (!this.#admit(id) || this.#isRefused(id, node.overloaded("read"))) return;
+    const { node, bounds, caller } = this.#parts;
+    if (!this.#admit(id) || this.#isRefused(id, node.overloaded("read", caller.user))) return;
     if (this.#queries.size >= bounds.openQueries) {
       const message = `${bounds.openQueries} reads are open on this stream; end some, then try again`;
       this.#answer(id, { kind: "failure", failure: failure("OVERLOADED", message) });
@@ -306,7 +306,7 @@ export class ConnectStream implements QueryOwner {
     const query = new StreamQuery(id, asked - first, first, this);
     this.#granted += first;
     this.#queries.add(query);
-    query.running = node.query({ ...request, window: first }, query);
+    query.running = node.query({ ...request, window: first, user: caller.user }, query);
     if (this.#congested) query.running.hold?.(true);
   }
 

@@ -12,6 +12,7 @@ import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
+import { SharedLimit } from "../../std/shared-limit.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { NodeTls } from "../node-tls.ts";
@@ -49,8 +50,8 @@ export class Forwarder {
   readonly #parts: ForwarderParts;
   readonly #connections = new Map<string, Connection>();
   #leader = "";
-  #count = 0;
-  #bytes = 0;
+  readonly #count: SharedLimit;
+  readonly #bytes: SharedLimit;
   #closed = false;
   #sweeper: NodeJS.Timeout | null = null;
   /** One object for all refusals of an overload, so that its encoding is reused. */
@@ -61,28 +62,29 @@ export class Forwarder {
 
   constructor(parts: ForwarderParts) {
     this.#parts = parts;
+    this.#count = new SharedLimit(parts.limits.pendingWrites);
+    this.#bytes = new SharedLimit(parts.limits.pendingBytes);
   }
 
   /** The sink is called once, never inside this call. @param timeoutMs from now, above 0; instead of the call's own. */
   forward(leader: string, call: ForwardedCall, timeoutMs: number, sink: ExecuteSink): RunningWrite {
-    const full = this.full(batchBytes(call.action));
+    const full = this.full(batchBytes(call.action), call.user);
     if (this.#closed || full !== null) {
       const refusal = full ?? failure("CLOSED", "the node is stopping");
       const timer = setImmediate(() => sink.failed(refusal));
       return { cancel: () => clearImmediate(timer) };
     }
     const write = new ForwardedWrite(this, leader, call, timeoutMs, sink);
-    this.#count += 1;
-    this.#bytes += write.bytes;
+    this.#count.add(call.user, 1);
+    this.#bytes.add(call.user, write.bytes);
     this.#connectionTo(leader, call.delegation).send(write);
     this.#sweeper ??= setTimeout(this.#sweep, SWEEP_MS).unref();
     return write;
   }
 
   /** Why one more write of so many bytes would be refused; null if it would not. */
-  full(bytes: number): Failure | null {
-    const { pendingWrites, pendingBytes } = this.#parts.limits;
-    const isFull = this.#count >= pendingWrites || this.#bytes + bytes > pendingBytes;
+  full(bytes: number, user: string): Failure | null {
+    const isFull = this.#count.isExceeded(user, 1) || this.#bytes.isExceeded(user, bytes);
     return isFull ? this.#overloaded : null;
   }
 
@@ -134,7 +136,7 @@ export class Forwarder {
         if (write.deadlineAtMs <= nowMs) this.#expire(write);
       }
     }
-    if (this.#count > 0) this.#sweeper = setTimeout(this.#sweep, SWEEP_MS).unref();
+    if (this.#count.total > 0) this.#sweeper = setTimeout(this.#sweep, SWEEP_MS).unref();
   };
 
   #expire(write: ForwardedWrite): void {
@@ -151,9 +153,9 @@ export class Forwarder {
     return write.connection.drop(write);
   }
 
-  #release({ bytes }: ForwardedWrite): void {
-    this.#count -= 1;
-    this.#bytes -= bytes;
+  #release({ bytes, user }: ForwardedWrite): void {
+    this.#count.add(user, -1);
+    this.#bytes.add(user, -bytes);
   }
 
   // --- events of a connection -----------------------------------------------------------------------------------
@@ -187,6 +189,7 @@ class ForwardedWrite implements Carried, RunningWrite {
   isSent = false;
   readonly owner: Forwarder;
   readonly leader: string;
+  readonly user: string;
   readonly bytes: number;
   readonly sink: ExecuteSink;
   readonly deadlineAtMs: number;
@@ -202,6 +205,7 @@ class ForwardedWrite implements Carried, RunningWrite {
   ) {
     this.owner = owner;
     this.leader = leader;
+    this.user = call.user;
     this.bytes = batchBytes(call.action);
     this.sink = sink;
     this.deadlineAtMs = performance.now() + timeoutMs + GRACE_MS;

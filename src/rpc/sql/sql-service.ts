@@ -146,7 +146,12 @@ export class SqlService {
       }
       let settled = false;
       const running: RunningQuery = this.#parts.node.query(
-        { ...request, timeoutMs, window: CHUNKS_AHEAD },
+        {
+          ...request,
+          timeoutMs,
+          window: CHUNKS_AHEAD,
+          user: this.#parts.access.callerOf(call).user,
+        },
         {
           chunk: (chunk, done, served) => {
             if (call.cancelled) return;

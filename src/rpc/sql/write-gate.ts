@@ -68,8 +68,8 @@ export class WriteGate {
   }
 
   /** Why the write would be refused because too many wait for the leader; null if it would not. */
-  overloaded({ noForward, action }: WriteRequest): Failure | null {
-    return noForward ? null : this.#parts.forwarder.full(batchBytes(action));
+  overloaded({ noForward, action, user }: WriteRequest): Failure | null {
+    return noForward ? null : this.#parts.forwarder.full(batchBytes(action), user);
   }
 
   /** The sink is called once, never inside this call. */
