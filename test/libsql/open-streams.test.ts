@@ -51,3 +51,12 @@ test("a stream beyond the limit is rolled back, and only its next request fails"
   expect(() => streams.take(baton, ANA)).toThrow("this node had too many");
   await streams.close();
 });
+
+test("a user that has reached the limit of streams does not lock out another user", async () => {
+  const streams = new OpenStreams();
+  for (let count = 0; count < 1_000; count += 1) streams.keep(streamOf(), ANA);
+  const eva = { ...ANA, user: "eva", delegation: "for:certificate:eva" };
+  const stream = streamOf();
+  expect(streams.take(streams.keep(stream, eva), eva)).toBe(stream);
+  await streams.close();
+});

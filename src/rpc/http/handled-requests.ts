@@ -5,11 +5,12 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { Access } from "../access/access.ts";
+import { UserShares } from "../access/user-shares.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 
 /** Above the largest request of a client (7 MiB), because JSON needs more room, and blobs in base64 a third more. */
 const BODY_BYTES_MAX = 12 * 1024 * 1024;
-/** Of all requests that are not answered yet. */
+/** Of all requests that are not answered yet. Both limits are divided among the users. */
 const PENDING_BYTES_MAX = 64 * 1024 * 1024;
 const PENDING_MAX = 4_096;
 /** Of all answers that their clients have not taken. Above the largest answer. */
@@ -18,6 +19,8 @@ const UNSENT_BYTES_MAX = 128 * 1024 * 1024;
 const BODY_MS_MAX = 30_000;
 /** For taking an answer and sending the head of the next request. Above the server's `keepAliveTimeout`. */
 const IDLE_MS_MAX = 90_000;
+
+const TOO_MANY = "this node has too many requests; retry later";
 
 interface Connection {
   deadline: NodeJS.Timeout | undefined;
@@ -34,7 +37,8 @@ export class HandledRequests {
   readonly #parts: HandledRequestsParts;
   readonly #connections = new Map<Socket, Connection>();
   #pending = 0;
-  #pendingBytes = 0;
+  readonly #requestShares = new UserShares(PENDING_MAX);
+  readonly #byteShares = new UserShares(PENDING_BYTES_MAX);
   #unsentBytes = 0;
   #onIdle: () => void = () => {};
 
@@ -49,10 +53,9 @@ export class HandledRequests {
   async answer(request: IncomingMessage, response: ServerResponse, path: string): Promise<void> {
     const { socket } = request;
     this.#endWithin(socket, BODY_MS_MAX);
-    const received = { bytes: 0 };
     this.#pending += 1;
     try {
-      const { status, body } = await this.#answerTo(request, path, received);
+      const { status, body } = await this.#answerTo(request, path);
       const length = Buffer.byteLength(body);
       this.#endWithin(socket, IDLE_MS_MAX);
       // The rest of a refused body is discarded: closing the connection now could lose the answer.
@@ -67,7 +70,6 @@ export class HandledRequests {
       response.end(body);
     } finally {
       this.#pending -= 1;
-      this.#pendingBytes -= received.bytes;
       if (this.#pending === 0) this.#onIdle();
     }
   }
@@ -80,11 +82,7 @@ export class HandledRequests {
     });
   }
 
-  async #answerTo(
-    request: IncomingMessage,
-    path: string,
-    received: { bytes: number },
-  ): Promise<HttpAnswer> {
+  async #answerTo(request: IncomingMessage, path: string): Promise<HttpAnswer> {
     const { handler, access, node } = this.#parts;
     const { headers, socket } = request;
     // A page in a browser must not reach a node on its user's machine. Its requests have an origin. Those of very old browsers
@@ -109,14 +107,26 @@ export class HandledRequests {
         "this node was removed from the cluster: use another one",
       );
     }
-    const body = await this.#receive(request, received);
-    if (typeof body !== "string") return body;
-    clearTimeout(this.#connections.get(socket)?.deadline);
-    return handler.answer({ path, body, caller });
+    const { user } = caller;
+    if (!this.#requestShares.allows(user, 1)) return handler.refusal(503, "OVERLOADED", TOO_MANY);
+    const received = { user, bytes: 0 };
+    this.#requestShares.add(user, 1);
+    try {
+      const body = await this.#receive(request, received);
+      if (typeof body !== "string") return body;
+      clearTimeout(this.#connections.get(socket)?.deadline);
+      return await handler.answer({ path, body, caller });
+    } finally {
+      this.#requestShares.release(user, 1);
+      this.#byteShares.release(user, received.bytes);
+    }
   }
 
   /** Resolves with the body, or with a refusal. */
-  #receive(request: IncomingMessage, received: { bytes: number }): Promise<string | HttpAnswer> {
+  #receive(
+    request: IncomingMessage,
+    received: { user: string; bytes: number },
+  ): Promise<string | HttpAnswer> {
     const { handler } = this.#parts;
     const parts: Buffer[] = [];
     return new Promise((resolve, reject) => {
@@ -125,15 +135,15 @@ export class HandledRequests {
         resolve(handler.refusal(status, code, message));
       };
       request.on("data", (part: Buffer) => {
-        received.bytes += part.length;
-        this.#pendingBytes += part.length;
-        if (received.bytes > BODY_BYTES_MAX) {
+        if (received.bytes + part.length > BODY_BYTES_MAX) {
           const message = `the request has more than ${BODY_BYTES_MAX} bytes: split it into several`;
           return refuse(413, "LIMIT_EXCEEDED", message);
         }
-        if (this.#pendingBytes > PENDING_BYTES_MAX || this.#pending > PENDING_MAX) {
-          return refuse(503, "OVERLOADED", "this node has too many requests; retry later");
+        if (!this.#byteShares.allows(received.user, part.length)) {
+          return refuse(503, "OVERLOADED", TOO_MANY);
         }
+        received.bytes += part.length;
+        this.#byteShares.add(received.user, part.length);
         parts.push(part);
       });
       request.on("end", () => {
