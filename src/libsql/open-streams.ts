@@ -2,8 +2,8 @@
 
 import { randomBytes } from "node:crypto";
 import type { Caller } from "../rpc/access/access.ts";
-import { UserShares } from "../rpc/access/user-shares.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
+import { UserShares } from "../std/user-shares.ts";
 import type { SqlStream } from "./sql-stream.ts";
 
 const STREAMS_MAX = 1_000;

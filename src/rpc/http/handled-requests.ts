@@ -4,8 +4,8 @@ import { isUtf8 } from "node:buffer";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { NodeService } from "../../ports/node-service.ts";
+import { UserShares } from "../../std/user-shares.ts";
 import type { Access } from "../access/access.ts";
-import { UserShares } from "../access/user-shares.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 
 /** Above the largest request of a client (7 MiB), because JSON needs more room, and blobs in base64 a third more. */
