@@ -123,7 +123,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
       access.connected(socket);
       http.accept(socket, admit);
     },
-    makeRoom: () => access.strangers.closeOldest(),
+    makeRoom: () => access.makeRoom(),
     peer: (socket) => {
       if (peers === null) socket.destroy();
       else peers.accept(socket);

@@ -27,6 +27,7 @@ import { RefusalPace } from "../sql/refusal-pace.ts";
 import { AuditLog } from "./audit-log.ts";
 import { type Credentials, credentialsOf, delegationOf } from "./credentials.ts";
 import { remoteOf, Strangers } from "./strangers.ts";
+import { UserConnections } from "./user-connections.ts";
 
 /** What each method needs; null: no credentials. A method that is not listed needs an administrator. */
 const NEEDED: { readonly [path: string]: Role | null } = {
@@ -81,6 +82,7 @@ export interface AccessParts {
 
 export class Access {
   readonly strangers = new Strangers();
+  readonly #connections = new UserConnections();
   readonly #parts: AccessParts;
   readonly #audit: AuditLog;
   readonly #pace = new RefusalPace({
@@ -109,6 +111,11 @@ export class Access {
   /** A client has connected. Where credentials are required, it is a stranger until it shows them. */
   connected(socket: Socket): void {
     if (this.#parts.tls?.allowsPlain === false) this.strangers.add(socket);
+  }
+
+  /** Closes a connection of a stranger, or else of the user with the most. @returns false if there is none */
+  makeRoom(): boolean {
+    return this.strangers.closeOldest() || this.#connections.closeExcess();
   }
 
   /**
@@ -185,8 +192,15 @@ export class Access {
         : await new Promise<Caller | Failure>((resolve) =>
             this.#refuse(credentials, found, facts(), resolve),
           );
-    if ("role" in caller) this.strangers.authenticated(remoteOf(socket));
+    if ("role" in caller) this.#authenticated(remoteOf(socket), credentials, caller);
     return caller;
+  }
+
+  /** A connection belongs to its first caller. Those of administrators and nodes are never closed to make room. */
+  #authenticated(remote: string, credentials: Credentials, { user, role }: Caller): void {
+    const socket = this.strangers.authenticated(remote);
+    if (socket === undefined || role === "admin" || credentials.kind === "delegated") return;
+    this.#connections.add(user, socket);
   }
 
   #enter(
@@ -209,7 +223,7 @@ export class Access {
     const credentials = credentialsOf(identity, authorization?.toString());
     const decide = (found: Caller | Failure) => {
       if (!("role" in found)) return answer.refused(found);
-      this.strangers.authenticated(call.getPeer());
+      this.#authenticated(call.getPeer(), credentials, found);
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }

@@ -27,9 +27,11 @@ export class Strangers {
     this.#sweeper ??= setTimeout(this.#sweep, SWEEP_MS).unref();
   }
 
-  /** A call from this `HOST:PORT` had valid credentials. */
-  authenticated(remote: string): void {
+  /** A call from this `HOST:PORT` had valid credentials. @returns its socket, if it was a stranger until now */
+  authenticated(remote: string): StrangerSocket | undefined {
+    const socket = this.#open.get(remote)?.socket;
     this.#open.delete(remote);
+    return socket;
   }
 
   /** Closes the oldest one, to make room for another connection. @returns false if there is none */
