@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import type { Caller } from "../rpc/access/access.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
-import { UserShares } from "../std/user-shares.ts";
+import { SharedLimit } from "../std/shared-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
 
 const STREAMS_MAX = 1_000;
@@ -22,7 +22,7 @@ interface Waiting {
 
 export class OpenStreams {
   readonly #waiting = new Map<string, Waiting>();
-  readonly #shares = new UserShares(STREAMS_MAX);
+  readonly #shares = new SharedLimit(STREAMS_MAX);
 
   /** The stream of a baton, which is valid once. Null: a new stream is to be used. @throws if there is none */
   take(baton: string | null, { delegation, role }: Caller): SqlStream | null {
@@ -43,7 +43,7 @@ export class OpenStreams {
     }
     clearTimeout(waiting.timer);
     this.#waiting.delete(baton);
-    this.#shares.release(waiting.caller.user, 1);
+    this.#shares.add(waiting.caller.user, -1);
     return waiting.stream;
   }
 
@@ -52,14 +52,14 @@ export class OpenStreams {
     const random = randomBytes(18).toString("base64url");
     if (stream.isFresh) return FRESH + random;
     const secret = (stream.hasOnlyTexts ? TEXTS : "") + random;
-    if (!this.#shares.allows(caller.user, 1)) {
+    if (this.#shares.isExceeded(caller.user, 1)) {
       // Only the next request fails: an error now would hide the results of this one, and its writes would be repeated.
       void stream.close();
       return secret;
     }
     const timer = setTimeout(() => {
       this.#waiting.delete(secret);
-      this.#shares.release(caller.user, 1);
+      this.#shares.add(caller.user, -1);
       void stream.close();
     }, IDLE_MS_MAX);
     this.#waiting.set(secret, { stream, caller, timer });
@@ -73,7 +73,7 @@ export class OpenStreams {
     this.#waiting.clear();
     for (const { timer, caller } of waiting) {
       clearTimeout(timer);
-      this.#shares.release(caller.user, 1);
+      this.#shares.add(caller.user, -1);
     }
     await Promise.all(waiting.map(({ stream }) => stream.close()));
   }

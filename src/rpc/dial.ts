@@ -32,13 +32,15 @@ export function dialNode(
     socket = connect({ host, port, noDelay: true });
     report(socket, "connect", events);
   };
-  const dialSecure = ({ credentials, allowsPlain, plainNodes }: NodeTls) => {
+  const dialSecure = (own: NodeTls) => {
+    const { credentials, allowsPlain, plainNodes } = own;
     const name = isIP(host) === 0 ? { servername: host } : {};
-    socket = connectTls({ host, port, secureContext: credentials.context, ...name });
+    const secure = connectTls({ host, port, secureContext: credentials.context, ...name });
+    socket = secure;
     report(socket, "secureConnect", {
-      connected(secure) {
+      connected() {
         plainNodes.delete(formatAddress(address));
-        const problem = problemOf(secure, to);
+        const problem = problemOf(own.track(secure), to);
         if (problem === "") return events.connected(secure);
         secure.destroy();
         events.failed(new Error(problem));

@@ -4,7 +4,6 @@
  * The implementation in grpc-health-check keeps every service name that was ever watched, so only its definition is used.
  */
 
-import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import {
   type Server,
   type ServerUnaryCall,
@@ -17,8 +16,6 @@ import type { NodeService } from "../ports/node-service.ts";
 import { isServing } from "./admin/cluster-service.ts";
 
 const SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
-/** A request holds only the name of a service. */
-const REQUEST_BYTES_MAX = 1024;
 
 type Request = { readonly service: string };
 type Response = { readonly status: string };
@@ -57,23 +54,4 @@ export function addHealth(grpc: Server, node: Pick<NodeService, "status" | "watc
     forget();
     report(false);
   };
-}
-
-/**
- * Lets `handle` serve a call, unless it is a health check that is compressed or large. gRPC has only one size limit, which
- * must admit the largest write.
- */
-export function limitHealthCall(
-  stream: ServerHttp2Stream,
-  headers: IncomingHttpHeaders,
-  handle: () => void,
-): void {
-  if (headers[":path"]?.startsWith("/grpc.health.") !== true) return handle();
-  if ((headers["grpc-encoding"] ?? "identity") !== "identity") return void stream.destroy();
-  handle();
-  let bytes = 0;
-  stream.on("data", ({ length }: Buffer) => {
-    bytes += length;
-    if (bytes > REQUEST_BYTES_MAX) stream.destroy();
-  });
 }

@@ -1,6 +1,6 @@
 /** TLS of a node: encrypts the connections that it accepts, and reloads changed certificates. */
 
-import type { X509Certificate } from "node:crypto";
+import { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { createServer, type SecureContext, type Server, type TLSSocket } from "node:tls";
 import type { Logger } from "../ports/environment.ts";
@@ -32,7 +32,7 @@ export class NodeTls {
   readonly #server: Server;
   /** By the client's address and port: a TLS socket does not show the one below it. */
   readonly #handshakes = new Map<string, (secure: TLSSocket) => void>();
-  /** Accepted connections with a certificate. */
+  /** Connections whose other end has a certificate. */
   readonly #certified = new Map<TLSSocket, X509Certificate>();
   /** The current certificates, which the server uses. */
   #served: SecureContext;
@@ -58,7 +58,7 @@ export class NodeTls {
     this.#server.on("secureConnection", (secure) => {
       const accepted = this.#handshakes.get(remoteOf(secure));
       if (accepted === undefined) secure.destroy();
-      else accepted(this.#track(secure));
+      else accepted(this.track(secure));
     });
     const log = new ConnectionLog(logger);
     this.#server.on("tlsClientError", (error: NodeJS.ErrnoException) => {
@@ -86,10 +86,12 @@ export class NodeTls {
     return this.allowsPlain && this.plainNodes.has(address) ? null : this.credentials;
   }
 
-  #track(secure: TLSSocket): TLSSocket {
-    const certificate = secure.getPeerX509Certificate();
-    if (certificate === undefined) return secure;
-    this.#certified.set(secure, certificate);
+  /** Closes this connection when the CA of its other end is removed. */
+  track(secure: TLSSocket): TLSSocket {
+    // On an outgoing connection, `getPeerX509Certificate` works only once, and `identityOf` needs it.
+    const raw: Buffer | undefined = secure.getPeerCertificate()?.raw;
+    if (raw === undefined) return secure;
+    this.#certified.set(secure, new X509Certificate(raw));
     secure.once("close", () => this.#certified.delete(secure));
     return secure;
   }

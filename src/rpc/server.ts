@@ -7,7 +7,7 @@ import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { Server as GrpcServer, ServerCredentials } from "@grpc/grpc-js";
+import { Server as GrpcServer, ServerCredentials, status } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { ReflectionService } from "@grpc/reflection";
 import { protoPath as healthProto } from "grpc-health-check";
@@ -16,13 +16,14 @@ import type { Monitor } from "../ports/monitor.ts";
 import type { NodeService } from "../ports/node-service.ts";
 import type { SnapshotFiles } from "../ports/snapshot.ts";
 import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
+import { identityOf } from "../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { Access } from "./access/access.ts";
 import type { Address } from "./addresses.ts";
 import { clusterService, type ServedArchiver } from "./admin/cluster-service.ts";
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
 import { serviceOf } from "./grpc-calls.ts";
-import { addHealth, limitHealthCall } from "./grpc-health.ts";
+import { addHealth } from "./grpc-health.ts";
 import type { HttpHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
@@ -44,6 +45,21 @@ const GRPC_OPTIONS = {
   "grpc.enable_channelz": 0,
   "grpc-node.flow_control_window": 1024 * 1024,
 };
+
+/** A few compressed kilobytes would become megabytes before anything can count them. */
+const NO_COMPRESSION = {
+  ":status": 200,
+  "content-type": "application/grpc",
+  "grpc-accept-encoding": "identity",
+  "grpc-status": status.UNIMPLEMENTED,
+  "grpc-message": "compressed requests are not supported: switch compression off in the client",
+};
+
+/** Services whose requests hold only names, with the most that one call may send. */
+const SMALL_CALLS = [
+  { prefix: "/grpc.health.", bytesMax: 1024 },
+  { prefix: "/grpc.reflection.", bytesMax: 16 * 1024 },
+];
 
 /** The .proto files, for gRPC reflection. The path is the same from src/ and from dist/. */
 const PROTO_DIRECTORY = fileURLToPath(new URL("../../proto", import.meta.url));
@@ -68,6 +84,8 @@ export interface ServerOptions {
   readonly tls?: NodeTls | null;
   readonly limits?: Partial<Limits>;
   readonly bounds?: Partial<StreamBounds>;
+  /** Memory of gRPC calls that the users share. Default 256 MiB. */
+  readonly callMemoryBytes?: number;
   /** Time limit of a forwarded write without one. Default 30,000, the same as for the node's own writes. */
   readonly writeTimeoutMs?: number;
 }
@@ -95,7 +113,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const forwarder = new Forwarder({ limits, logger, tls });
   const defaultTimeoutMs = options.writeTimeoutMs ?? 30_000;
   const gate = new WriteGate({ node, limits, forwarder, defaultTimeoutMs });
-  const access = new Access({ node, tls, logger });
+  const access = new Access({ node, tls, logger, callMemoryBytes: options.callMemoryBytes });
   const sql = new SqlService({ node, gate, bounds, access });
 
   const grpc = new GrpcServer({ ...GRPC_OPTIONS, interceptors: [access.interceptor] });
@@ -129,7 +147,11 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
       else peers.accept(socket);
     },
     snapshot: (socket) => {
-      if (options.snapshots === undefined) socket.destroy();
+      // A snapshot is the whole database, so the certificate of a removed node must not get one.
+      const identity = identityOf(socket);
+      const isOutsider =
+        identity.kind === "node" && identity.id !== null && !node.isMember(identity.id);
+      if (options.snapshots === undefined || isOutsider) socket.destroy();
       else options.snapshots.accept(socket);
     },
   });
@@ -155,16 +177,31 @@ type StreamHandler = (
 
 /**
  * grpc-js answers calls of unknown methods even if the client has reset them already. That throws, and would end the
- * process. There is no option for that, or for the size of health checks, so this replaces an internal method.
+ * process. There is no option for that, for compression or for the size of single methods, so this replaces an
+ * internal method.
  */
 function screenStreams(grpc: GrpcServer): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
     if (stream.destroyed) return;
-    limitHealthCall(stream, headers, () => handle.call(grpc, interceptors, stream, headers));
+    if ((headers["grpc-encoding"] ?? "identity") !== "identity") {
+      return stream.respond(NO_COMPRESSION, { endStream: true });
+    }
+    handle.call(grpc, interceptors, stream, headers);
+    limitSmallCall(stream, headers[":path"] ?? "");
   };
   Reflect.set(grpc, "_streamHandler", handleOpen);
+}
+
+/** gRPC has only one size limit, which must admit the largest write. */
+function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
+  let left = SMALL_CALLS.find(({ prefix }) => path.startsWith(prefix))?.bytesMax ?? 0;
+  if (left === 0) return;
+  stream.on("data", ({ length }: Buffer) => {
+    left -= length;
+    if (left < 0) stream.destroy();
+  });
 }
 
 /**

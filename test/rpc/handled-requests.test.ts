@@ -5,7 +5,7 @@ import { HandledRequests } from "../../src/rpc/http/handled-requests.ts";
 
 const BODY = Buffer.alloc(8 * 1024 * 1024, " ");
 
-test("a user whose unfinished bodies fill the limit is refused, and another user is served", async () => {
+function serveBodies() {
   const requests = new HandledRequests({
     node: { isRemoved: false },
     access: { http: async ({ url = "" }) => ({ user: url, role: "read", delegation: null }) },
@@ -17,7 +17,7 @@ test("a user whose unfinished bodies fill the limit is refused, and another user
     },
   });
   /** Sends a body, and returns a function that ends it and resolves with the status. */
-  const begin = async (user: string) => {
+  return async (user: string, body = BODY) => {
     const request = Object.assign(new EventEmitter(), {
       url: user,
       headers: {},
@@ -34,13 +34,26 @@ test("a user whose unfinished bodies fill the limit is refused, and another user
       "/",
     );
     await isReading;
-    request.emit("data", BODY);
+    request.emit("data", body);
     return async () => {
       request.emit("end");
       await answered;
       return statuses[0];
     };
   };
+}
+
+test("a body counts with the memory that it takes when it is parsed", async () => {
+  const begin = serveBodies();
+  const objects = (count: number) => Buffer.from("{},".repeat(count));
+  expect(await (await begin("ana", objects(4_000_000)))()).toBe(413);
+  const first = await begin("ana", objects(1_500_000));
+  expect(await (await begin("ana", objects(1_500_000)))()).toBe(503);
+  expect(await first()).toBe(200);
+});
+
+test("a user whose unfinished bodies fill the limit is refused, and another user is served", async () => {
+  const begin = serveBodies();
   const unfinished = [];
   for (let count = 0; count < 8; count += 1) unfinished.push(await begin("ana"));
   expect(await (await begin("ana"))()).toBe(503);

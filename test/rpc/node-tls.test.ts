@@ -1,12 +1,13 @@
 /** The certificates of a node: which it accepts, how it reloads them, and when it warns. */
 
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { type AddressInfo, connect, createServer } from "node:net";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { Logger } from "../../src/ports/environment.ts";
+import { dialNode } from "../../src/rpc/dial.ts";
 import { NodeTls } from "../../src/rpc/node-tls.ts";
 import { certificateOf, writeCertificates } from "../../src/tls/certificate-files.ts";
 
@@ -148,5 +149,25 @@ test("a connection is closed when the CA of its certificate is removed", async (
   vi.advanceTimersByTime(10_000);
   expect(accepted.map(({ destroyed }) => destroyed)).toEqual([true, false]);
   for (const secure of accepted) secure.destroy();
+  server.close();
+});
+
+test("a connection to another node is closed when the CA of that node's certificate is removed", async () => {
+  const next = join(dir, "next");
+  write(dir);
+  write(next);
+  const tls = open();
+  const server = createServer((socket) =>
+    tls.accept(socket, (secure) => secure.on("error", () => {})),
+  );
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const address = { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
+  const dialed = await new Promise<Socket>((connected, failed) => {
+    dialNode(1, address, tls, { connected, failed });
+  });
+  for (const name of ["ca.pem", "node-1.pem", "node-1.key"])
+    copyFileSync(join(next, name), join(dir, name));
+  vi.advanceTimersByTime(10_000);
+  expect(dialed.destroyed).toBe(true);
   server.close();
 });

@@ -4,9 +4,9 @@ import { UserConnections } from "../../src/rpc/access/user-connections.ts";
 
 test("the user with the most connections loses its newest, and no user loses its last", () => {
   const connections = new UserConnections();
-  const sockets = ["eva", "ana", "ana", "ana"].map((user) => {
+  const sockets = ["eva", "ana", "ana", "ana"].map((user, port) => {
     const socket = new PassThrough();
-    connections.add(user, socket);
+    connections.add(user, `client:${port}`, socket);
     return socket;
   });
   const closed = () => sockets.map(({ destroyed }) => destroyed);

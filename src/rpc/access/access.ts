@@ -4,6 +4,7 @@
  */
 
 import type { IncomingMessage } from "node:http";
+import type { ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import type { Logger } from "../../ports/environment.ts";
@@ -25,6 +26,7 @@ import { currentIndex } from "../admin/export-stream.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { RefusalPace } from "../sql/refusal-pace.ts";
 import { AuditLog } from "./audit-log.ts";
+import { CALL_MEMORY_BYTES, CallMemory, type Charge } from "./call-memory.ts";
 import { type Credentials, credentialsOf, delegationOf } from "./credentials.ts";
 import { remoteOf, Strangers } from "./strangers.ts";
 import { UserConnections } from "./user-connections.ts";
@@ -54,6 +56,7 @@ export interface Caller {
 }
 
 const ANYONE: Caller = { user: "", role: "admin", delegation: null };
+const NO_CHARGE: Charge = () => {};
 
 /** Refused calls that all clients together get answered each second. The others wait, so that guessing is slow. */
 const REFUSALS_PER_SECOND = 20;
@@ -78,6 +81,8 @@ export interface AccessParts {
   readonly node: Pick<NodeService, "users" | "query" | "watch" | "isMember">;
   readonly tls: NodeTls | null;
   readonly logger: Logger;
+  /** Memory of gRPC calls that the users share. Default 256 MiB. */
+  readonly callMemoryBytes?: number | undefined;
 }
 
 export class Access {
@@ -92,12 +97,15 @@ export class Access {
   #waiting = 0;
   /** By the metadata of the call, which is the same object in all layers of gRPC. */
   readonly #callers = new WeakMap<Metadata, Caller>();
+  readonly #charges = new WeakMap<Metadata, Charge>();
+  readonly #memory: CallMemory;
   readonly #calls = new Set<OpenCall>();
   readonly #sweeper: NodeJS.Timeout;
   readonly #stopWatching: () => void;
 
   constructor(parts: AccessParts) {
     this.#parts = parts;
+    this.#memory = new CallMemory(parts.callMemoryBytes ?? CALL_MEMORY_BYTES);
     this.#audit = new AuditLog(parts.logger);
     this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
     this.#stopWatching = parts.node.watch(() => this.#sweep());
@@ -133,14 +141,16 @@ export class Access {
         if (stream !== null) this.#calls.delete(stream);
         listener.onCancel();
       };
+      const end = (why: Failure) => {
+        onCancel();
+        call.sendStatus(toGrpc(why));
+      };
+      const charge = this.#meter(call, end);
       const admitted = (metadata: Metadata, credentials: Credentials, caller: Caller) => {
         if (isOver) return;
         this.#callers.set(metadata, caller);
+        this.#charges.set(metadata, charge);
         if (credentials.kind !== "none") {
-          const end = (why: Failure) => {
-            onCancel();
-            call.sendStatus(toGrpc(why));
-          };
           stream = { credentials, caller, end };
           this.#calls.add(stream);
         }
@@ -152,6 +162,7 @@ export class Access {
             admitted: (credentials, caller) => admitted(metadata, credentials, caller),
             refused: (why) => call.sendStatus(toGrpc(why)),
           });
+          charge(0);
         },
         onReceiveMessage: (message) => listener.onReceiveMessage(message),
         onReceiveHalfClose: () => {
@@ -167,6 +178,18 @@ export class Access {
     };
     return call as ServerInterceptingCall;
   };
+
+  #meter(call: Pick<ServerInterceptingCall, "getPeer">, end: (why: Failure) => void): Charge {
+    const stream: ServerHttp2Stream | undefined = Reflect.get(call, "stream");
+    if (this.#parts.tls?.allowsPlain !== false || stream === undefined) return NO_CHARGE;
+    const remote = call.getPeer();
+    return this.#memory.meter({ stream, user: () => this.#connections.userOf(remote), end });
+  }
+
+  /** For a method that holds or releases memory on behalf of its call. */
+  chargeOf({ metadata }: { readonly metadata: Metadata }): Charge {
+    return this.#charges.get(metadata) ?? NO_CHARGE;
+  }
 
   /** The caller of a request that a method has received. */
   callerOf({ metadata }: { readonly metadata: Metadata }): Caller {
@@ -196,11 +219,11 @@ export class Access {
     return caller;
   }
 
-  /** A connection belongs to its first caller. Those of administrators and nodes are never closed to make room. */
+  /** A connection belongs to its first caller. Those of administrators and nodes count towards no share. */
   #authenticated(remote: string, credentials: Credentials, { user, role }: Caller): void {
     const socket = this.strangers.authenticated(remote);
     if (socket === undefined || role === "admin" || credentials.kind === "delegated") return;
-    this.#connections.add(user, socket);
+    this.#connections.add(user, remote, socket);
   }
 
   #enter(

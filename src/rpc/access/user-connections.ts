@@ -8,11 +8,19 @@ interface UserSocket {
 export class UserConnections {
   /** Each set is in the order of arrival. */
   readonly #open = new Map<string, Set<UserSocket>>();
+  readonly #users = new Map<string, string>();
 
-  add(user: string, socket: UserSocket): void {
+  /** The user of the connection from this `HOST:PORT`. */
+  userOf(remote: string): string | undefined {
+    return this.#users.get(remote);
+  }
+
+  add(user: string, remote: string, socket: UserSocket): void {
+    this.#users.set(remote, user);
     const sockets = this.#open.get(user) ?? new Set();
     this.#open.set(user, sockets.add(socket));
     socket.once("close", () => {
+      this.#users.delete(remote);
       if (sockets.delete(socket) && sockets.size === 0) this.#open.delete(user);
     });
   }

@@ -4,14 +4,14 @@ import { isUtf8 } from "node:buffer";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { NodeService } from "../../ports/node-service.ts";
-import { UserShares } from "../../std/user-shares.ts";
+import { SharedLimit } from "../../std/shared-limit.ts";
 import type { Access } from "../access/access.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 
 /** Above the largest request of a client (7 MiB), because JSON needs more room, and blobs in base64 a third more. */
 const BODY_BYTES_MAX = 12 * 1024 * 1024;
-/** Of all requests that are not answered yet. Both limits are divided among the users. */
-const PENDING_BYTES_MAX = 64 * 1024 * 1024;
+/** Of all requests that are not answered yet. Users share both limits. The first one counts as `parsedBytes` does. */
+const PENDING_BYTES_MAX = 192 * 1024 * 1024;
 const PENDING_MAX = 4_096;
 /** Of all answers that their clients have not taken. Above the largest answer. */
 const UNSENT_BYTES_MAX = 128 * 1024 * 1024;
@@ -37,8 +37,8 @@ export class HandledRequests {
   readonly #parts: HandledRequestsParts;
   readonly #connections = new Map<Socket, Connection>();
   #pending = 0;
-  readonly #requestShares = new UserShares(PENDING_MAX);
-  readonly #byteShares = new UserShares(PENDING_BYTES_MAX);
+  readonly #requestShares = new SharedLimit(PENDING_MAX);
+  readonly #byteShares = new SharedLimit(PENDING_BYTES_MAX);
   #unsentBytes = 0;
   #onIdle: () => void = () => {};
 
@@ -108,7 +108,8 @@ export class HandledRequests {
       );
     }
     const { user } = caller;
-    if (!this.#requestShares.allows(user, 1)) return handler.refusal(503, "OVERLOADED", TOO_MANY);
+    if (this.#requestShares.isExceeded(user, 1))
+      return handler.refusal(503, "OVERLOADED", TOO_MANY);
     const received = { user, bytes: 0 };
     this.#requestShares.add(user, 1);
     try {
@@ -117,8 +118,8 @@ export class HandledRequests {
       clearTimeout(this.#connections.get(socket)?.deadline);
       return await handler.answer({ path, body, caller });
     } finally {
-      this.#requestShares.release(user, 1);
-      this.#byteShares.release(user, received.bytes);
+      this.#requestShares.add(user, -1);
+      this.#byteShares.add(user, -received.bytes);
     }
   }
 
@@ -129,21 +130,28 @@ export class HandledRequests {
   ): Promise<string | HttpAnswer> {
     const { handler } = this.#parts;
     const parts: Buffer[] = [];
+    let length = 0;
     return new Promise((resolve, reject) => {
       const refuse = (status: number, code: string, message: string) => {
         request.pause().removeAllListeners("data");
         resolve(handler.refusal(status, code, message));
       };
       request.on("data", (part: Buffer) => {
-        if (received.bytes + part.length > BODY_BYTES_MAX) {
+        length += part.length;
+        if (length > BODY_BYTES_MAX) {
           const message = `the request has more than ${BODY_BYTES_MAX} bytes: split it into several`;
           return refuse(413, "LIMIT_EXCEEDED", message);
         }
-        if (!this.#byteShares.allows(received.user, part.length)) {
+        const bytes = parsedBytes(part);
+        if (received.bytes + bytes > PENDING_BYTES_MAX) {
+          const message = "the request has too many JSON values: split it into several";
+          return refuse(413, "LIMIT_EXCEEDED", message);
+        }
+        if (this.#byteShares.isExceeded(received.user, bytes)) {
           return refuse(503, "OVERLOADED", TOO_MANY);
         }
-        received.bytes += part.length;
-        this.#byteShares.add(received.user, part.length);
+        received.bytes += bytes;
+        this.#byteShares.add(received.user, bytes);
         parts.push(part);
       });
       request.on("end", () => {
@@ -201,4 +209,15 @@ export class HandledRequests {
     clearTimeout(connection.deadline);
     this.#unsentBytes -= connection.unsentBytes;
   }
+}
+
+/** Estimates the memory that a piece of JSON takes once it is parsed: three bytes of `{},` become nearly a hundred. */
+function parsedBytes(json: Buffer): number {
+  let bytes = 3 * json.length;
+  for (let at = 0; at < json.length; at += 1) {
+    const byte = json[at];
+    if (byte === 0x7b /* { */ || byte === 0x5b /* [ */) bytes += 72;
+    else if (byte === 0x2c /* , */) bytes += 16;
+  }
+  return bytes;
 }

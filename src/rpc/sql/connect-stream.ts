@@ -24,6 +24,7 @@ import type {
 import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import { CLUSTER_ID_KEY, toGrpc } from "../../wire/status.ts";
 import type { Access, Caller } from "../access/access.ts";
+import type { Charge } from "../access/call-memory.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
 import { RequestInbox, type TurnBudget } from "./request-inbox.ts";
@@ -37,6 +38,8 @@ const FLOOD = 64;
 const CHUNKS_AHEAD = 4;
 /** Chunks that are requested at first: most reads end with the first one. */
 const CHUNKS_FIRST = 1;
+/** What gRPC puts before each message. */
+const PREFIX_BYTES = 5;
 
 type Settle = (write: StreamWrite, body: ResponseBody) => void;
 
@@ -105,6 +108,7 @@ export interface ConnectStreamParts {
   readonly turn: TurnBudget;
   readonly pace: RefusalPace;
   readonly caller: Caller;
+  readonly charge: Charge;
   readonly access: Pick<Access, "writeDenial">;
   /** The stream has ended. */
   ended(): void;
@@ -117,6 +121,8 @@ export class ConnectStream implements QueryOwner {
   readonly #queries = new IdTable<StreamQuery>();
   readonly #transactions: StreamTransactions;
   readonly #inbox: RequestInbox;
+  /** Size of the messages in `#inbox`. */
+  #inboxBytes = 0;
   #writeBytes = 0;
   #granted = 0;
   readonly #answers = new AnswerFrames();
@@ -184,6 +190,8 @@ export class ConnectStream implements QueryOwner {
 
   /** All received requests have begun. */
   #caughtUp(): void {
+    this.#parts.charge(-this.#inboxBytes);
+    this.#inboxBytes = 0;
     this.#regulate();
     if (this.#endSeen && !this.#halfClosed) this.#halfClose();
     else this.#endIfIdle();
@@ -207,6 +215,7 @@ export class ConnectStream implements QueryOwner {
 
   #receive(bytes: Buffer): void {
     if (this.#over) return;
+    this.#inboxBytes += PREFIX_BYTES + bytes.length;
     this.#inbox.add(bytes);
     this.#regulate();
   }
@@ -397,7 +406,9 @@ export class ConnectStream implements QueryOwner {
   }
 
   #send(frame: Buffer): void {
+    this.#parts.charge(frame.length);
     this.#call.write(frame, () => {
+      this.#parts.charge(-frame.length);
       this.#answerBytes -= frame.length;
       this.#relieve();
     });

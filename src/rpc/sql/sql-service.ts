@@ -33,7 +33,7 @@ export interface SqlServiceParts {
   readonly node: NodeService;
   readonly gate: WriteGate;
   readonly bounds: StreamBounds;
-  readonly access: Pick<Access, "callerOf" | "writeDenial">;
+  readonly access: Pick<Access, "callerOf" | "chargeOf" | "writeDenial">;
 }
 
 export class SqlService {
@@ -67,6 +67,7 @@ export class SqlService {
     const stream: ConnectStream = new ConnectStream(call, {
       ...this.#parts,
       caller: this.#parts.access.callerOf(call),
+      charge: this.#parts.access.chargeOf(call),
       turn: this.#turn,
       pace: this.#pace,
       ended: () => this.#streams.delete(stream),

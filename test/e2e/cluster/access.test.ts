@@ -178,7 +178,7 @@ describe("a node with certificates", () => {
         "grpc-encoding": encoding,
       });
       let answered = false;
-      call.on("response", () => {
+      call.on("data", () => {
         answered = true;
       });
       const head = Buffer.of(

@@ -1,0 +1,139 @@
+/** What one user of a node with TLS can hold, over a real port with a fake node. */
+
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { type ClientHttp2Session, type ClientHttp2Stream, connect } from "node:http2";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { connect as connectTls } from "node:tls";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import type { Address } from "../../src/rpc/addresses.ts";
+import { NodeTls } from "../../src/rpc/node-tls.ts";
+import { certificateOf, writeCertificates } from "../../src/tls/certificate-files.ts";
+import { SNAPSHOT_MAGIC } from "../../src/wire/snapshot-codec.ts";
+import { encode, FakeNode, serve } from "./fake-node.ts";
+import { closeEverything, closeLater, eventually, SILENT } from "./loopback.ts";
+
+const KIB = 1024;
+const LIMIT_BYTES = 4096 * KIB;
+const OK = "0";
+const OVERLOADED = "8";
+let dir: string;
+let node: FakeNode;
+let address: Address;
+let snapshots: number;
+
+beforeEach(async () => {
+  dir = mkdtempSync(join(tmpdir(), "balsa-shares-"));
+  const nodes = new Map([1, 2].map((id) => [id, []]));
+  writeCertificates({ dir, nodes, clients: ["ana", "eva", "admin"], days: 365 });
+  const files = certificateOf(dir, "node-1");
+  const tls = new NodeTls({ id: 1, files, allowsPlain: false, logger: SILENT });
+  node = new FakeNode();
+  node.knownUsers = { roles: { ana: "write", eva: "write" }, tokens: {} };
+  node.isMember = (id) => id === 1;
+  snapshots = 0;
+  const accept = (socket: { destroy(): void }) => {
+    snapshots += 1;
+    socket.destroy();
+  };
+  const options = { tls, callMemoryBytes: LIMIT_BYTES, snapshots: { accept, files: null } };
+  ({ address } = await serve(node, options));
+});
+
+afterEach(async () => {
+  await closeEverything();
+  rmSync(dir, { recursive: true, force: true });
+});
+
+function credentials(name: string) {
+  const read = (file: string) => readFileSync(join(dir, file));
+  return { ca: read("ca.pem"), cert: read(`${name}.pem`), key: read(`${name}.key`) };
+}
+
+function connectAs(user: string): ClientHttp2Session {
+  const session = connect(`https://127.0.0.1:${address.port}`, credentials(`client-${user}`));
+  closeLater(async () => session.destroy());
+  return session.on("error", () => {});
+}
+
+function begin(session: ClientHttp2Session, method: string, more = {}): ClientHttp2Stream {
+  const headers = { ":method": "POST", ":path": `/balsa.v1.${method}`, ...more };
+  return session.request({ ...headers, "content-type": "application/grpc" }).on("error", () => {});
+}
+
+/** A message with gRPC's prefix, which may announce more bytes than follow. */
+function framed(message: Buffer, announced = message.length): Buffer {
+  const prefix = Buffer.alloc(5);
+  prefix.writeUInt32BE(announced, 1);
+  return Buffer.concat([prefix, message]);
+}
+
+/** Resolves with the gRPC status, or with "reset". */
+function statusOf(call: ClientHttp2Stream): Promise<string> {
+  return new Promise((resolve) => {
+    const read = ({ "grpc-status": status }: Record<string, unknown>) => {
+      if (status !== undefined) resolve(`${status}`);
+    };
+    call.on("response", read).on("trailers", read).resume();
+    call.on("close", () => resolve("reset"));
+  });
+}
+
+const askStatus = (session: ClientHttp2Session) =>
+  statusOf(begin(session, "Cluster/Status").end(framed(Buffer.alloc(0))));
+
+const write = (bytes: number) => ({ batch: { statements: [{ sql: "x".repeat(bytes) }] } });
+
+test.each([
+  { calls: "unfinished requests", method: "Sql/Execute", count: 12, bytes: 512 * KIB },
+  { calls: "unfinished messages of streams", method: "Sql/Connect", count: 12, bytes: 512 * KIB },
+  { calls: "idle streams", method: "Sql/Connect", count: 300, bytes: 0 },
+])("a user with too many $calls loses some, and others are served", async (given) => {
+  const ana = connectAs("ana");
+  const calls = Array.from({ length: given.count }, () => begin(ana, given.method));
+  const ends = calls.map(statusOf);
+  for (const call of calls) call.write(framed(Buffer.alloc(given.bytes), 8192 * KIB));
+  expect([OVERLOADED, "reset"]).toContain(await Promise.race(ends));
+  expect(await askStatus(connectAs("eva"))).toBe(OK);
+  expect(await askStatus(connectAs("admin"))).toBe(OK);
+
+  ana.destroy();
+  const again = connectAs("ana");
+  const large = framed(encode("ExecuteRequest", write(LIMIT_BYTES - 256 * KIB)));
+  await eventually(async () => {
+    expect(await statusOf(begin(again, "Sql/Execute").end(large))).toBe(OK);
+  });
+});
+
+test("a user that does not read its answers loses the calls", async () => {
+  node.onExecute = (_call, sink) => sink.done(Buffer.alloc(1024 * KIB), 1);
+  const ana = connectAs("ana");
+  const request = framed(encode("ExecuteRequest", write(1)));
+  const calls = Array.from({ length: 8 }, () => begin(ana, "Sql/Execute").end(request));
+  await eventually(() => expect(calls.some(({ closed }) => closed)).toBe(true));
+});
+
+test("a stream may send many times the limit, one message after the other", async () => {
+  const stream = begin(connectAs("ana"), "Sql/Connect");
+  const ended = statusOf(stream);
+  for (let id = 1; id <= 12; id += 1) {
+    stream.write(framed(encode("ClientFrame", { requests: [{ id, execute: write(1024 * KIB) }] })));
+    await eventually(() => expect(node.executes.length).toBe(id));
+  }
+  stream.end();
+  expect(await ended).toBe(OK);
+});
+
+test("a compressed request is refused", async () => {
+  const call = begin(connectAs("ana"), "Cluster/Status", { "grpc-encoding": "gzip" });
+  expect(await statusOf(call.end(framed(Buffer.alloc(0))))).toBe("12");
+});
+
+test("only the certificate of a member gets a snapshot", async () => {
+  for (const name of ["node-2", "node-1"]) {
+    const socket = connectTls({ ...address, ...credentials(name) }).on("error", () => {});
+    socket.resume().write(SNAPSHOT_MAGIC);
+    await new Promise((resolve) => socket.once("close", resolve));
+    expect(snapshots).toBe(name === "node-1" ? 1 : 0);
+  }
+});
