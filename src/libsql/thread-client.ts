@@ -1,4 +1,4 @@
-/** Passes requests of libSQL clients to their thread, which is started at the first one. */
+/** Passes requests of libSQL clients to a thread for each user, which is started at the user's first request. */
 
 import { Worker } from "node:worker_threads";
 import type { ConnectOptions } from "../client/index.ts";
@@ -12,18 +12,19 @@ const IS_SOURCE = import.meta.url.endsWith(".ts");
 const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import.meta.url);
 /** Beyond it only the thread ends, and not the node. */
 const MEMORY_MIB_MAX = 512;
+/** Further users share these threads. */
+const THREADS_MAX = 8;
 /** Then the thread is terminated. */
 const CLOSE_MS_MAX = 2_000;
 
-export class LibsqlThread implements HttpHandler {
+/** A user whose results exhaust the memory of its thread does not end the requests and transactions of others. */
+export class LibsqlThreads implements HttpHandler {
   readonly #options: ConnectOptions;
-  #thread: Worker | null = null;
-  readonly #send = combined<ToThread>((messages) => this.#thread?.postMessage(messages));
-  readonly #pending = new Map<number, (answer: HttpAnswer) => void>();
-  #lastId = 0;
+  readonly #threads: LibsqlThread[] = [];
+  readonly #byUser = new Map<string, LibsqlThread>();
   #isClosed = false;
 
-  /** @param options of the client that the thread uses */
+  /** @param options of the clients that the threads use */
   constructor(options: ConnectOptions) {
     this.#options = options;
   }
@@ -33,14 +34,49 @@ export class LibsqlThread implements HttpHandler {
   }
 
   refusal(status: number, code: string, message: string): HttpAnswer {
-    return { status, body: JSON.stringify({ message, code }) };
+    return refusal(status, code, message);
   }
 
   async answer(request: HttpRequest): Promise<HttpAnswer> {
-    if (this.#isClosed) return this.refusal(503, "UNAVAILABLE", "the node is stopping");
+    if (this.#isClosed) return refusal(503, "UNAVAILABLE", "the node is stopping");
     if (!POST_PATHS.includes(request.path)) {
-      return this.refusal(405, "REFUSED", `${request.path} answers only GET`);
+      return refusal(405, "REFUSED", `${request.path} answers only GET`);
     }
+    return this.#threadOf(request.caller.user).answer(request);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all(this.#threads.map((thread) => thread.close()));
+  }
+
+  #threadOf(user: string): LibsqlThread {
+    const known = this.#byUser.get(user);
+    if (known !== undefined) return known;
+    const at = this.#byUser.size % THREADS_MAX;
+    const thread = this.#threads[at] ?? new LibsqlThread(this.#options);
+    this.#threads[at] = thread;
+    this.#byUser.set(user, thread);
+    return thread;
+  }
+}
+
+function refusal(status: number, code: string, message: string): HttpAnswer {
+  return { status, body: JSON.stringify({ message, code }) };
+}
+
+class LibsqlThread {
+  readonly #options: ConnectOptions;
+  #thread: Worker | null = null;
+  readonly #send = combined<ToThread>((messages) => this.#thread?.postMessage(messages));
+  readonly #pending = new Map<number, (answer: HttpAnswer) => void>();
+  #lastId = 0;
+
+  constructor(options: ConnectOptions) {
+    this.#options = options;
+  }
+
+  answer(request: HttpRequest): Promise<HttpAnswer> {
     this.#thread ??= this.#start();
     const id = ++this.#lastId;
     this.#send({ id, request });
@@ -48,7 +84,6 @@ export class LibsqlThread implements HttpHandler {
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true;
     const thread = this.#thread;
     if (thread === null) return;
     const ended = new Promise((resolve) => thread.once("exit", resolve));
@@ -79,7 +114,7 @@ export class LibsqlThread implements HttpHandler {
     thread.on("exit", () => {
       this.#thread = null;
       const message = `the thread for libSQL requests has ended: ${reason}; a write may have taken effect`;
-      for (const resolve of this.#pending.values()) resolve(this.refusal(500, "INTERNAL", message));
+      for (const resolve of this.#pending.values()) resolve(refusal(500, "INTERNAL", message));
       this.#pending.clear();
     });
     return thread;

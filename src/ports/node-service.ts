@@ -17,7 +17,15 @@ import type {
 } from "../wire/generated/messages.ts";
 import type { RunningQuery } from "./machine.ts";
 
-export interface ExecuteCall {
+/** Who sends a write. The writer checks both again when it executes the write. */
+export interface Sender {
+  /** Empty: no credentials were needed. */
+  readonly user: string;
+  /** SHA-256 of the token, in hex; absent: the user has shown none. */
+  readonly token?: string | undefined;
+}
+
+export interface ExecuteCall extends Sender {
   /** Callers send `batch`, `openSession` and `resolveTransaction`; the others belong to the node and its transactions. */
   readonly action: WriteAction;
   /** 0: none. */
@@ -26,18 +34,13 @@ export interface ExecuteCall {
   readonly acknowledgedThrough: number;
   /** From now; 0: the node's default. */
   readonly timeoutMs: number;
-  /** Who sent it; empty: not known. */
-  readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
 }
 
-export interface BeginCall extends BeginRequest {
-  /** As in `ExecuteCall`. */
-  readonly user: string;
-}
+export interface BeginCall extends BeginRequest, Sender {}
 
 export interface QueryCall extends QueryRequest {
-  /** As in `ExecuteCall`; absent for the reads of the node itself. */
+  /** As in `Sender`; absent for the reads of the node itself. */
   readonly user?: string;
 }
 
@@ -96,9 +99,7 @@ export interface VacuumSink {
   failed(failure: Failure): void;
 }
 
-export interface UpgradeCall extends UpgradeMachineRequest {
-  readonly user: string;
-}
+export interface UpgradeCall extends UpgradeMachineRequest, Sender {}
 
 export interface UpgradeSink {
   /** The cluster's machine version now and before; before empty: none was set. */
@@ -106,9 +107,7 @@ export interface UpgradeSink {
   failed(failure: Failure): void;
 }
 
-export interface SetCall extends SetSettingRequest {
-  readonly user: string;
-}
+export interface SetCall extends SetSettingRequest, Sender {}
 
 /** The part of the status that the node itself knows. A negative `lagMs` is unknown. */
 export type NodeStatus = Omit<StatusResponse, "version" | "pid" | "archiveProblem">;

@@ -3,7 +3,7 @@
  * started and stopped separately.
  */
 
-import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
+import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -19,6 +19,7 @@ import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
 import { identityOf } from "../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { Access } from "./access/access.ts";
+import { remoteOf, type Strangers } from "./access/strangers.ts";
 import type { Address } from "./addresses.ts";
 import { clusterService, type ServedArchiver } from "./admin/cluster-service.ts";
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
@@ -126,7 +127,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
 
-  screenStreams(grpc);
+  screenStreams(grpc, access.strangers);
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
   const { http: handler = null, allowedHosts = [] } = options;
@@ -180,11 +181,15 @@ type StreamHandler = (
  * process. There is no option for that, for compression or for the size of single methods, so this replaces an
  * internal method.
  */
-function screenStreams(grpc: GrpcServer): void {
+function screenStreams(grpc: GrpcServer, strangers: Strangers): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
-    if (stream.destroyed) return;
+    const socket = stream.session?.socket;
+    if (stream.destroyed || socket === undefined) return;
+    if (!strangers.admitsCall(remoteOf(socket), stream)) {
+      return stream.close(constants.NGHTTP2_REFUSED_STREAM);
+    }
     if ((headers["grpc-encoding"] ?? "identity") !== "identity") {
       return stream.respond(NO_COMPRESSION, { endStream: true });
     }

@@ -3,7 +3,7 @@
  * `balsa serve` runs it on the main thread, an embedded node on a thread of its own.
  */
 
-import { LibsqlThread } from "../libsql/thread-client.ts";
+import { LibsqlThreads } from "../libsql/thread-client.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
 import { type Address, checkExposure, formatAddress, parseAddress } from "../rpc/addresses.ts";
@@ -115,7 +115,7 @@ export async function serveNode(
     ...(isWildcard(listen) ? { host: "localhost" } : {}),
   });
   const endpoints = [own, formatAddress(advertise)];
-  const http = new LibsqlThread({ endpoints, ...(files === undefined ? {} : { tls: files }) });
+  const http = new LibsqlThreads({ endpoints, ...(files === undefined ? {} : { tls: files }) });
   const server = await startServer({
     http,
     allowedHosts,

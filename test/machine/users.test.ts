@@ -50,6 +50,18 @@ test.each(["", "read"])(
   },
 );
 
+test("a write is refused if its token was removed while it waited", () => {
+  const leader = leaderWithUsers();
+  const withToken = { user: "ana", token: "a".repeat(64) };
+  leader.set(`token.${withToken.token}`, "ana 0");
+  expect(leader.batch(INSERT, withToken).kind).toBe("proposal");
+  expect(Buffer.from(leader.log.at(-1)?.payload ?? []).includes(withToken.token)).toBe(false);
+  leader.set(`token.${withToken.token}`, "");
+  for (const outcome of [leader.batch(INSERT, withToken), leader.transact("begin", withToken)]) {
+    expect(failureOf(outcome)).toMatchObject({ code: "UNAUTHENTICATED", outcome: "not-applied" });
+  }
+});
+
 test("a setting is refused unless its user is an administrator when it is executed", () => {
   const leader = leaderWithUsers();
   leader.commit();

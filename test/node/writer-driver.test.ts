@@ -81,7 +81,8 @@ describe("the writer driver", () => {
     submit(2);
     submit(3, { kind: "setting", setting: { name: "a", value: "b" } });
     const busy = machine.writer;
-    for (let step = 0; step < 220 && machine.writer === busy; step += 1) clock.advance(50);
+    // Half of the default deadline of an administrative call.
+    for (let step = 0; step < 100 && machine.writer === busy; step += 1) clock.advance(50);
     expect(machine.writer).not.toBe(busy);
     machine.writer.ready(1);
     expect(machine.writer.jobs.map(({ id }) => id)).toEqual([3]);

@@ -149,7 +149,7 @@ export class FakeNode implements NodeService {
 
   isRemoved = false;
 
-  isMember(): boolean {
+  isMember(_id: number): boolean {
     return true;
   }
 

@@ -34,3 +34,8 @@ test("only connections without credentials make room for others, the oldest firs
   expect([known, old, young].map(({ destroy }) => destroy.mock.calls.length)).toEqual([0, 1, 0]);
   expect([strangers.closeOldest(), strangers.closeOldest()]).toEqual([true, false]);
 });
+
+test("of more than 512 connections without credentials, the oldest is closed", () => {
+  const sockets = Array.from({ length: 513 }, (_, port) => connect(port));
+  expect(sockets.filter(({ destroy }) => destroy.mock.calls.length > 0)).toEqual([sockets[0]]);
+});

@@ -1,18 +1,19 @@
-import { PassThrough } from "node:stream";
+import { Socket } from "node:net";
 import { expect, test } from "vitest";
-import { UserConnections } from "../../src/rpc/access/user-connections.ts";
+import { type UserConnection, UserConnections } from "../../src/rpc/access/user-connections.ts";
 
 test("the user with the most connections loses its newest, and no user loses its last", () => {
   const connections = new UserConnections();
-  const sockets = ["eva", "ana", "ana", "ana"].map((user, port) => {
-    const socket = new PassThrough();
-    connections.add(user, `client:${port}`, socket);
+  const sockets = ["eva", "ana", "ana", "ana", undefined, undefined].map((user, port) => {
+    const socket = new Socket();
+    connections.add(`client:${port}`, socket, { kind: "none" });
+    (connections.get(`client:${port}`) as UserConnection).user = user;
     return socket;
   });
-  const closed = () => sockets.map(({ destroyed }) => destroyed);
+  const closed = () => sockets.flatMap(({ destroyed }, port) => (destroyed ? [port] : []));
   expect(connections.closeExcess()).toBe(true);
-  expect(closed()).toEqual([false, false, false, true]);
+  expect(closed()).toEqual([3]);
   expect(connections.closeExcess()).toBe(true);
   expect(connections.closeExcess()).toBe(false);
-  expect(closed()).toEqual([false, false, true, true]);
+  expect(closed()).toEqual([2, 3]);
 });

@@ -1,7 +1,7 @@
 /** What one user of a node with TLS can hold, over a real port with a fake node. */
 
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { type ClientHttp2Session, type ClientHttp2Stream, connect } from "node:http2";
+import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from "node:http2";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
@@ -57,7 +57,11 @@ function connectAs(user: string): ClientHttp2Session {
 }
 
 function begin(session: ClientHttp2Session, method: string, more = {}): ClientHttp2Stream {
-  const headers = { ":method": "POST", ":path": `/balsa.v1.${method}`, ...more };
+  const headers = {
+    ":method": "POST",
+    ":path": method.startsWith("/") ? method : `/balsa.v1.${method}`,
+    ...more,
+  };
   return session.request({ ...headers, "content-type": "application/grpc" }).on("error", () => {});
 }
 
@@ -113,6 +117,35 @@ test("a user that does not read its answers loses the calls", async () => {
   await eventually(() => expect(calls.some(({ closed }) => closed)).toBe(true));
 });
 
+test("a user that does not read the rows of its queries loses the calls", async () => {
+  node.chunks = 4;
+  node.chunkBytes = 700 * KIB;
+  const ana = connectAs("ana");
+  const request = framed(encode("QueryRequest", { statement: { sql: "SELECT 1" } }));
+  const calls = Array.from({ length: 2 }, () => begin(ana, "Sql/Query").end(request));
+  await eventually(() => expect(calls.some(({ closed }) => closed)).toBe(true));
+});
+
+test("a connection without credentials can have only a few open calls", async () => {
+  const session = connect(`https://127.0.0.1:${address.port}`, { ca: credentials("node-1").ca });
+  closeLater(async () => session.on("error", () => {}).destroy());
+  const calls = Array.from({ length: 33 }, () => begin(session, "/grpc.health.v1.Health/Watch"));
+  await Promise.race(calls.map(statusOf));
+  expect(calls.map(({ rstCode }) => rstCode).indexOf(constants.NGHTTP2_REFUSED_STREAM)).toBe(32);
+});
+
+test("the connection of a removed user is closed, and that of another user stays", async () => {
+  const [ana, eva] = [connectAs("ana"), connectAs("eva")];
+  expect([await askStatus(ana), await askStatus(eva)]).toEqual([OK, OK]);
+  node.knownUsers = { roles: { eva: "write" }, tokens: {} };
+  node.become({});
+  // More than a connection without credentials may send.
+  for (const session of [ana, eva])
+    begin(session, "Sql/Execute").write(framed(Buffer.alloc(128 * KIB)));
+  await eventually(() => expect(ana.destroyed).toBe(true));
+  expect(await askStatus(eva)).toBe(OK);
+});
+
 test("a stream may send many times the limit, one message after the other", async () => {
   const stream = begin(connectAs("ana"), "Sql/Connect");
   const ended = statusOf(stream);
@@ -122,6 +155,20 @@ test("a stream may send many times the limit, one message after the other", asyn
   }
   stream.end();
   expect(await ended).toBe(OK);
+});
+
+test("a small request does not keep the large frame that it came in", async () => {
+  const requests = [
+    { id: 1, query: { statement: { sql: "SELECT 1" } } },
+    { id: 2, execute: write(1) },
+    { id: 3, execute: write(1024 * KIB) },
+  ];
+  begin(connectAs("ana"), "Sql/Connect").write(framed(encode("ClientFrame", { requests })));
+  await eventually(() => expect(node.executes.length).toBe(2));
+  const action = node.executes[0]?.action;
+  for (const part of [node.queries[0]?.statement, action?.kind === "batch" ? action.batch : null]) {
+    expect(part?.buffer.byteLength).toBeLessThan(1024 * KIB);
+  }
 });
 
 test("a compressed request is refused", async () => {

@@ -159,11 +159,15 @@ export class StateMachine {
     }
   }
 
-  /** The user may have lost its role while the request waited. No role changes during an open transaction. */
-  #denial({ user, action }: ExecuteJob): Failure | null {
+  /** The user may have lost its role or token while the request waited. Neither changes during an open transaction. */
+  #denial({ user, token, action }: ExecuteJob): Failure | null {
     if (user === "" || this.#on.transactions.isOpen) return null;
     const needed = action.kind === "setting" ? "admin" : "write";
-    const role = roleOf(this.#on.settings.current.users, user);
+    const { users } = this.#on.settings.current;
+    const role = roleOf(users, user);
+    if (role !== null && token !== undefined && !Object.hasOwn(users.tokens, token)) {
+      return failure("UNAUTHENTICATED", "the token was removed while the request waited");
+    }
     return role !== null && includesRole(role, needed) ? null : permissionDenied(user, needed);
   }
 

@@ -167,7 +167,7 @@ export class MachineVersions {
   // --- requests of operators --------------------------------------------------------------------------------------
 
   /** Only on the leader. */
-  upgrade({ version, majority, timeoutMs, user }: UpgradeCall, sink: UpgradeSink): void {
+  upgrade({ version, majority, timeoutMs, user, token }: UpgradeCall, sink: UpgradeSink): void {
     const { environment, writes, logger } = this.#parts;
     const chosen = version === "" ? this.#candidate() : version;
     const no = typeof chosen === "string" ? this.#upgradeProblem(chosen, majority) : chosen;
@@ -178,7 +178,7 @@ export class MachineVersions {
     if (chosen === before) return environment.defer(() => sink.done(chosen, before));
     logger.info({ from: before, to: chosen }, "an operator sets the cluster's machine version");
     writes.set(
-      { name: MACHINE_VERSION, value: chosen, timeoutMs, user },
+      { name: MACHINE_VERSION, value: chosen, timeoutMs, user, token },
       {
         done: () => sink.done(chosen, before),
         failed: (why) => sink.failed(why),

@@ -128,7 +128,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   }
 
   #request(action: WriteAction, deadlineAtMs: number, sink: ExecuteSink): WriteRequest {
-    const { session, sequence, acknowledgedThrough, user, writeOptions } = this.#call;
+    const { session, sequence, acknowledgedThrough, user, token, writeOptions } = this.#call;
     const call = {
       action,
       session,
@@ -136,6 +136,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
       acknowledgedThrough,
       timeoutMs: 0,
       user,
+      token,
       writeOptions,
     };
     const answered: WriteOwner["answered"] = (request, why) => this.#answered(request, why);

@@ -69,10 +69,10 @@ export class Writes {
   }
 
   /** Sets a cluster setting. The caller has checked that this node leads. */
-  set({ name, value, timeoutMs, user }: SetCall, sink: ExecuteSink): void {
+  set({ name, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
     const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0 };
     const action = { kind: "setting", setting: { name, value } } as const;
-    const call = { ...numbers, action, timeoutMs, user };
+    const call = { ...numbers, action, timeoutMs, user, token };
     const deadlineAtMs = this.#deadlineAtMs(timeoutMs);
     this.#driver.submit(new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER));
   }

@@ -119,6 +119,7 @@ export function jobOf(
     sequence: call.sequence,
     acknowledgedThrough: call.acknowledgedThrough,
     user: call.user,
+    token: call.token,
     writeOptions: isOwnTransaction ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
     timeMs,
     seed: environment.seed(),

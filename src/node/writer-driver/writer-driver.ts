@@ -84,8 +84,8 @@ const APPLY_BYTES_MAX = 4 * 1024 * 1024;
 const DEADLINE_CHECK_MS = 50;
 /** A request may run at least this long, even if its deadline passed while it waited. */
 const RUN_MS_MIN = 250;
-/** A setting waits this long for an open transaction, and twice as long for statements in the writer. */
-const SETTING_WAIT_MS = 5_000;
+/** A setting waits this long for an open transaction, and twice as long for statements: well within the default deadline. */
+const SETTING_WAIT_MS = 2_000;
 
 type Mode = "closed" | "suspended" | "starting" | "following" | "leading";
 

@@ -8,7 +8,7 @@ import type { ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import type { Logger } from "../../ports/environment.ts";
-import type { NodeService } from "../../ports/node-service.ts";
+import type { NodeService, Sender } from "../../ports/node-service.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
 import {
   FIRST_ADMIN,
@@ -47,9 +47,7 @@ const NEEDED: { readonly [path: string]: Role | null } = {
   "/grpc.health.v1.Health/List": null,
 };
 
-export interface Caller {
-  /** Empty: no credentials were needed. */
-  readonly user: string;
+export interface Caller extends Sender {
   readonly role: Role;
   /** The token with which this node calls others for it; null: it needs none. */
   readonly delegation: string | null;
@@ -183,7 +181,7 @@ export class Access {
     const stream: ServerHttp2Stream | undefined = Reflect.get(call, "stream");
     if (this.#parts.tls?.allowsPlain !== false || stream === undefined) return NO_CHARGE;
     const remote = call.getPeer();
-    return this.#memory.meter({ stream, user: () => this.#connections.userOf(remote), end });
+    return this.#memory.meter({ stream, user: () => this.#connections.get(remote)?.user, end });
   }
 
   /** For a method that holds or releases memory on behalf of its call. */
@@ -219,11 +217,13 @@ export class Access {
     return caller;
   }
 
-  /** A connection belongs to its first caller. Those of administrators and nodes count towards no share. */
   #authenticated(remote: string, credentials: Credentials, { user, role }: Caller): void {
     const socket = this.strangers.authenticated(remote);
-    if (socket === undefined || role === "admin" || credentials.kind === "delegated") return;
-    this.#connections.add(user, remote, socket);
+    if (socket !== undefined) this.#connections.add(remote, socket, credentials);
+    const connection = this.#connections.get(remote);
+    if (connection === undefined) return;
+    connection.credentials = credentials;
+    if (role !== "admin" && credentials.kind !== "delegated") connection.user ??= user;
   }
 
   #enter(
@@ -311,7 +311,8 @@ export class Access {
         : credentials.user;
     if (user === null) return BAD_TOKEN;
     const role = roleOf(users, user);
-    if (role !== null) return { user, role, delegation };
+    const token = credentials.kind === "token" ? credentials.sha256 : undefined;
+    if (role !== null) return { user, role, delegation, token };
     return unauthenticated(
       `there is no user ${user}: an administrator can add it with balsa user add ${user} --role write`,
     );
@@ -326,6 +327,13 @@ export class Access {
 
   #sweep(): void {
     for (const call of this.#calls) this.#check(call);
+    // As strangers these connections are closed soon, but can still deliver the reason.
+    const isRevoked = (credentials: Credentials) => {
+      const now = this.#callerOf(credentials);
+      return "code" in now && now.code === "UNAUTHENTICATED";
+    };
+    for (const socket of this.#connections.take(isRevoked))
+      this.strangers.add(socket, socket.bytesRead);
   }
 
   /** Ends a call whose token has expired, or whose user or node was removed or has another role. */

@@ -1,38 +1,50 @@
-/** The connections of each user. When a node has no room for a new connection, the user with the most loses one. */
+/** Connections that have shown valid credentials, and the users towards whose shares they count. */
 
-interface UserSocket {
-  destroy(): unknown;
-  once(event: "close", listener: () => void): unknown;
+import type { Credentials } from "./credentials.ts";
+import type { StrangerSocket } from "./strangers.ts";
+
+export interface UserConnection {
+  readonly socket: StrangerSocket;
+  /** Of its latest call. */
+  credentials: Credentials;
+  /** The first user other than an administrator that it has served; undefined: none, or it is a node's. */
+  user: string | undefined;
 }
 
 export class UserConnections {
-  /** Each set is in the order of arrival. */
-  readonly #open = new Map<string, Set<UserSocket>>();
-  readonly #users = new Map<string, string>();
+  /** By `HOST:PORT`, in the order of arrival. */
+  readonly #open = new Map<string, UserConnection>();
 
-  /** The user of the connection from this `HOST:PORT`. */
-  userOf(remote: string): string | undefined {
-    return this.#users.get(remote);
+  add(remote: string, socket: StrangerSocket, credentials: Credentials): void {
+    this.#open.set(remote, { socket, credentials, user: undefined });
+    socket.once("close", () => {
+      if (this.#open.get(remote)?.socket === socket) this.#open.delete(remote);
+    });
   }
 
-  add(user: string, remote: string, socket: UserSocket): void {
-    this.#users.set(remote, user);
-    const sockets = this.#open.get(user) ?? new Set();
-    this.#open.set(user, sockets.add(socket));
-    socket.once("close", () => {
-      this.#users.delete(remote);
-      if (sockets.delete(socket) && sockets.size === 0) this.#open.delete(user);
-    });
+  get(remote: string): UserConnection | undefined {
+    return this.#open.get(remote);
+  }
+
+  /** Forgets the connections with these credentials. @returns their sockets */
+  take(matches: (credentials: Credentials) => boolean): StrangerSocket[] {
+    const found = [...this.#open].filter(([, { credentials }]) => matches(credentials));
+    for (const [remote] of found) this.#open.delete(remote);
+    return found.map(([, { socket }]) => socket);
   }
 
   /** Closes the newest connection of the user with the most, but never a user's last. @returns false if there is none */
   closeExcess(): boolean {
-    let most = new Set<UserSocket>();
-    for (const sockets of this.#open.values()) if (sockets.size > most.size) most = sockets;
-    const newest = [...most].at(-1);
-    if (newest === undefined || most.size === 1) return false;
-    most.delete(newest);
-    newest.destroy();
-    return true;
+    const counts = new Map<string, number>();
+    let most: { readonly remote: string; readonly count: number } | null = null;
+    for (const [remote, { user }] of this.#open) {
+      if (user === undefined) continue;
+      const count = (counts.get(user) ?? 0) + 1;
+      counts.set(user, count);
+      if (count >= (most?.count ?? 2)) most = { remote, count };
+    }
+    if (most === null) return false;
+    this.#open.get(most.remote)?.socket.destroy();
+    return this.#open.delete(most.remote);
   }
 }

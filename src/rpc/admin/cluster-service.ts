@@ -99,7 +99,8 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         const sink = sinkOf(callback, (version: string, before: string) =>
           UpgradeMachineResponseCodec.encode({ version, before }),
         );
-        node.upgrade({ ...request, timeoutMs, user: access.callerOf(call).user }, sink);
+        const { user, token } = access.callerOf(call);
+        node.upgrade({ ...request, timeoutMs, user, token }, sink);
       });
     },
     setSetting: (call: UnaryCall, callback: UnaryCallback) => {
@@ -107,7 +108,8 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         const request = SetSettingRequestCodec.decode(call.request);
         const timeoutMs = timeoutOf(call, request.timeoutMs);
         const sink = sinkOf(callback, () => SetSettingResponseCodec.encode({}));
-        node.set({ ...request, timeoutMs, user: access.callerOf(call).user }, sink);
+        const { user, token } = access.callerOf(call);
+        node.set({ ...request, timeoutMs, user, token }, sink);
       });
     },
     archive: archiveMethod(archiver),

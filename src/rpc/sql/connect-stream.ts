@@ -27,7 +27,7 @@ import type { Access, Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
-import { RequestInbox, type TurnBudget } from "./request-inbox.ts";
+import { detached, RequestInbox, type TurnBudget } from "./request-inbox.ts";
 import type { StreamBounds } from "./stream-bounds.ts";
 import { StreamTransactions } from "./stream-transactions.ts";
 import { toOpenSession, toWrite, type WriteGate, type WriteRequest } from "./write-gate.ts";
@@ -281,14 +281,15 @@ export class ConnectStream implements QueryOwner {
     const { access, caller } = this.#parts;
     if (!this.#admit(id)) return;
     if (!request.readOnly && this.#isRefused(id, access.writeDenial(caller))) return;
-    this.#transactions.begin(id, { ...request, user: caller.user });
+    const { user, token } = caller;
+    this.#transactions.begin(id, { ...request, batch: detached(request.batch), user, token });
   }
 
   #step(id: number, request: StepRequest): void {
     if (!this.#admit(id)) return;
     const write = new StreamWrite(id, request.batch.length, false, this.#settle);
     this.#track(write);
-    write.running = this.#transactions.step(request, write);
+    write.running = this.#transactions.step({ ...request, batch: detached(request.batch) }, write);
   }
 
   #track(write: StreamWrite): void {
@@ -315,7 +316,8 @@ export class ConnectStream implements QueryOwner {
     const query = new StreamQuery(id, asked - first, first, this);
     this.#granted += first;
     this.#queries.add(query);
-    query.running = node.query({ ...request, window: first, user: caller.user }, query);
+    const statement = detached(request.statement);
+    query.running = node.query({ ...request, statement, window: first, user: caller.user }, query);
     if (this.#congested) query.running.hold?.(true);
   }
 

@@ -99,3 +99,8 @@ export class RequestInbox {
     }
   }
 }
+
+/** Copies a small part of a frame. A request that waits would otherwise keep the whole frame, and count only its own bytes. */
+export function detached(part: Uint8Array): Uint8Array {
+  return 2 * part.length < part.buffer.byteLength ? Buffer.from(part) : part;
+}

@@ -146,6 +146,7 @@ export class SqlService {
         return;
       }
       let settled = false;
+      const charge = this.#parts.access.chargeOf(call);
       const running: RunningQuery = this.#parts.node.query(
         {
           ...request,
@@ -157,10 +158,12 @@ export class SqlService {
           chunk: (chunk, done, served) => {
             if (call.cancelled) return;
             settled = done;
+            charge(chunk.length);
             // The next one is requested when this one was sent: a client that does not read stops the reader.
             call.write(
               QueryResponseCodec.encode({ chunk, done, ...served, lagMs: lagOnWire(served.lagMs) }),
               () => {
+                charge(-chunk.length);
                 if (!done && !call.cancelled) running.fetch(1);
               },
             );

@@ -10,6 +10,7 @@ import { batchBytes } from "../../sql/write-action.ts";
 import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
 import type { Caller } from "../access/access.ts";
 import type { ForwardedCall, Forwarder, RunningWrite } from "./forwarder.ts";
+import { detached } from "./request-inbox.ts";
 
 const ONLY_IN_TRANSACTIONS = failure(
   "INVALID_ARGUMENT",
@@ -27,13 +28,14 @@ export function toWrite(request: ExecuteRequest, caller: Caller): WriteRequest {
     action:
       request.resolveTransaction === true
         ? { kind: "resolveTransaction" }
-        : { kind: "batch", batch: request.batch },
+        : { kind: "batch", batch: detached(request.batch) },
     session: request.session,
     sequence: request.sequence,
     acknowledgedThrough: request.acknowledgedThrough,
     timeoutMs: request.timeoutMs,
     noForward: request.noForward,
     user: caller.user,
+    token: caller.token,
     delegation: caller.delegation,
     writeOptions: request.writeOptions,
   };
@@ -48,6 +50,7 @@ export function toOpenSession(request: OpenSessionRequest, caller: Caller): Writ
     timeoutMs,
     noForward,
     user: caller.user,
+    token: caller.token,
     delegation: caller.delegation,
   };
 }

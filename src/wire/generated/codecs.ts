@@ -1715,6 +1715,8 @@ function WriteContext$encode(m,w,q){
     w.uint32(58).string(m.user)
   if(m.writeOptions!==undefined)
     WriteOptions$encode(m.writeOptions,w.uint32(66).fork(),q+1).ldelim()
+  if(m.token!==undefined)
+    w.uint32(74).string(m.token)
   return w
 }
 function WriteContext$decode(r,l,e,n){
@@ -1731,7 +1733,7 @@ function WriteContext$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined}
+  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined,token:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1761,6 +1763,10 @@ function WriteContext$decode(r,l,e,n){
       }
       case 66:{
         m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 74:{
+        m.token=r.string()
         break
       }
       default:

@@ -273,6 +273,8 @@ export interface WriteContext {
   /** the sender; empty: the connection needed no credentials */
   readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
+  /** SHA-256 of the token that the user has shown, in hex; never in the log */
+  readonly token?: string | undefined;
 }
 
 export interface BatchAction {

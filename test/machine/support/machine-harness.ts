@@ -63,6 +63,7 @@ export interface Request {
   readonly timeMs?: number;
   readonly seed?: number;
   readonly user?: string;
+  readonly token?: string;
   readonly writeOptions?: WriteOptions;
 }
 
@@ -97,6 +98,7 @@ export class TestLeader {
       sequence: request.sequence ?? 0,
       acknowledgedThrough: request.acknowledgedThrough ?? 0,
       user: request.user ?? "",
+      token: request.token,
       writeOptions: request.writeOptions,
       timeMs: request.timeMs ?? this.timeMs,
       seed: writeSeed(request.seed ?? this.#id),

@@ -1,0 +1,26 @@
+import { EventEmitter } from "node:events";
+import { expect, test, vi } from "vitest";
+import { LibsqlThreads } from "../../src/libsql/thread-client.ts";
+
+const workers = vi.hoisted((): EventEmitter[] => []);
+
+vi.mock("node:worker_threads", () => ({
+  Worker: class extends EventEmitter {
+    readonly postMessage = vi.fn();
+    constructor() {
+      super();
+      workers.push(this);
+    }
+  },
+}));
+
+test("the end of one user's thread does not fail the requests of another user", async () => {
+  const threads = new LibsqlThreads({ endpoints: [] });
+  const [ana, eva] = ["ana", "eva"].map((user) => {
+    const caller = { user, role: "read", delegation: null } as const;
+    return threads.answer({ path: "/v2/pipeline", body: "{}", caller });
+  });
+  workers[0]?.emit("exit");
+  workers[1]?.emit("message", [{ id: 1, answer: { status: 200, body: "{}" } }]);
+  expect([(await ana)?.status, (await eva)?.status]).toEqual([500, 200]);
+});
