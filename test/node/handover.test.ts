@@ -131,6 +131,15 @@ describe("handing over", () => {
     expect(calls).toEqual(["done"]);
   });
 
+  test("a transfer on request does not wait for a statement that keeps running", () => {
+    clock.advance(1_000);
+    calls.length = 0;
+    handover.to(2, 10_000, (end) => calls.push(end));
+    clock.advance(1_500);
+    expect(calls).toContain("transfer to 2");
+    expect(calls).not.toContain("late");
+  });
+
   test("a handover ends after a timeout when no follower takes over", () => {
     clock.advance(5_000);
     expect(calls).toEqual(["done"]);

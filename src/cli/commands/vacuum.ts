@@ -21,7 +21,7 @@ const POLL_MS = 200;
 /** Time limit for finding the leader and for a transfer of the leadership. */
 const LEADER_MS_MAX = 10_000;
 
-/** A leader gives a transfer up after a second, which a successor with a busy disk can exceed. */
+/** A leader gives a transfer up after two seconds, which a successor with a busy disk can exceed. */
 const TRANSFERS_MAX = 10;
 
 export function define(command: Command, output: Output, finish: Finish): void {

@@ -45,11 +45,15 @@ export function bestSuccessor(
 
 /** Draining and the election take some ten milliseconds; a slow disk must not delay a stop for long. */
 const HANDOVER_MS_MAX = 1_000;
+/** On request, the transfer begins after this time even if a statement still runs: no client may block it. */
+const DRAIN_MS_MAX = 1_000;
 
 export class Handover {
   readonly #parts: HandoverParts;
   #done: ((end: HandoverEnd) => void) | null = null;
   #timer: Timer | null = null;
+  /** Set while the handover waits for the writes before it. */
+  #target: NodeId | null = null;
 
   constructor(parts: HandoverParts) {
     this.#parts = parts;
@@ -72,24 +76,33 @@ export class Handover {
 
   /** Hands over to this voter, or to the best one (NO_NODE). Must not be called while a handover is under way. */
   to(target: NodeId, timeoutMs: number, done: (end: HandoverEnd) => void): void {
-    this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX), (end) => {
+    this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX + DRAIN_MS_MAX), (end) => {
+      impatience.cancel();
       if (end !== "done") this.#parts.driver.resumeExecuting();
       done(end);
     });
+    const impatience = this.#parts.environment.after(DRAIN_MS_MAX, () => this.#transfer());
   }
 
   #begin(target: NodeId, ms: number, done: (end: HandoverEnd) => void): void {
-    const { environment, driver, raft } = this.#parts;
+    const { environment, driver } = this.#parts;
     this.#done = done;
     this.#timer = environment.after(ms, () => this.#end("late"));
     if (this.#best(target) === NO_NODE) return this.#end("none");
+    this.#target = target;
     driver.drain(() => {
-      if (this.#done !== done) return;
-      // A named target was reachable when this began.
-      const to = target === NO_NODE ? this.#best(NO_NODE) : target;
-      if (to === NO_NODE) this.#end("none");
-      else raft.step({ kind: "transferLeadership", to });
+      if (this.#done === done) this.#transfer();
     });
+  }
+
+  #transfer(): void {
+    const target = this.#target;
+    if (target === null) return;
+    this.#target = null;
+    // A named target was reachable when the handover began.
+    const to = target === NO_NODE ? this.#best(NO_NODE) : target;
+    if (to === NO_NODE) this.#end("none");
+    else this.#parts.raft.step({ kind: "transferLeadership", to });
   }
 
   changed(status: RaftStatus): void {
@@ -109,6 +122,7 @@ export class Handover {
   #end(end: HandoverEnd): void {
     const done = this.#done;
     this.#done = null;
+    this.#target = null;
     this.#timer?.cancel();
     if (done === null) return;
     const { raft, driver, environment, notLeader } = this.#parts;
