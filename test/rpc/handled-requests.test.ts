@@ -1,32 +1,33 @@
 import { EventEmitter } from "node:events";
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { Socket } from "node:net";
 import { expect, test } from "vitest";
 import { HandledRequests } from "../../src/rpc/http/handled-requests.ts";
 
 const BODY = Buffer.alloc(8 * 1024 * 1024, " ");
 
-function serveBodies() {
+function serveBodies(answerTo = (_user: string) => "{}") {
   const requests = new HandledRequests({
     node: { isRemoved: false },
     access: { http: async ({ url = "" }) => ({ user: url, role: "read", delegation: null }) },
     handler: {
       has: () => true,
-      answer: async () => ({ status: 200, body: "{}" }),
+      answer: async ({ caller }) => ({ status: 200, body: answerTo(caller.user) }),
       refusal: (status) => ({ status, body: "{}" }),
       close: async () => {},
     },
   });
   /** Sends a body, and returns a function that ends it and resolves with the status. */
-  return async (user: string, body = BODY) => {
+  return async (user: string, body = BODY, socket = new Socket().destroy()) => {
     const request = Object.assign(new EventEmitter(), {
       url: user,
       headers: {},
-      socket: { destroyed: true },
+      socket,
       pause: (): unknown => request,
       resume() {},
     });
     const statuses: number[] = [];
-    const response = { writeHead: (status: number) => statuses.push(status), end() {} };
+    const response = { writeHead: (status: number) => statuses.push(status), once() {}, end() {} };
     const isReading = new Promise((resolve) => request.once("newListener", resolve));
     const answered = requests.answer(
       request as object as IncomingMessage,
@@ -60,4 +61,15 @@ test("a user whose unfinished bodies fill the limit is refused, and another user
   expect(await (await begin("eva"))()).toBe(200);
   for (const end of unfinished) expect(await end()).toBe(200);
   expect(await (await begin("ana"))()).toBe(200);
+});
+
+test("unread answers close the connections of their user, and not that of a user with a larger answer", async () => {
+  const begin = serveBodies((user) => "x".repeat((user === "ana" ? 20 : 30) * 1024 * 1024));
+  const sockets: Socket[] = [];
+  for (const user of [...Array(6).fill("ana"), "eva"]) {
+    sockets.push(new Socket());
+    await (await begin(user, Buffer.from("{}"), sockets.at(-1)))();
+  }
+  expect(sockets.flatMap(({ destroyed }, at) => (destroyed ? [at] : []))).toEqual([0, 1]);
+  for (const socket of sockets) socket.destroy();
 });

@@ -52,8 +52,6 @@ export class Handover {
   readonly #parts: HandoverParts;
   #done: ((end: HandoverEnd) => void) | null = null;
   #timer: Timer | null = null;
-  /** Set while the handover waits for the writes before it. */
-  #target: NodeId | null = null;
 
   constructor(parts: HandoverParts) {
     this.#parts = parts;
@@ -77,11 +75,13 @@ export class Handover {
   /** Hands over to this voter, or to the best one (NO_NODE). Must not be called while a handover is under way. */
   to(target: NodeId, timeoutMs: number, done: (end: HandoverEnd) => void): void {
     this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX + DRAIN_MS_MAX), (end) => {
-      impatience.cancel();
+      drainTimer.cancel();
       if (end !== "done") this.#parts.driver.resumeExecuting();
       done(end);
     });
-    const impatience = this.#parts.environment.after(DRAIN_MS_MAX, () => this.#transfer());
+    const drainTimer = this.#parts.environment.after(DRAIN_MS_MAX, () => {
+      if (this.isUnderWay && this.#parts.raft.status().role === "leader") this.#transfer(target);
+    });
   }
 
   #begin(target: NodeId, ms: number, done: (end: HandoverEnd) => void): void {
@@ -89,16 +89,12 @@ export class Handover {
     this.#done = done;
     this.#timer = environment.after(ms, () => this.#end("late"));
     if (this.#best(target) === NO_NODE) return this.#end("none");
-    this.#target = target;
     driver.drain(() => {
-      if (this.#done === done) this.#transfer();
+      if (this.#done === done) this.#transfer(target);
     });
   }
 
-  #transfer(): void {
-    const target = this.#target;
-    if (target === null) return;
-    this.#target = null;
+  #transfer(target: NodeId): void {
     // A named target was reachable when the handover began.
     const to = target === NO_NODE ? this.#best(NO_NODE) : target;
     if (to === NO_NODE) this.#end("none");
@@ -122,7 +118,6 @@ export class Handover {
   #end(end: HandoverEnd): void {
     const done = this.#done;
     this.#done = null;
-    this.#target = null;
     this.#timer?.cancel();
     if (done === null) return;
     const { raft, driver, environment, notLeader } = this.#parts;

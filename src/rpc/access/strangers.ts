@@ -6,6 +6,8 @@ import type { Socket } from "node:net";
 const BYTES_MAX = 64 * 1024;
 /** A call takes a few bytes to open, and kilobytes to keep. */
 const CALLS_MAX = 32;
+/** Refusing a call takes time too, so a connection that continues to open more is closed. */
+const REFUSED_MAX = 128;
 /** Beyond it the oldest connection is closed. A client is a stranger only for a moment. */
 const CONNECTIONS_MAX = 512;
 /** Above the longest delay of a refusal, so that the client receives the reason. */
@@ -27,6 +29,7 @@ interface Stranger {
   readonly bytesBefore: number;
   /** Open gRPC calls. */
   calls: number;
+  refused: number;
 }
 
 export class Strangers {
@@ -37,7 +40,13 @@ export class Strangers {
   add(socket: StrangerSocket, bytesBefore = 0): void {
     const remote = remoteOf(socket);
     if (this.#open.size >= CONNECTIONS_MAX) this.closeOldest();
-    this.#open.set(remote, { socket, sinceMs: performance.now(), bytesBefore, calls: 0 });
+    this.#open.set(remote, {
+      socket,
+      sinceMs: performance.now(),
+      bytesBefore,
+      calls: 0,
+      refused: 0,
+    });
     socket.once("close", () => {
       if (this.#open.get(remote)?.socket === socket) this.#open.delete(remote);
     });
@@ -48,7 +57,11 @@ export class Strangers {
   admitsCall(remote: string, call: Pick<StrangerSocket, "once">): boolean {
     const stranger = this.#open.get(remote);
     if (stranger === undefined) return true;
-    if (stranger.calls >= CALLS_MAX) return false;
+    if (stranger.calls >= CALLS_MAX) {
+      stranger.refused += 1;
+      if (stranger.refused === REFUSED_MAX) stranger.socket.destroy();
+      return false;
+    }
     stranger.calls += 1;
     call.once("close", () => {
       stranger.calls -= 1;

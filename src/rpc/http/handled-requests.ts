@@ -25,6 +25,8 @@ const TOO_MANY = "this node has too many requests; retry later";
 interface Connection {
   deadline: NodeJS.Timeout | undefined;
   unsentBytes: number;
+  /** Of its latest request. */
+  user: string;
 }
 
 export interface HandledRequestsParts {
@@ -108,6 +110,8 @@ export class HandledRequests {
       );
     }
     const { user } = caller;
+    const connection = this.#connections.get(socket);
+    if (connection !== undefined) connection.user = user;
     if (this.#requestShares.isExceeded(user, 1))
       return handler.refusal(503, "OVERLOADED", TOO_MANY);
     const received = { user, bytes: 0 };
@@ -174,19 +178,23 @@ export class HandledRequests {
     };
     count(length);
     response.once("finish", () => count(-length));
-    // It has at least as many bytes as this answer.
     if (this.#unsentBytes > UNSENT_BYTES_MAX) this.#closeSlowest();
   }
 
-  /** Closes the connection whose client is furthest behind. */
+  /** Closes connections until the rest is within the limit: first those of the user that is furthest behind, largest first. */
   #closeSlowest(): void {
-    let slowest: Socket | null = null;
-    let most = 0;
-    for (const [socket, { unsentBytes }] of this.#connections) {
-      if (unsentBytes > most) [slowest, most] = [socket, unsentBytes];
+    const totals = new Map<string, number>();
+    for (const { user, unsentBytes } of this.#connections.values()) {
+      totals.set(user, (totals.get(user) ?? 0) + unsentBytes);
     }
-    slowest?.destroy();
-    if (slowest !== null) this.#forget(slowest);
+    const totalOf = ({ user }: Connection) => totals.get(user) ?? 0;
+    const behind = [...this.#connections].filter(([, { unsentBytes }]) => unsentBytes > 0);
+    behind.sort(([, a], [, b]) => totalOf(b) - totalOf(a) || b.unsentBytes - a.unsentBytes);
+    for (const [socket] of behind) {
+      if (this.#unsentBytes <= UNSENT_BYTES_MAX) return;
+      socket.destroy();
+      this.#forget(socket);
+    }
   }
 
   /** Each call replaces the former deadline. */
@@ -194,7 +202,7 @@ export class HandledRequests {
     let connection = this.#connections.get(socket);
     if (connection === undefined) {
       if (socket.destroyed) return;
-      connection = { deadline: undefined, unsentBytes: 0 };
+      connection = { deadline: undefined, unsentBytes: 0, user: "" };
       this.#connections.set(socket, connection);
       socket.once("close", () => this.#forget(socket));
     }
