@@ -25,6 +25,8 @@ import {
  * and there may be 1,000 streams.
  */
 const STORED_MAX = 150_000;
+/** Texts of a stream, however short. */
+const TEXTS_MAX = 5_000;
 
 const NOTHING: Result = { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
 
@@ -124,8 +126,8 @@ export class SqlStream {
 
   #store(id: number, sql: string): void {
     this.#forget(id);
-    if (this.#storedLength + sql.length > STORED_MAX) {
-      const message = `store_sql: a stream may store ${STORED_MAX} characters; send the text with the statement`;
+    if (this.#storedLength + sql.length > STORED_MAX || this.#texts.size >= TEXTS_MAX) {
+      const message = `store_sql: a stream may store ${TEXTS_MAX} texts or ${STORED_MAX} characters; send the text with the statement`;
       throw new BalsaError("LIMIT_EXCEEDED", message);
     }
     this.#texts.set(id, sql);

@@ -135,11 +135,13 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   listener.open({
     http2: (socket) => {
       access.connected(socket);
+      if (socket.destroyed) return;
       clients.add(socket);
       injector.injectConnection(socket);
     },
     http1: (socket, admit) => {
       access.connected(socket);
+      if (socket.destroyed) return;
       http.accept(socket, admit);
     },
     makeRoom: () => access.makeRoom(),

@@ -171,3 +171,9 @@ test("the audit log has the path of a refused request, without its query", async
     [{ method: "/metrics" }, expect.stringMatching(/^credentials/)],
   ]);
 });
+
+test("a second connection from the same host and port is closed", () => {
+  const sockets = [new Socket(), new Socket()];
+  for (const socket of sockets) access.connected(socket);
+  expect(sockets.map(({ destroyed }) => destroyed)).toEqual([false, true]);
+});

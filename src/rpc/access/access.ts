@@ -116,7 +116,11 @@ export class Access {
 
   /** A client has connected. Where credentials are required, it is a stranger until it shows them. */
   connected(socket: Socket): void {
-    if (this.#parts.tls?.allowsPlain === false) this.strangers.add(socket);
+    if (this.#parts.tls?.allowsPlain !== false) return;
+    const remote = remoteOf(socket);
+    // One port of a client can reach two addresses of this node. One of these connections would escape its limits.
+    if (this.strangers.has(remote) || this.#connections.get(remote) !== undefined) socket.destroy();
+    else this.strangers.add(socket);
   }
 
   /** Closes a connection of a stranger, or else of the user with the most. @returns false if there is none */

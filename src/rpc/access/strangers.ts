@@ -53,6 +53,10 @@ export class Strangers {
     this.#sweeper ??= setTimeout(this.#sweep, SWEEP_MS).unref();
   }
 
+  has(remote: string): boolean {
+    return this.#open.has(remote);
+  }
+
   /** Counts a call until it closes. @returns false if its connection is a stranger with too many */
   admitsCall(remote: string, call: Pick<StrangerSocket, "once">): boolean {
     const stranger = this.#open.get(remote);
