@@ -29,6 +29,7 @@ import type { HttpHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
 import type { NodeTls } from "./node-tls.ts";
+import { refuseConnection } from "./refuse-connection.ts";
 import { Forwarder } from "./sql/forwarder.ts";
 import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
@@ -152,9 +153,10 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     snapshot: (socket) => {
       // A snapshot is the whole database, so the certificate of a removed node must not get one.
       const identity = identityOf(socket);
-      const isOutsider =
-        identity.kind === "node" && identity.id !== null && !node.isMember(identity.id);
-      if (options.snapshots === undefined || isOutsider) socket.destroy();
+      if (identity.kind === "node" && identity.id !== null && !node.isMember(identity.id)) {
+        const reason = `the certificate is that of node ${identity.id}, which is not a member`;
+        refuseConnection(socket, "snapshot", reason);
+      } else if (options.snapshots === undefined) socket.destroy();
       else options.snapshots.accept(socket);
     },
   });

@@ -42,6 +42,7 @@ const EXPIRED = /not accepted: it has expired/;
 const NONE = /credentials are missing/;
 const REMOVED = /the token is unknown, was removed or has expired/;
 const NO_USER = /there is no user stranger/;
+const NO_MEMBER = /that of node 2, which is not a member/;
 const NO_CERTIFICATE = /no certificate was sent, and only nodes may connect here/;
 
 /** An endpoint for every user with at least this role. */
@@ -59,7 +60,7 @@ function needs(role: Role): Expected {
     "a writer's certificate": role === "admin" ? denied : SERVED,
     "an administrator's token": SERVED,
     "a member's certificate": SERVED,
-    "the certificate of another node": /that of node 2, which is not a member/,
+    "the certificate of another node": NO_MEMBER,
   };
 }
 
@@ -103,7 +104,11 @@ const ENDPOINTS: readonly [string, Expected, Ask][] = [
   ["the health check of gRPC", OPEN, askHealth],
   ["the health check of HTTP", OPEN, askHttp],
   ["the endpoint of peers", ONLY_NODES, (to, caller) => askPeer(to, caller)],
-  ["the endpoint of snapshots", ONLY_NODES, askSnapshot],
+  [
+    "the endpoint of snapshots",
+    { ...ONLY_NODES, "the certificate of another node": NO_MEMBER },
+    askSnapshot,
+  ],
 ];
 
 describe("a node with certificates", () => {
