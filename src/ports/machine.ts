@@ -24,7 +24,7 @@ export type ExecuteOutcome =
   | { readonly kind: "broken"; readonly failure: Failure }
   /** Not executed: send the batch again between transactions, with `foreignKeys: false`. */
   | { readonly kind: "needsOwnTransaction" }
-  /** A step, or the begin of a transaction, was not executed: send it again after a commit of the writes before it. */
+  /** Not executed: send it again after a commit of the writes before it. */
   | { readonly kind: "needsCommit" };
 
 /** State of the database file when a writer opens it. */

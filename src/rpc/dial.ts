@@ -35,12 +35,15 @@ export function dialNode(
   const dialSecure = (own: NodeTls) => {
     const { credentials, allowsPlain, plainNodes } = own;
     const name = isIP(host) === 0 ? { servername: host } : {};
-    const secure = connectTls({ host, port, secureContext: credentials.context, ...name });
+    const secureContext = credentials.context;
+    const secure = connectTls({ host, port, secureContext, ...name });
     socket = secure;
     report(socket, "secureConnect", {
       connected() {
         plainNodes.delete(formatAddress(address));
-        const problem = problemOf(own.track(secure), to);
+        const problem = own.track(secure, secureContext)
+          ? problemOf(secure, to)
+          : "its CA was removed";
         if (problem === "") return events.connected(secure);
         secure.destroy();
         events.failed(new Error(problem));

@@ -58,7 +58,7 @@ export class NodeTls {
     this.#server.on("secureConnection", (secure) => {
       const accepted = this.#handshakes.get(remoteOf(secure));
       if (accepted === undefined) secure.destroy();
-      else accepted(this.track(secure));
+      else accepted(secure);
     });
     const log = new ConnectionLog(logger);
     this.#server.on("tlsClientError", (error: NodeJS.ErrnoException) => {
@@ -73,9 +73,10 @@ export class NodeTls {
   /** Completes the handshake on a connection whose first bytes are unread. */
   accept(socket: Socket, accepted: (secure: TLSSocket) => void): void {
     const remote = remoteOf(socket);
+    const context = this.#served;
     this.#handshakes.set(remote, (secure) => {
       this.#handshakes.delete(remote);
-      accepted(secure);
+      if (this.track(secure, context)) accepted(secure);
     });
     socket.once("close", () => this.#handshakes.delete(remote));
     this.#server.emit("connection", socket);
@@ -86,14 +87,24 @@ export class NodeTls {
     return this.allowsPlain && this.plainNodes.has(address) ? null : this.credentials;
   }
 
-  /** Closes this connection when the CA of its other end is removed. */
-  track(secure: TLSSocket): TLSSocket {
+  /**
+   * Closes this connection when the CA of its other end is removed.
+   *
+   * @param context with which its handshake began
+   * @returns false if that has happened during the handshake
+   */
+  track(secure: TLSSocket, context: SecureContext): boolean {
     // On an outgoing connection, `getPeerX509Certificate` works only once, and `identityOf` needs it.
     const raw: Buffer | undefined = secure.getPeerCertificate()?.raw;
-    if (raw === undefined) return secure;
-    this.#certified.set(secure, new X509Certificate(raw));
+    if (raw === undefined) return true;
+    const certificate = new X509Certificate(raw);
+    if (context !== this.credentials.context && !this.credentials.trusts(certificate)) {
+      secure.destroy();
+      return false;
+    }
+    this.#certified.set(secure, certificate);
     secure.once("close", () => this.#certified.delete(secure));
-    return secure;
+    return true;
   }
 
   /** One whose certificate comes from an intermediate CA is closed too, and checked when it connects again. */

@@ -88,6 +88,17 @@ describe("the writer driver", () => {
     expect(machine.writer.jobs.map(({ id }) => id)).toEqual([3]);
   });
 
+  it("writes that the writer hands back are executed after the COMMIT, in their order", () => {
+    lead();
+    const { call } = request().request;
+    const sink = { done() {}, failed() {} };
+    for (const id of [1, 2, 3]) driver.submit(new WriteRequest(id, call, Infinity, sink, NO_OWNER));
+    clock.advance(1_000);
+    driver.submit(new WriteRequest(4, call, Infinity, sink, NO_OWNER));
+    for (const id of [1, 2, 3]) machine.writer.events.executed(id, { kind: "needsCommit" });
+    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([1, 2, 3, 1, 2, 3, 4]);
+  });
+
   it("a leader executes nothing before the no-op of its term is applied", () => {
     driver.start(() => {});
     machine.writer.ready(0);

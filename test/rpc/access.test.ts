@@ -19,6 +19,7 @@ let notify: () => void;
 const node: ConstructorParameters<typeof Access>[0]["node"] = {
   users: () => users,
   isMember: (id) => id === 2,
+  isRemoved: false,
   watch: (changed) => {
     notify = changed as () => void;
     return () => {};
@@ -176,4 +177,14 @@ test("a second connection from the same host and port is closed", () => {
   const sockets = [new Socket(), new Socket()];
   for (const socket of sockets) access.connected(socket);
   expect(sockets.map(({ destroyed }) => destroyed)).toEqual([false, true]);
+});
+
+test("a removed node reports its status, but hands out nothing of its database", () => {
+  access.close();
+  access = new Access({ node: { ...node, isRemoved: true }, tls: TLS, logger: SILENT });
+  const served = ["Status", "Export", "Digest", "Users", "SlowStatements"].filter((method) => {
+    const call = begin(`/balsa.v1.Cluster/${method}`, "", "client/admin");
+    return call.sendStatus.mock.calls.length === 0;
+  });
+  expect(served).toEqual(["Status"]);
 });

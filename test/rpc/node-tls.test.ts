@@ -171,3 +171,29 @@ test("a connection to another node is closed when the CA of that node's certific
   expect(dialed.destroyed).toBe(true);
   server.close();
 });
+
+test("a handshake that began before the removal of its CA does not lead to a connection", async () => {
+  const next = join(dir, "next");
+  write(dir);
+  write(next);
+  const read = (name: string) => readFileSync(join(dir, name));
+  const own = { cert: read("client-app.pem"), key: read("client-app.key") };
+  const tls = open();
+  const server = createServer();
+  const first = new Promise<string>((resolve) => {
+    server.on("connection", (socket) => {
+      socket.once("close", () => resolve("closed"));
+      tls.accept(socket, () => resolve("accepted"));
+      for (const name of ["ca.pem", "node-1.pem", "node-1.key"])
+        copyFileSync(join(next, name), join(dir, name));
+      vi.advanceTimersByTime(10_000);
+    });
+  });
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const { port } = server.address() as AddressInfo;
+  const client = connectTls({ port, host: "127.0.0.1", rejectUnauthorized: false, ...own });
+  client.on("error", () => {});
+  expect(await first).toBe("closed");
+  client.destroy();
+  server.close();
+});

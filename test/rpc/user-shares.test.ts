@@ -134,6 +134,17 @@ test("a connection without credentials can have only a few open calls", async ()
   expect(calls.map(({ rstCode }) => rstCode).indexOf(constants.NGHTTP2_REFUSED_STREAM)).toBe(32);
 });
 
+test("a connection without credentials that pipelines many HTTP requests is closed at once", async () => {
+  const socket = connectTls({ ...address, ca: credentials("node-1").ca }).on("error", () => {});
+  let answers = "";
+  socket.on("data", (data) => {
+    answers += data;
+  });
+  socket.write("GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n".repeat(40));
+  await new Promise((resolve) => socket.once("close", resolve));
+  expect(answers).toBe("");
+});
+
 test("the connection of a removed user is closed, and that of another user stays", async () => {
   const [ana, eva] = [connectAs("ana"), connectAs("eva")];
   expect([await askStatus(ana), await askStatus(eva)]).toEqual([OK, OK]);
@@ -144,6 +155,17 @@ test("the connection of a removed user is closed, and that of another user stays
     begin(session, "Sql/Execute").write(framed(Buffer.alloc(128 * KIB)));
   await eventually(() => expect(ana.destroyed).toBe(true));
   expect(await askStatus(eva)).toBe(OK);
+});
+
+test("the connection of an administrator that is demoted is closed", async () => {
+  node.knownUsers = { roles: { ana: "admin" }, tokens: {} };
+  const ana = connectAs("ana");
+  expect(await askStatus(ana)).toBe(OK);
+  node.knownUsers = { roles: { ana: "read" }, tokens: {} };
+  node.become({});
+  // Calls that show no credentials, and exceed what a stranger may open.
+  for (let count = 0; count < 200; count += 1) begin(ana, "/grpc.health.v1.Health/Watch");
+  await eventually(() => expect(ana.destroyed).toBe(true));
 });
 
 test("a stream may send many times the limit, one message after the other", async () => {

@@ -5,7 +5,7 @@
  * Any fault ends the process, after its reason was sent.
  */
 
-import type { FileCheck, Verdict } from "../../ports/machine.ts";
+import type { ExecuteJob, ExecuteOutcome, FileCheck, Verdict } from "../../ports/machine.ts";
 import type { ClusterSettings } from "../../sql/settings.ts";
 import { invariant } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -29,6 +29,12 @@ import type { WriterEngine } from "../ipc/process-engines.ts";
 import { FileChanged } from "../machine-fault.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
+
+/**
+ * After this much work without a COMMIT, further writes go back to the node. A writer that replaces this one must repeat all
+ * uncommitted work, and until the COMMIT neither reads nor settings get their turn.
+ */
+const UNCOMMITTED_MS_MAX = 1_000;
 
 /** Time limit for the checkpointer to stop; the node kills a writer that does not close within 5 s. */
 const STOP_MS_MAX = 4_000;
@@ -129,6 +135,8 @@ class WriterLoop {
   isClosing = false;
   /** Last sent to the node. */
   #settings: ClusterSettings;
+  /** Execution time of the jobs since the last COMMIT. */
+  #uncommittedMs = 0;
 
   constructor(
     { walBytesMax }: ChildArguments,
@@ -149,7 +157,7 @@ class WriterLoop {
     channel.flushIfDue();
     switch (type) {
       case TO_WRITER.execute: {
-        const outcome = engine.execute(decodeJob(id, payload));
+        const outcome = this.#execute(decodeJob(id, payload));
         return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
       }
       case TO_WRITER.apply: {
@@ -160,6 +168,7 @@ class WriterLoop {
       }
       case TO_WRITER.commit: {
         const last = decodeEntryId(payload);
+        this.#uncommittedMs = 0;
         return engine.commit(last, () => {
           this.#sendSettings();
           channel.send(FROM_WRITER.committed, 0, encodeEntryId(last));
@@ -182,6 +191,16 @@ class WriterLoop {
       default:
         invariant(false, `a frame of unknown type ${type}`);
     }
+  }
+
+  #execute(job: ExecuteJob): ExecuteOutcome {
+    if (job.action.kind === "batch" && this.#uncommittedMs > UNCOMMITTED_MS_MAX) {
+      return { kind: "needsCommit" };
+    }
+    const startMs = performance.now();
+    const outcome = this.#engine.execute(job);
+    this.#uncommittedMs += performance.now() - startMs;
+    return outcome;
   }
 
   #sendSettings(): void {

@@ -23,6 +23,15 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
     super.unshift([...settings, ...this.#takeSettings(), ...others]);
   }
 
+  /** Returns a request that the writer has not executed to its place: after those that came back before it. */
+  putBack(request: WriteRequest): void {
+    if (request.stage === "answered") return;
+    request.stage = "waiting";
+    const before = this.#takeSettings();
+    while ((this.first()?.id ?? request.id) < request.id) before.push(this.shift() as WriteRequest);
+    super.unshift([...before, request]);
+  }
+
   #takeSettings(): WriteRequest[] {
     const settings: WriteRequest[] = [];
     while (this.first()?.isSetting) settings.push(this.shift() as WriteRequest);

@@ -573,8 +573,10 @@ export class WriterDriver {
       if (at === null) return this.#replace("leadership", "a proposal was refused");
       this.#lastProposed = at;
     } else if (outcome.kind === "needsOwnTransaction") this.#waiting.unshift([request.setApart()]);
-    else if (outcome.kind === "needsCommit") this.#exclusive.block(request);
-    else if (outcome.kind === "provisional") {
+    else if (outcome.kind === "needsCommit") {
+      if (request.transaction === null) this.#waiting.putBack(request);
+      else this.#exclusive.block(request);
+    } else if (outcome.kind === "provisional") {
       request.done(outcome.result, this.#lastProposed.index);
     } else {
       proposals.respond(request, outcome, this.#lastProposed);

@@ -29,7 +29,7 @@ import { AuditLog } from "./audit-log.ts";
 import { CALL_MEMORY_BYTES, CallMemory, type Charge } from "./call-memory.ts";
 import { type Credentials, credentialsOf, delegationOf } from "./credentials.ts";
 import { remoteOf, Strangers } from "./strangers.ts";
-import { UserConnections } from "./user-connections.ts";
+import { type UserConnection, UserConnections } from "./user-connections.ts";
 
 /** What each method needs; null: no credentials. A method that is not listed needs an administrator. */
 const NEEDED: { readonly [path: string]: Role | null } = {
@@ -46,6 +46,14 @@ const NEEDED: { readonly [path: string]: Role | null } = {
   "/grpc.health.v1.Health/Watch": null,
   "/grpc.health.v1.Health/List": null,
 };
+
+/** Methods that would answer from the files of a removed node, which learns of no later revocation. The others need Raft. */
+const OF_MEMBERS: ReadonlySet<string> = new Set([
+  CLUSTER_METHODS.export.path,
+  CLUSTER_METHODS.digest.path,
+  CLUSTER_METHODS.users.path,
+  CLUSTER_METHODS.slowStatements.path,
+]);
 
 export interface Caller extends Sender {
   readonly role: Role;
@@ -76,7 +84,7 @@ interface OpenCall {
 }
 
 export interface AccessParts {
-  readonly node: Pick<NodeService, "users" | "query" | "watch" | "isMember">;
+  readonly node: Pick<NodeService, "users" | "query" | "watch" | "isMember" | "isRemoved">;
   readonly tls: NodeTls | null;
   readonly logger: Logger;
   /** Memory of gRPC calls that the users share. Default 256 MiB. */
@@ -227,6 +235,7 @@ export class Access {
     const connection = this.#connections.get(remote);
     if (connection === undefined) return;
     connection.credentials = credentials;
+    connection.isAdmin = role === "admin";
     if (role !== "admin" && credentials.kind !== "delegated") connection.user ??= user;
   }
 
@@ -254,6 +263,7 @@ export class Access {
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
+      if (this.#parts.node.isRemoved && OF_MEMBERS.has(path)) return answer.refused(REMOVED);
       if (needed === "admin" && this.#parts.tls !== null) {
         this.#audit.administered({ user: found.user, method: path });
       }
@@ -332,9 +342,9 @@ export class Access {
   #sweep(): void {
     for (const call of this.#calls) this.#check(call);
     // As strangers these connections are closed soon, but can still deliver the reason.
-    const isRevoked = (credentials: Credentials) => {
+    const isRevoked = ({ credentials, isAdmin }: UserConnection) => {
       const now = this.#callerOf(credentials);
-      return "code" in now && now.code === "UNAUTHENTICATED";
+      return "role" in now ? isAdmin && now.role !== "admin" : now.code === "UNAUTHENTICATED";
     };
     for (const socket of this.#connections.take(isRevoked))
       this.strangers.add(socket, socket.bytesRead);
@@ -359,5 +369,6 @@ const NO_CREDENTIALS = unauthenticated(
   "credentials are missing: a token (option token, or BALSA_TOKEN) or a client certificate (tls.cert, or --tls-cert)",
 );
 const BAD_TOKEN = unauthenticated("the token is unknown, was removed or has expired");
+const REMOVED = failure("NOT_SERVING", "this node was removed from the cluster: use another one");
 const NOT_YET = failure("UNAVAILABLE", "this node has no database yet, so it knows no users");
 const CHANGED = failure("UNAVAILABLE", "the role of the user has changed");

@@ -7,6 +7,8 @@ export interface UserConnection {
   readonly socket: StrangerSocket;
   /** Of its latest call. */
   credentials: Credentials;
+  /** Whether that call was an administrator's. */
+  isAdmin: boolean;
   /** The first user other than an administrator that it has served; undefined: none, or it is a node's. */
   user: string | undefined;
 }
@@ -16,7 +18,7 @@ export class UserConnections {
   readonly #open = new Map<string, UserConnection>();
 
   add(remote: string, socket: StrangerSocket, credentials: Credentials): void {
-    this.#open.set(remote, { socket, credentials, user: undefined });
+    this.#open.set(remote, { socket, credentials, isAdmin: false, user: undefined });
     socket.once("close", () => {
       if (this.#open.get(remote)?.socket === socket) this.#open.delete(remote);
     });
@@ -26,9 +28,9 @@ export class UserConnections {
     return this.#open.get(remote);
   }
 
-  /** Forgets the connections with these credentials. @returns their sockets */
-  take(matches: (credentials: Credentials) => boolean): StrangerSocket[] {
-    const found = [...this.#open].filter(([, { credentials }]) => matches(credentials));
+  /** Forgets the connections that match. @returns their sockets */
+  take(matches: (connection: UserConnection) => boolean): StrangerSocket[] {
+    const found = [...this.#open].filter(([, connection]) => matches(connection));
     for (const [remote] of found) this.#open.delete(remote);
     return found.map(([, { socket }]) => socket);
   }

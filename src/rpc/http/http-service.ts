@@ -11,6 +11,7 @@ import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Access } from "../access/access.ts";
+import { remoteOf } from "../access/strangers.ts";
 import { isAllowedHost } from "./allowed-hosts.ts";
 import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
@@ -46,7 +47,7 @@ const UNKNOWN_HOST: Answer = {
 export interface HttpServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "metrics">;
-  readonly access: Pick<Access, "http">;
+  readonly access: Pick<Access, "http" | "strangers">;
   readonly logger: Logger;
   /** Null: no other protocol. */
   readonly handler: HttpHandler | null;
@@ -58,7 +59,7 @@ export class HttpService {
   readonly #server: Server;
   readonly #health: HealthChecks;
   readonly #monitor: Pick<Monitor, "metrics">;
-  readonly #access: Pick<Access, "http">;
+  readonly #access: Pick<Access, "http" | "strangers">;
   readonly #handler: HttpHandler | null;
   readonly #allowedHosts: readonly string[];
   readonly #handled: HandledRequests | null;
@@ -118,6 +119,8 @@ export class HttpService {
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { socket, headers } = request;
+    if (!this.#access.strangers.admitsCall(remoteOf(socket), response)) socket.destroy();
+    if (socket.destroyed) return;
     if (!(socket instanceof TLSSocket || isAllowedHost(headers.host, this.#allowedHosts))) {
       return respond(response, UNKNOWN_HOST);
     }

@@ -60,6 +60,23 @@ test("a writer executes, commits and applies entries, and returns results in ord
   expect(machine.readers.databaseBytes()).toBeGreaterThan(4_000);
 });
 
+test("a writer hands writes back once it has much uncommitted work, until the next COMMIT", async () => {
+  const one = new WatchedWriter(toyMachine());
+  await one.expect("ready");
+  const outcomeOf = async (id: number, sql: string) => {
+    one.execute(id, sql);
+    return (await one.expect("executed")).outcome.kind;
+  };
+  expect(await outcomeOf(1, "CREATE TABLE t (x)")).toBe("proposal");
+  const slow = ENDLESS.replace("FROM c)", "FROM c LIMIT 1000000)");
+  let id = 2;
+  while (id < 200 && (await outcomeOf(id, slow)) === "proposal") id += 1;
+  expect(await outcomeOf(200, "INSERT INTO t VALUES (1)")).toBe("needsCommit");
+  one.writer.commit({ index: id - 1, term: 1 });
+  await one.expect("committed");
+  expect(await outcomeOf(201, "INSERT INTO t VALUES (1)")).toBe("proposal");
+});
+
 test("every field of a job, a result and a mismatch arrives", async () => {
   const one = new WatchedWriter(toyMachine());
   await one.expect("ready");
