@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import type { Caller } from "../rpc/access/access.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
-import { SharedLimit } from "../std/shared-limit.ts";
+import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
 
 const STREAMS_MAX = 1_000;
@@ -22,7 +22,7 @@ interface Waiting {
 
 export class OpenStreams {
   readonly #waiting = new Map<string, Waiting>();
-  readonly #shares = new SharedLimit(STREAMS_MAX);
+  readonly #shares = new UserLimit(STREAMS_MAX);
 
   /** The stream of a baton, which is valid once. Null: a new stream is to be used. @throws if there is none */
   take(baton: string | null, { delegation, role }: Caller): SqlStream | null {

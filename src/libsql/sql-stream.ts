@@ -127,7 +127,8 @@ export class SqlStream {
   #store(id: number, sql: string): void {
     this.#forget(id);
     if (this.#storedLength + sql.length > STORED_MAX || this.#texts.size >= TEXTS_MAX) {
-      const message = `store_sql: a stream may store ${TEXTS_MAX} texts or ${STORED_MAX} characters; send the text with the statement`;
+      const most = `${TEXTS_MAX} texts or ${STORED_MAX} characters`;
+      const message = `store_sql: a stream may store ${most}; send the text with the statement`;
       throw new BalsaError("LIMIT_EXCEEDED", message);
     }
     this.#texts.set(id, sql);

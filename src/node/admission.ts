@@ -3,7 +3,7 @@
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
 import type { Limits } from "../sql/limits.ts";
-import { SharedLimit } from "../std/shared-limit.ts";
+import { UserLimit } from "../std/user-limit.ts";
 
 type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
 
@@ -12,17 +12,17 @@ type Kind = "write" | "read";
 /** `user` is empty for callers without credentials, which share as one user. */
 export class Admission {
   readonly #limits: Limits;
-  readonly #requests: { readonly [kind in Kind]: SharedLimit };
+  readonly #requests: { readonly [kind in Kind]: UserLimit };
   /** Each kind has `pendingBytes` of its own, so that waiting reads cannot block writes. */
-  readonly #bytes: { readonly [kind in Kind]: SharedLimit };
+  readonly #bytes: { readonly [kind in Kind]: UserLimit };
   /** One object for each limit, so that its encoding can be cached during an overload. */
   readonly #overloaded: { readonly [limit in Bound]: Failure };
 
   constructor(limits: Limits) {
     const { pendingWrites, pendingReads, pendingBytes } = limits;
     this.#limits = limits;
-    this.#requests = { write: new SharedLimit(pendingWrites), read: new SharedLimit(pendingReads) };
-    this.#bytes = { write: new SharedLimit(pendingBytes), read: new SharedLimit(pendingBytes) };
+    this.#requests = { write: new UserLimit(pendingWrites), read: new UserLimit(pendingReads) };
+    this.#bytes = { write: new UserLimit(pendingBytes), read: new UserLimit(pendingBytes) };
     this.#overloaded = {
       pendingWrites: overloaded("pendingWrites", pendingWrites),
       pendingReads: overloaded("pendingReads", pendingReads),

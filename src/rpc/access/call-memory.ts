@@ -5,7 +5,7 @@
 
 import type { ServerHttp2Stream } from "node:http2";
 import { type Failure, failure } from "../../sql/errors.ts";
-import { SharedLimit } from "../../std/shared-limit.ts";
+import { UserLimit } from "../../std/user-limit.ts";
 
 const MIB = 1024 * 1024;
 export const CALL_MEMORY_BYTES = 256 * MIB;
@@ -26,11 +26,11 @@ export interface MeteredCall {
 }
 
 export class CallMemory {
-  readonly #limit: SharedLimit;
+  readonly #limit: UserLimit;
   readonly #exceeded: Failure;
 
   constructor(limitBytes: number) {
-    this.#limit = new SharedLimit(limitBytes);
+    this.#limit = new UserLimit(limitBytes);
     const message =
       `the calls of this user hold more than its share of ${limitBytes} bytes on this node: ` +
       "send fewer large requests at once, read the answers, and try again";

@@ -4,7 +4,7 @@ import { isUtf8 } from "node:buffer";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { NodeService } from "../../ports/node-service.ts";
-import { SharedLimit } from "../../std/shared-limit.ts";
+import { UserLimit } from "../../std/user-limit.ts";
 import type { Access } from "../access/access.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 
@@ -39,8 +39,8 @@ export class HandledRequests {
   readonly #parts: HandledRequestsParts;
   readonly #connections = new Map<Socket, Connection>();
   #pending = 0;
-  readonly #requestShares = new SharedLimit(PENDING_MAX);
-  readonly #byteShares = new SharedLimit(PENDING_BYTES_MAX);
+  readonly #requestShares = new UserLimit(PENDING_MAX);
+  readonly #byteShares = new UserLimit(PENDING_BYTES_MAX);
   #unsentBytes = 0;
   #onIdle: () => void = () => {};
 

@@ -12,7 +12,7 @@ import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
-import { SharedLimit } from "../../std/shared-limit.ts";
+import { UserLimit } from "../../std/user-limit.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { NodeTls } from "../node-tls.ts";
@@ -50,8 +50,8 @@ export class Forwarder {
   readonly #parts: ForwarderParts;
   readonly #connections = new Map<string, Connection>();
   #leader = "";
-  readonly #count: SharedLimit;
-  readonly #bytes: SharedLimit;
+  readonly #count: UserLimit;
+  readonly #bytes: UserLimit;
   #closed = false;
   #sweeper: NodeJS.Timeout | null = null;
   /** One object for all refusals of an overload, so that its encoding is reused. */
@@ -62,8 +62,8 @@ export class Forwarder {
 
   constructor(parts: ForwarderParts) {
     this.#parts = parts;
-    this.#count = new SharedLimit(parts.limits.pendingWrites);
-    this.#bytes = new SharedLimit(parts.limits.pendingBytes);
+    this.#count = new UserLimit(parts.limits.pendingWrites);
+    this.#bytes = new UserLimit(parts.limits.pendingBytes);
   }
 
   /** The sink is called once, never inside this call. @param timeoutMs from now, above 0; instead of the call's own. */

@@ -116,7 +116,7 @@ const OVERLOAD: readonly Mutant[] = [
   {
     guards: ["D13", "P10"],
     effect: "a node accepts any number of requests",
-    function: "Admission.#check",
+    function: "Admission.#enter",
     change: { begin: "return null;" },
     killedBy: ["node/admission"],
   },

@@ -2,7 +2,7 @@
  * A limit that users share. One user may use all of it. Once it is reached, users that have at most an eighth of it are still
  * admitted, until the total is twice the limit.
  */
-export class SharedLimit {
+export class UserLimit {
   readonly #limit: number;
   readonly #byUser = new Map<string, number>();
   #total = 0;
