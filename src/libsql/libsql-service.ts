@@ -14,6 +14,7 @@ import { BalsaError, toFailure } from "../sql/errors.ts";
 import { includesRole } from "../sql/users.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
 import { OpenStreams } from "./open-streams.ts";
+import { type Keep, PendingResults } from "./pending-results.ts";
 import {
   ANSWER_LENGTH_MAX,
   encodeError,
@@ -55,6 +56,7 @@ export interface TextAnswer {
 
 export class LibsqlService {
   readonly #streams = new OpenStreams();
+  readonly #results = new PendingResults();
   /** By `Caller.delegation`. Each has its own session, and every node checks its credentials. */
   readonly #clients = new Map<
     string | null,
@@ -80,7 +82,10 @@ export class LibsqlService {
       const stream = this.#streams.take(readBaton(request), caller) ?? this.#open(client, caller);
       try {
         const run = path.endsWith("/cursor") ? this.#cursor : this.#pipeline;
-        return { status: 200, text: await run.call(this, stream, request, caller) };
+        const text = await this.#results.during((keep) =>
+          run.call(this, stream, request, caller, keep),
+        );
+        return { status: 200, text };
       } catch (error) {
         await stream.close();
         throw error;
@@ -97,34 +102,44 @@ export class LibsqlService {
   }
 
   /** Executes all requests, also after one has failed. @throws if the stream cannot go on */
-  async #pipeline(stream: SqlStream, body: JsonObject, caller: Caller): Promise<string> {
+  async #pipeline(
+    stream: SqlStream,
+    body: JsonObject,
+    caller: Caller,
+    keep: Keep,
+  ): Promise<string> {
     const results: string[] = [];
     let length = 0;
     for (const request of readRequests(body)) {
-      const result = await this.#respond(stream, request, ANSWER_LENGTH_MAX - length);
+      const result = await this.#respond(stream, request, ANSWER_LENGTH_MAX - length, keep);
       length += result.length;
       results.push(result);
     }
-    return `{${await this.#keep(stream, caller)},"results":[${results.join()}]}`;
+    return `{${await this.#batonFields(stream, caller)},"results":[${results.join()}]}`;
   }
 
   /** Executes a batch. The answer has a line of JSON for each row. */
-  async #cursor(stream: SqlStream, body: JsonObject, caller: Caller): Promise<string> {
+  async #cursor(stream: SqlStream, body: JsonObject, caller: Caller, keep: Keep): Promise<string> {
     const steps = readSteps(objectIn(body, "batch"), stream.storedText);
-    const entries = await stream.runCursor(steps);
-    return `{${await this.#keep(stream, caller)}}\n${entries}`;
+    const entries = await stream.runCursor(steps, keep);
+    return `{${await this.#batonFields(stream, caller)}}\n${entries}`;
   }
 
   /** The fields of an answer with which its client goes on. */
-  async #keep(stream: SqlStream, caller: Caller): Promise<string> {
+  async #batonFields(stream: SqlStream, caller: Caller): Promise<string> {
     await stream.settle();
     const baton = stream.isClosed ? null : this.#streams.keep(stream, caller);
     return `"baton":${JSON.stringify(baton)},"base_url":null`;
   }
 
-  async #respond(stream: SqlStream, request: JsonObject, lengthMax: number): Promise<string> {
+  async #respond(
+    stream: SqlStream,
+    request: JsonObject,
+    lengthMax: number,
+    keep: Keep,
+  ): Promise<string> {
     try {
-      const response = await stream.respond(readRequest(request, stream.storedText));
+      const response = await stream.respond(readRequest(request, stream.storedText), keep);
       if (response.length > lengthMax) throw tooLong();
       return `{"type":"ok","response":${response}}`;
     } catch (error) {

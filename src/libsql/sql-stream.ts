@@ -8,6 +8,7 @@ import { splitStatements } from "../sql/tokenizer.ts";
 import type { Args } from "../sql/value.ts";
 import { holds, type Outcome, type WholeTransaction, wholeTransaction } from "./conditions.ts";
 import { describeStatement } from "./describe.ts";
+import type { Keep } from "./pending-results.ts";
 import {
   ANSWER_LENGTH_MAX,
   encodeEntries,
@@ -71,23 +72,23 @@ export class SqlStream {
   readonly storedText = (id: number): string | undefined => this.#texts.get(id);
 
   /** Executes a request, and returns the response as JSON text. */
-  async respond(request: StreamRequest): Promise<string> {
+  async respond(request: StreamRequest, keep: Keep): Promise<string> {
     if (this.isClosed) throw new BalsaError("INVALID_ARGUMENT", "the stream is closed");
     const { type } = request;
-    const result = await this.#run(request);
+    const result = await this.#run(request, keep);
     return `{"type":"${type}"${result}}`;
   }
 
   /** Returns the fields of the response besides its type. */
-  async #run(request: StreamRequest): Promise<string> {
+  async #run(request: StreamRequest, keep: Keep): Promise<string> {
     switch (request.type) {
       case "execute": {
         const { statement } = request;
         const result = await this.#query(statement);
-        return `,"result":${encodeResult(result, statement.wantsRows)}`;
+        return `,"result":${keep(encodeResult(result, statement.wantsRows))}`;
       }
       case "batch":
-        return `,"result":${await this.#runBatch(request.steps)}`;
+        return `,"result":${await this.#runBatch(request.steps, keep)}`;
       case "sequence":
         // Each statement takes effect by itself, unless the text has BEGIN and COMMIT.
         for (const { text } of splitStatements(request.sql)) {
@@ -96,7 +97,7 @@ export class SqlStream {
         return "";
       case "describe": {
         const query = (sql: string, args: Args) => this.#query({ sql, args });
-        return `,"result":${JSON.stringify(await describeStatement(query, request.sql))}`;
+        return `,"result":${keep(JSON.stringify(await describeStatement(query, request.sql)))}`;
       }
       case "store_sql":
         this.#store(request.id, request.sql);
@@ -144,7 +145,7 @@ export class SqlStream {
     return this.#connection.queryRaw(sql, args);
   }
 
-  async #runBatch(steps: readonly Step[]): Promise<string> {
+  async #runBatch(steps: readonly Step[], keep: Keep): Promise<string> {
     const results: string[] = [];
     const errors: string[] = [];
     let length = 0;
@@ -152,14 +153,14 @@ export class SqlStream {
       const text = result === null ? "null" : encodeResult(result, wantsRows);
       length += text.length;
       if (length > ANSWER_LENGTH_MAX) throw tooLong();
-      results.push(text);
-      errors.push(error === null ? "null" : encodeError(error));
+      results.push(keep(text));
+      errors.push(error === null ? "null" : keep(encodeError(error)));
     }
     return `{"step_results":[${results.join()}],"step_errors":[${errors.join()}]}`;
   }
 
   /** Executes a batch, and returns its results as entries of a cursor: a line of JSON each. */
-  async runCursor(steps: readonly Step[]): Promise<string> {
+  async runCursor(steps: readonly Step[], keep: Keep): Promise<string> {
     const entries: string[] = [];
     let length = 0;
     let step = 0;
@@ -170,7 +171,7 @@ export class SqlStream {
           : `{"type":"step_error","step":${step},"error":${encodeError(error)}}\n`;
       length += text.length;
       if (length > ANSWER_LENGTH_MAX) throw tooLong();
-      entries.push(text);
+      entries.push(keep(text));
       step += 1;
     }
     return entries.join("");
