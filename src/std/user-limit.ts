@@ -4,7 +4,7 @@
  */
 export class UserLimit {
   readonly #limit: number;
-  readonly #byUser = new Map<string, number>();
+  readonly #byUser = new Map<string, { amount: number }>();
   #total = 0;
 
   constructor(limit: number) {
@@ -18,15 +18,16 @@ export class UserLimit {
   /** A negative amount releases. */
   add(user: string, amount: number): void {
     this.#total += amount;
-    const used = (this.#byUser.get(user) ?? 0) + amount;
-    this.#byUser.set(user, used);
+    const used = this.#byUser.get(user);
+    if (used === undefined) this.#byUser.set(user, { amount });
+    else used.amount += amount;
   }
 
   /** Whether the user is over its share, or would be with `more`. */
   isExceeded(user: string, more = 0): boolean {
     const total = this.#total + more;
     if (total <= this.#limit) return false;
-    const used = (this.#byUser.get(user) ?? 0) + more;
+    const used = (this.#byUser.get(user)?.amount ?? 0) + more;
     return used > this.#limit / 8 || total > 2 * this.#limit;
   }
 }

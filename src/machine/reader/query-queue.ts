@@ -6,6 +6,8 @@ import type { PooledQuery } from "./pooled-query.ts";
 export class QueryQueue {
   /** In the order in which the users take turns. */
   readonly #queues = new Map<string, UserQueue>();
+  /** Fast path: the queue of the only user so far. */
+  #only: UserQueue | null = null;
   readonly #readersOf: (user: string) => number;
 
   /** @param readersOf counts the readers that a user occupies */
@@ -37,6 +39,7 @@ export class QueryQueue {
 
   /** Returns the next query of the user that occupies the fewest readers, and leaves it in the queue. */
   first(): PooledQuery | null {
+    if (this.#only !== null) return this.#only.first();
     let best: PooledQuery | null = null;
     for (const queue of this.#queues.values()) {
       const query = queue.first();
@@ -48,11 +51,12 @@ export class QueryQueue {
 
   /** Removes the query that `first` returns, and ends the turn of its user. */
   shift(): void {
+    if (this.#only !== null) return this.#only.shift();
     const user = this.first()?.user;
     if (user === undefined) return;
     const queue = this.#queueOf(user);
     queue.shift();
-    if (this.#queues.size === 1 || queue.size === 0) return;
+    if (queue.size === 0) return;
     this.#queues.delete(user);
     this.#queues.set(user, queue);
   }
@@ -76,6 +80,7 @@ export class QueryQueue {
     if (queue === undefined) {
       queue = new UserQueue();
       this.#queues.set(user, queue);
+      this.#only = this.#queues.size === 1 ? queue : null;
     }
     return queue;
   }

@@ -7,7 +7,13 @@
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { Metadata } from "@grpc/grpc-js";
 import type { RunningQuery } from "../../ports/machine.ts";
-import type { ExecuteSink, NodeService, QueryCallSink, Served } from "../../ports/node-service.ts";
+import type {
+  ExecuteSink,
+  NodeService,
+  QueryCall,
+  QueryCallSink,
+  Served,
+} from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../sql/errors.ts";
 import { batchBytes } from "../../sql/write-action.ts";
 import { IdTable } from "../../std/id-table.ts";
@@ -316,8 +322,17 @@ export class ConnectStream implements QueryOwner {
     const query = new StreamQuery(id, asked - first, first, this);
     this.#granted += first;
     this.#queries.add(query);
-    const statement = detached(request.statement);
-    query.running = node.query({ ...request, statement, window: first, user: caller.user }, query);
+    // Without a spread: one that adds a field is slow in V8.
+    const call: QueryCall = {
+      statement: detached(request.statement),
+      consistency: request.consistency,
+      atLeast: request.atLeast,
+      maxStalenessMs: request.maxStalenessMs,
+      timeoutMs: request.timeoutMs,
+      window: first,
+      user: caller.user,
+    };
+    query.running = node.query(call, query);
     if (this.#congested) query.running.hold?.(true);
   }
 

@@ -102,5 +102,7 @@ export class RequestInbox {
 
 /** Copies a small part of a frame. A request that waits would otherwise keep the whole frame, and count only its own bytes. */
 export function detached(part: Uint8Array): Uint8Array {
-  return 2 * part.length < part.buffer.byteLength ? Buffer.from(part) : part;
+  // Up to 8 KiB a copy gains nothing, because it keeps a piece of Node's buffer pool.
+  const isWasteful = part.buffer.byteLength > Math.max(2 * part.length, 8 * 1024);
+  return isWasteful ? Buffer.from(part) : part;
 }
