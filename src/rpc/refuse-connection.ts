@@ -38,7 +38,7 @@ function refuseCalls(socket: Socket, reason: string): void {
   session.on("stream", (stream) => {
     stream.on("error", () => {});
     // Reset by the client: an answer would throw.
-    if (stream.destroyed) return;
+    if (stream.destroyed || stream.closed) return void stream.destroy();
     const headers = {
       ":status": 200,
       "content-type": "application/grpc",

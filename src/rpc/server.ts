@@ -190,7 +190,8 @@ function screenStreams(grpc: GrpcServer, strangers: Strangers): void {
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
     const socket = stream.session?.socket;
-    if (stream.destroyed || socket === undefined) return;
+    // A reset without an error code closes a stream, but does not destroy it.
+    if (stream.destroyed || stream.closed || socket === undefined) return void stream.destroy();
     if (!strangers.admitsCall(remoteOf(socket), stream)) {
       return stream.close(constants.NGHTTP2_REFUSED_STREAM);
     }

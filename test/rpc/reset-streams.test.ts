@@ -17,7 +17,8 @@ import { closeEverything, closeLater } from "./loopback.ts";
 
 afterEach(closeEverything);
 
-const CANCEL = 8;
+/** Node treats NO_ERROR (0) and CANCEL (8) differently from the other codes. */
+const ERROR_CODES = 14;
 const PING = frame(TYPES.ping, 0, 0, Buffer.from("the last"));
 
 /** Resolves when the node has answered a ping that follows the calls. */
@@ -34,7 +35,7 @@ async function reset(port: number, type: string): Promise<void> {
   const calls = Array.from({ length: 100 }, (_, at) => {
     const id = 2 * at + 1;
     const begin = frame(TYPES.headers, END_HEADERS, id, block);
-    return Buffer.concat([begin, frame(TYPES.reset, 0, id, uint32(CANCEL))]);
+    return Buffer.concat([begin, frame(TYPES.reset, 0, id, uint32(at % ERROR_CODES))]);
   });
   socket.write(Buffer.concat([PREFACE, settings(), ...calls, PING]));
   let seen = Buffer.alloc(0);
