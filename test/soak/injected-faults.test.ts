@@ -86,6 +86,7 @@ describe("injected faults", () => {
     const bank = new Bank(cluster, 1);
     await bank.start();
     await bank.progress(100);
-    await expect(bank.finish()).rejects.toThrow(/has read/);
+    // The fault drops the comparison of both rows and rowids, and the check reports whichever differs first.
+    await expect(bank.finish()).rejects.toThrow(/has read|got the rowid/);
   });
 });
