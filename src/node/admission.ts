@@ -1,4 +1,4 @@
-/** Counts the requests under way, and refuses those of users that exceed their share of the limits. */
+/** Counts pending requests, and refuses new ones from a user that exceeds its share of a limit. */
 
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
