@@ -63,7 +63,7 @@ export class MessageWriter {
     return bytes;
   }
 
-  /** The message where it lies. The writer must not be used again. */
+  /** The message where it lies, without a copy. It is valid until the next `start`. */
   detach(): Buffer {
     return this.#buffer.subarray(this.#begin, this.#position);
   }

@@ -50,7 +50,10 @@ const COPY_BYTES_MAX = 16 * 1024;
 /** Collects frames in few buffers, for one write. */
 export class FrameBatch {
   #full: Uint8Array[] = [];
-  #current: Uint8Array | null = null;
+  /** Serves many small batches, because each new buffer costs an allocation outside the heap. */
+  #current: Uint8Array = new Uint8Array(0);
+  /** The bytes of `#current` before this offset were handed out. */
+  #sealed = 0;
   #used = 0;
   #bytes = 0;
 
@@ -90,21 +93,18 @@ export class FrameBatch {
 
   /** Returns a buffer with room for `bytes` after `#used`. */
   #reserve(bytes: number): Uint8Array {
-    const current = this.#current;
-    if (current !== null && this.#used + bytes <= current.length) return current;
+    if (this.#used + bytes <= this.#current.length) return this.#current;
     this.#seal();
-    // Most often there is one small frame.
-    const room = this.#full.length === 0 ? 4096 : BATCH_BYTES;
-    this.#current = Buffer.allocUnsafeSlow(Math.max(bytes, room));
+    this.#current = Buffer.allocUnsafeSlow(BATCH_BYTES);
+    this.#sealed = 0;
+    this.#used = 0;
     return this.#current;
   }
 
   #seal(): void {
-    if (this.#current !== null && this.#used > 0) {
-      this.#full.push(this.#current.subarray(0, this.#used));
-    }
-    this.#current = null;
-    this.#used = 0;
+    if (this.#used > this.#sealed)
+      this.#full.push(this.#current.subarray(this.#sealed, this.#used));
+    this.#sealed = this.#used;
   }
 }
 

@@ -19,7 +19,6 @@ import type { AutoVacuum, ClusterSettings, Setting } from "../../sql/settings.ts
 import type { WriteAction } from "../../sql/write-action.ts";
 import { unreachable } from "../../std/invariant.ts";
 import { WriteContextCodec } from "../../wire/generated/codecs.ts";
-import type { WriteContext } from "../../wire/generated/messages.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
 
@@ -227,12 +226,12 @@ const jobWriter = new MessageWriter();
 
 /**
  * Parts of an `execute` frame. The head is the number of the action and the length-prefixed balsa.v1.WriteContext.
- * The body is the action's batch, which is not copied, or its setting.
+ * It is valid until the next call. The body is the action's batch, which is not copied, or its setting.
  */
 export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
   const { action } = job;
   WriteContextCodec.write(job, jobWriter.start().uint32(ACTIONS.indexOf(action.kind)).fork());
-  const head = jobWriter.ldelim().finish();
+  const head = jobWriter.ldelim().detach();
   if ("batch" in action) return [head, action.batch];
   return [head, action.kind === "setting" ? encodeJson(action.setting) : EMPTY];
 }
@@ -240,10 +239,11 @@ export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Ui
 export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
   const reader = new MessageReader(payload);
   const kind = ACTIONS[reader.uint32()] ?? "batch";
-  // From a copy, because a transaction keeps its context while the pipe reuses its buffer.
-  const context = WriteContextCodec.decode(Buffer.from(reader.bytes()));
+  const context = WriteContextCodec.read(reader, reader.uint32());
   // Extended in place: a spread or Object.assign is slow in V8.
-  const job: WriteContext & { id?: number; action?: WriteAction } = context;
+  const job: { seed: Uint8Array; id?: number; action?: WriteAction } = context;
+  // A transaction keeps its seed while the pipe reuses its buffer.
+  if (kind !== "batch") job.seed = Buffer.from(job.seed);
   job.id = id;
   job.action = decodeAction(kind, payload.subarray(reader.pos));
   return job as ExecuteJob;

@@ -5,6 +5,7 @@
  * Any fault ends the process, after its reason was sent.
  */
 
+import { performance } from "node:perf_hooks";
 import type { ExecuteJob, ExecuteOutcome, FileCheck, Verdict } from "../../ports/machine.ts";
 import type { ClusterSettings } from "../../sql/settings.ts";
 import { invariant } from "../../std/invariant.ts";
@@ -154,10 +155,11 @@ class WriterLoop {
   run({ type, id, payload }: Call): void {
     const channel = this.#channel;
     const engine = this.#engine;
-    channel.flushIfDue();
+    const nowMs = performance.now();
+    channel.flushIfDue(nowMs);
     switch (type) {
       case TO_WRITER.execute: {
-        const outcome = this.#execute(decodeJob(id, payload));
+        const outcome = this.#execute(decodeJob(id, payload), nowMs);
         return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
       }
       case TO_WRITER.apply: {
@@ -193,11 +195,10 @@ class WriterLoop {
     }
   }
 
-  #execute(job: ExecuteJob): ExecuteOutcome {
+  #execute(job: ExecuteJob, startMs: number): ExecuteOutcome {
     if (job.action.kind === "batch" && this.#uncommittedMs > UNCOMMITTED_MS_MAX) {
       return { kind: "needsCommit" };
     }
-    const startMs = performance.now();
     const outcome = this.#engine.execute(job);
     this.#uncommittedMs += performance.now() - startMs;
     return outcome;
