@@ -62,6 +62,13 @@ test("a write is refused if its token was removed while it waited", () => {
   }
 });
 
+test("a write is refused if its token expired while it waited", () => {
+  const leader = leaderWithUsers();
+  const withToken = { user: "ana", token: "a".repeat(64) };
+  leader.set(`token.${withToken.token}`, "ana 1");
+  expect(failureOf(leader.batch(INSERT, withToken))).toMatchObject({ code: "UNAUTHENTICATED" });
+});
+
 test("a setting is refused unless its user is an administrator when it is executed", () => {
   const leader = leaderWithUsers();
   leader.commit();

@@ -17,7 +17,7 @@ import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
 import type { AutoVacuum, Setting } from "../../sql/settings.ts";
-import { includesRole, permissionDenied, roleOf } from "../../sql/users.ts";
+import { includesRole, permissionDenied, roleOf, userOfToken } from "../../sql/users.ts";
 import { type StepAction, withoutForeignKeys } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -160,13 +160,16 @@ export class StateMachine {
   }
 
   /** The user may have lost its role or token while the request waited. Neither changes during an open transaction. */
-  #denial({ user, token, action }: ExecuteJob): Failure | null {
+  #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
     if (user === "" || this.#on.transactions.isOpen) return null;
     const needed = action.kind === "setting" ? "admin" : "write";
     const { users } = this.#on.settings.current;
     const role = roleOf(users, user);
-    if (role !== null && token !== undefined && !Object.hasOwn(users.tokens, token)) {
-      return failure("UNAUTHENTICATED", "the token was removed while the request waited");
+    if (role !== null && token !== undefined && userOfToken(users, token, timeMs) !== user) {
+      return failure(
+        "UNAUTHENTICATED",
+        "the token was removed or expired while the request waited",
+      );
     }
     return role !== null && includesRole(role, needed) ? null : permissionDenied(user, needed);
   }
