@@ -134,8 +134,12 @@ test("a connection without credentials can have only a few open calls", async ()
   expect(calls.map(({ rstCode }) => rstCode).indexOf(constants.NGHTTP2_REFUSED_STREAM)).toBe(32);
 });
 
-test("a connection without credentials that pipelines many HTTP requests is closed at once", async () => {
-  const socket = connectTls({ ...address, ca: credentials("node-1").ca }).on("error", () => {});
+test.each([
+  ["without credentials", () => ({ ca: credentials("node-1").ca })],
+  ["of a user", () => credentials("client-ana")],
+])("a connection %s that pipelines many HTTP requests is closed at once", async (_, tls) => {
+  const socket = connectTls({ ...address, ...tls() }).on("error", () => {});
+  await new Promise((resolve) => socket.once("secureConnect", resolve));
   let answers = "";
   socket.on("data", (data) => {
     answers += data;

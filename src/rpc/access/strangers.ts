@@ -27,7 +27,7 @@ interface Stranger {
   readonly sinceMs: number;
   /** What it had sent before it lost its credentials. */
   readonly bytesBefore: number;
-  /** Open gRPC calls or HTTP requests. */
+  /** Open gRPC calls. */
   calls: number;
   refused: number;
 }

@@ -11,7 +11,6 @@ import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Access } from "../access/access.ts";
-import { remoteOf } from "../access/strangers.ts";
 import { isAllowedHost } from "./allowed-hosts.ts";
 import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
@@ -21,6 +20,8 @@ import type { HttpHandler } from "./http-handler.ts";
 const CONNECTIONS_MAX = 64;
 /** From the first bytes of a request to the last of its answer. */
 const CONNECTION_MS_MAX = 10_000;
+/** Unanswered requests of one connection. Clients rarely pipeline, and Node would accept any number. */
+const PIPELINED_MAX = 32;
 const HEAD_BYTES_MAX = 8 * 1024;
 /** How long a connection of another protocol may be idle. Clients such as `fetch` use it again until then. */
 const KEEP_ALIVE_MS = 60_000;
@@ -47,7 +48,7 @@ const UNKNOWN_HOST: Answer = {
 export interface HttpServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "metrics">;
-  readonly access: Pick<Access, "http" | "strangers">;
+  readonly access: Pick<Access, "http">;
   readonly logger: Logger;
   /** Null: no other protocol. */
   readonly handler: HttpHandler | null;
@@ -59,12 +60,13 @@ export class HttpService {
   readonly #server: Server;
   readonly #health: HealthChecks;
   readonly #monitor: Pick<Monitor, "metrics">;
-  readonly #access: Pick<Access, "http" | "strangers">;
+  readonly #access: Pick<Access, "http">;
   readonly #handler: HttpHandler | null;
   readonly #allowedHosts: readonly string[];
   readonly #handled: HandledRequests | null;
   /** Those that have not sent a request for another protocol, in the order of their arrival. */
   readonly #connections = new Map<Socket, { readonly timer: NodeJS.Timeout; admit(): boolean }>();
+  readonly #openRequests = new WeakMap<Socket, number>();
 
   constructor({ node, monitor, access, logger, handler, allowedHosts }: HttpServiceParts) {
     this.#allowedHosts = allowedHosts;
@@ -119,7 +121,8 @@ export class HttpService {
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { socket, headers } = request;
-    if (!this.#access.strangers.admitsCall(remoteOf(socket), response)) socket.destroy();
+    if (this.#countRequests(socket, 1) > PIPELINED_MAX) socket.destroy();
+    response.once("close", () => this.#countRequests(socket, -1));
     if (socket.destroyed) return;
     if (!(socket instanceof TLSSocket || isAllowedHost(headers.host, this.#allowedHosts))) {
       return respond(response, UNKNOWN_HOST);
@@ -134,6 +137,12 @@ export class HttpService {
     if (status === 401) response.setHeader("WWW-Authenticate", "Bearer");
     if (!isRead) response.setHeader("Allow", "GET, HEAD");
     respond(response, { status, body });
+  }
+
+  #countRequests(socket: Socket, more: number): number {
+    const count = (this.#openRequests.get(socket) ?? 0) + more;
+    this.#openRequests.set(socket, count);
+    return count;
   }
 
   /** Counts it as a client at its first request. False: it was cut off, because there are too many. */
