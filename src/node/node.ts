@@ -28,6 +28,7 @@ import { Formation } from "./membership/formation.ts";
 import { MachineVersions } from "./membership/machine-versions.ts";
 import { Membership } from "./membership/membership.ts";
 import { PeerDirectory } from "./membership/peer-directory.ts";
+import { Revocations } from "./membership/revocations.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
 import { NodeMetrics } from "./node-metrics.ts";
 import { describeNode, idleStatus, ReplicaLag } from "./node-status.ts";
@@ -74,6 +75,7 @@ export class Node implements NodeService {
   readonly #peers: PeerDirectory;
   readonly #formation: Formation;
   readonly #membership: Membership;
+  readonly #revocations: Revocations;
   readonly #versions: MachineVersions;
   readonly #admin: AdminRequests;
   // Storage.
@@ -153,6 +155,12 @@ export class Node implements NodeService {
     });
     this.#formation = this.#createFormation();
     this.#membership = this.#createMembership();
+    this.#revocations = new Revocations({
+      transport: parts.transport,
+      peers: this.#peers,
+      status: () => this.#raft.status(),
+      identity: () => this.#identity,
+    });
     this.#versions = this.#createMachineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -218,6 +226,7 @@ export class Node implements NodeService {
       log,
       transport,
       identity: () => this.#identity,
+      configuration: () => this.#raft.status().configuration,
       store: (identity, done) => this.#storeIdentity(identity, done),
       formed: () => this.#startRaft(),
       setUnavailable: (reason) => this.#setUnavailable(reason),
@@ -392,6 +401,7 @@ export class Node implements NodeService {
     const handlers = transportHandlers({
       peers: this.#peers,
       formation: this.#formation,
+      revocations: this.#revocations,
       failover: this.#failover,
       raft: this.#raft,
       identity: () => this.#identity,
@@ -461,6 +471,7 @@ export class Node implements NodeService {
     this.#repeat(CONFIRM_MS, () => this.#gate.confirm());
     if (!this.#repair.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#membership.changed(this.#raft.status());
+    this.#revocations.sweep();
     this.#versions.started();
     // A single node needs no election timeout.
     if (this.#identity.members.length === 1) this.#raft.step({ kind: "campaign" });
@@ -480,6 +491,7 @@ export class Node implements NodeService {
     this.#proposals.expire(this.#parts.environment.monotonicMs());
     this.#storage.sweep();
     this.#membership.sweep();
+    this.#revocations.sweep();
     this.#versions.sweep();
     this.#repair.sweep();
     this.#contentCheck.sweep();

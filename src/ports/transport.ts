@@ -1,6 +1,6 @@
 /** Messages between the nodes of a cluster. src/rpc/peer implements it. */
 
-import type { NodeId } from "../raft/entry.ts";
+import type { LogIndex, NodeId } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
 import type { Finding, Form, FormResult, Hello, Taken } from "../wire/generated/messages.ts";
 
@@ -39,6 +39,13 @@ export interface TransportEvents {
   outranks(peer: PeerHello, incarnation: string): boolean;
   /** A peer refuses this process: another running process with the same id is connected to it. */
   taken(holder: Taken): void;
+  /**
+   * A peer with a revoked certificate is being refused.
+   * @returns the entry since which it is not a member, to be sent to it; 0: it belongs to another cluster
+   */
+  revoked(peer: PeerHello): LogIndex;
+  /** A peer refuses this node, which is not a member since this entry. */
+  removed(index: LogIndex): void;
 }
 
 /** Sends messages with best effort: they may be lost, repeated or reordered. Queues are bounded, and drop the rest. */
@@ -46,6 +53,8 @@ export interface Transport {
   start(events: TransportEvents, hello: () => PeerHello): void;
   /** Keeps a connection to each of these peers. Their addresses, HOST:PORT, are tried in turn. */
   setPeers(peers: ReadonlyMap<NodeId, readonly string[]>): void;
+  /** Closes and refuses connections whose certificate names one of these nodes. Replaces the previous list. */
+  revoke(ids: readonly NodeId[]): void;
   send(to: NodeId, messages: readonly Message[], clockMs: number, lowSpace?: boolean): void;
   sendForm(to: NodeId, request: FormRequest): void;
   sendFormResult(to: NodeId, answer: FormResult): void;

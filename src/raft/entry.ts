@@ -53,6 +53,8 @@ export interface Configuration {
   readonly autoLeave: boolean;
   /** Ascending by id; founding members have none until a change adds one. */
   readonly records: readonly MemberRecord[];
+  /** Former members, ascending. Raft only keeps the list; the node refuses their certificates. */
+  readonly removed: readonly NodeId[];
   /** The entry of the last change; 0 for the founding configuration. */
   readonly index: LogIndex;
 }
@@ -65,6 +67,7 @@ export function votersOnly(voters: readonly NodeId[]): Configuration {
     learnersNext: [],
     autoLeave: false,
     records: [],
+    removed: [],
     index: 0,
   };
 }

@@ -6,6 +6,7 @@
  */
 
 import type { Configuration, MemberRecord, NodeId } from "./entry.ts";
+import { memberIds } from "./quorum.ts";
 
 /** `update` replaces only a member's record. */
 export type ChangeKind = "addVoter" | "addLearner" | "remove" | "update";
@@ -68,7 +69,8 @@ function enterJoint(configuration: Configuration, change: ConfigurationChange): 
 
 function leaveJoint(configuration: Configuration): ChangeResult {
   if (!isJoint(configuration)) return invalid("the configuration is not joint");
-  const draft = new Draft({ ...configuration, outgoing: [], learnersNext: [] });
+  const removed = [...configuration.removed, ...configuration.outgoing];
+  const draft = new Draft({ ...configuration, outgoing: [], learnersNext: [], removed });
   for (const id of configuration.learnersNext) draft.learners.add(id);
   return draft.finish(false);
 }
@@ -94,6 +96,8 @@ class Draft {
   readonly #learnersNext: Set<NodeId>;
   readonly #outgoing: readonly NodeId[];
   readonly #records: Map<NodeId, MemberRecord>;
+  /** All past and present members before the change. */
+  readonly #known: ReadonlySet<NodeId>;
   readonly #index: number;
 
   constructor(base: Configuration) {
@@ -102,6 +106,7 @@ class Draft {
     this.#learnersNext = new Set(base.learnersNext);
     this.#outgoing = base.outgoing;
     this.#records = new Map(base.records.map((record) => [record.id, record]));
+    this.#known = new Set([...base.removed, ...memberIds(base)]);
     this.#index = base.index;
   }
 
@@ -141,23 +146,18 @@ class Draft {
       learners: ascending(this.learners),
       learnersNext: ascending(this.#learnersNext),
       autoLeave,
-      records: this.#recordsOfMembers(),
+      records: ascending(this.#records.keys())
+        .filter((id) => this.#isMember(id))
+        .flatMap((id) => this.#records.get(id) ?? []),
+      removed: ascending(this.#known).filter((id) => !this.#isMember(id)),
       index: this.#index,
     };
     return { kind: "changed", configuration };
   }
 
-  /** Drops the records of removed members. */
-  #recordsOfMembers(): MemberRecord[] {
-    const { voters, learners } = this;
-    const isMember = (id: NodeId) =>
-      voters.has(id) ||
-      learners.has(id) ||
-      this.#learnersNext.has(id) ||
-      this.#outgoing.includes(id);
-    return ascending(this.#records.keys())
-      .filter(isMember)
-      .flatMap((id) => this.#records.get(id) ?? []);
+  #isMember(id: NodeId): boolean {
+    const isLearner = this.learners.has(id) || this.#learnersNext.has(id);
+    return isLearner || this.voters.has(id) || this.#outgoing.includes(id);
   }
 }
 

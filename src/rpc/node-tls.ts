@@ -6,6 +6,7 @@ import { createServer, type SecureContext, type Server, type TLSSocket } from "n
 import type { Logger } from "../ports/environment.ts";
 import { messageOf } from "../std/error-message.ts";
 import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
+import { roleOf } from "../tls/identity.ts";
 import { remoteOf } from "./access/strangers.ts";
 import { ConnectionLog } from "./connection-log.ts";
 
@@ -105,6 +106,14 @@ export class NodeTls {
     this.#certified.set(secure, certificate);
     secure.once("close", () => this.#certified.delete(secure));
     return true;
+  }
+
+  /** Closes all connections, in both directions, whose other end has the certificate of this node id. */
+  closeNode(id: number): void {
+    for (const [secure, { subjectAltName }] of this.#certified) {
+      const role = roleOf(subjectAltName);
+      if (role.kind === "node" && role.id === id) secure.destroy();
+    }
   }
 
   /** One whose certificate comes from an intermediate CA is closed too, and checked when it connects again. */

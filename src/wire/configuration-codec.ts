@@ -34,6 +34,7 @@ function checkConfiguration(value: unknown): Configuration {
     learnersNext: ids(fields, "learnersNext"),
     autoLeave: fields["autoLeave"] === true,
     records: list(fields, "records").map(checkRecord),
+    removed: ids(fields, "removed"),
     index: whole(fields, "index"),
   };
 }

@@ -67,6 +67,7 @@ function aNode() {
       events = given;
     },
     setPeers: () => {},
+    revoke: () => {},
     send: () => {},
     sendForm: () => {},
     sendFormResult: () => {},

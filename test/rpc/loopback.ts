@@ -64,6 +64,10 @@ export class EventRecorder implements TransportEvents {
   outranks(_peer: PeerHello, incarnation: string): boolean {
     return this.weak.has(incarnation);
   }
+  revoked(): number {
+    return 0;
+  }
+  removed(): void {}
   taken(holder: Taken): void {
     this.seen.push({ kind: "taken", holder });
   }

@@ -298,6 +298,9 @@ export class SimTransport implements Transport {
     });
   }
 
+  /** The simulated network has no certificates. */
+  revoke(): void {}
+
   sendFinding(to: NodeId, finding: Finding): void {
     this.#network.carry(this, to, (end) => {
       end.receive((events) => events.finding(this.id, finding, this.incarnation));

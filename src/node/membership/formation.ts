@@ -9,7 +9,8 @@
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Identity, Log, Phase } from "../../ports/log.ts";
 import type { FormRequest, PeerHello, Transport } from "../../ports/transport.ts";
-import type { NodeId } from "../../raft/entry.ts";
+import type { Configuration, NodeId } from "../../raft/entry.ts";
+import { memberIds } from "../../raft/quorum.ts";
 import type { Admission, FormResult, Taken } from "../../wire/generated/messages.ts";
 
 export interface FormationParts {
@@ -20,6 +21,7 @@ export interface FormationParts {
   identity(): Identity;
   store(identity: Identity, done: () => void): void;
   readonly transport: Pick<Transport, "sendForm" | "sendFormResult">;
+  configuration(): Configuration;
   /** This node is formed, and Raft can start. Called once. */
   formed(): void;
   /** `reason`: why this node cannot take part; empty: it can. */
@@ -110,6 +112,11 @@ export class Formation {
     const { clusterId, phase, members } = this.#parts.identity();
     if (phase !== "formed") return;
     this.#parts.transport.sendForm(peer, { clusterId, phase, members });
+  }
+
+  /** Requests the identity and the configuration of every known peer. */
+  askAll(): void {
+    for (const peer of this.#peers.keys()) this.ask(peer);
   }
 
   formResult(from: NodeId, answer: FormResult): void {
@@ -284,7 +291,15 @@ export class Formation {
 
   #answer(to: NodeId): void {
     const { clusterId, phase, votesFrom } = this.#parts.identity();
-    this.#parts.transport.sendFormResult(to, { clusterId, phase, removedAt: 0, votesFrom });
+    const configuration = this.#parts.configuration();
+    const current = { index: configuration.index, ids: memberIds(configuration) };
+    this.#parts.transport.sendFormResult(to, {
+      clusterId,
+      phase,
+      removedAt: 0,
+      votesFrom,
+      current,
+    });
   }
 
   #newClusterId(): string {

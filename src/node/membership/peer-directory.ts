@@ -223,6 +223,10 @@ export class PeerDirectory {
     this.#dial();
   }
 
+  isInvited(id: NodeId): boolean {
+    return this.#invited.has(id);
+  }
+
   uninvite(id: NodeId): void {
     if (this.#invited.delete(id)) this.#dial();
   }

@@ -12,12 +12,14 @@ import type { Failover } from "../consensus/failover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Formation } from "./formation.ts";
 import type { PeerDirectory } from "./peer-directory.ts";
+import type { Revocations } from "./revocations.ts";
 
 export interface TransportHandlersParts {
   readonly peers: PeerDirectory;
   readonly formation: Formation;
+  readonly revocations: Revocations;
   readonly failover: Failover;
-  readonly raft: Pick<RaftLoop, "status" | "step">;
+  readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
@@ -49,8 +51,10 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     formResult: (from, answer) => {
       peers.formResult(from, answer);
       formation.formResult(from, answer);
-      const { clusterId } = parts.identity();
-      if (answer.removedAt > 0 && answer.clusterId === clusterId) parts.removed(answer.removedAt);
+      // Before Raft starts, this node does not know which certificates are revoked.
+      if (!raft.isStarted || answer.clusterId !== parts.identity().clusterId) return;
+      if (answer.removedAt > 0) parts.removed(answer.removedAt);
+      if (answer.current !== undefined) parts.revocations.peerReported(answer.current);
     },
     finding: (from, finding, incarnation) => {
       if (peers.admits(from, incarnation, parts.identity())) parts.finding(from, finding);
@@ -62,6 +66,14 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     },
     outranks: (peer, incarnation) => peers.outranks(peer, incarnation),
     taken: (holder) => formation.taken(holder),
+    revoked: ({ clusterId }) => {
+      if (clusterId !== parts.identity().clusterId) return 0;
+      formation.askAll();
+      return raft.status().configuration.index;
+    },
+    removed: (index) => {
+      if (raft.isStarted) parts.removed(index);
+    },
     unreachable: (peer, how) => {
       if (how === "refused") failover.refused(peer);
     },

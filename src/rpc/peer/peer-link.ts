@@ -2,7 +2,7 @@
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
-import type { NodeId } from "../../raft/entry.ts";
+import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import { Histogram } from "../../std/metrics.ts";
 import type { Hello, Taken } from "../../wire/generated/messages.ts";
@@ -50,6 +50,8 @@ export interface PeerLinkEvents {
   established(hello: Hello, route: string): void;
   /** The peer knows another process by this node's id. */
   taken(holder: Taken): void;
+  /** The peer refuses this node, which is not a member since this entry. */
+  removed(index: LogIndex): void;
   /** An established connection ended. */
   lost(how: "crashed" | "goodbye"): void;
   failed(how: "refused" | "other"): void;
@@ -294,7 +296,9 @@ export class PeerLink {
       if (frame.kind === "hello") this.#greet(frame.hello);
       else if (frame.kind === "taken") this.#refused(frame.taken);
       else if (frame.kind === "refused") {
-        this.#reject(`the node refuses the connection: ${frame.refused.reason}`);
+        const { reason, removedAt = 0 } = frame.refused;
+        this.#reject(`the node refuses the connection: ${reason}`);
+        if (removedAt > 0) this.#parts.events.removed(removedAt);
       } else this.#fail("other", `${frame.kind} where a hello was due`);
       return;
     }

@@ -91,6 +91,7 @@ export class PeerTransport implements Transport {
   readonly #refused = new Map<NodeId, string>();
   #events: TransportEvents | null = null;
   #hello: (() => PeerHello) | null = null;
+  #revoked: readonly NodeId[] = [];
   #strays = 0;
   #stopping = false;
 
@@ -137,6 +138,11 @@ export class PeerTransport implements Transport {
     } catch (error) {
       this.#options.logger.warn({ peer, error: (error as Error).message }, "no address of a peer");
     }
+  }
+
+  revoke(ids: readonly NodeId[]): void {
+    for (const id of ids) if (!this.#revoked.includes(id)) this.#options.tls?.closeNode(id);
+    this.#revoked = ids;
   }
 
   send(to: NodeId, messages: readonly Message[], clockMs: number, lowSpace = false): void {
@@ -245,6 +251,7 @@ export class PeerTransport implements Transport {
           this.#events?.hello(toPeerHello(hello), route);
         },
         taken: (holder) => this.#events?.taken(holder),
+        removed: (index) => this.#events?.removed(index),
         lost: (how) => {
           this.#events?.disconnected(peer, how);
           this.#admitNext(peer);
@@ -328,10 +335,27 @@ export class PeerTransport implements Transport {
       this.#refuse(incoming, encodePeerFrame("refused", { reason }));
       return;
     }
+    if (this.#refuseRevoked(incoming, hello)) return;
     if (incoming.timer !== null) clearTimeout(incoming.timer);
     incoming.timer = null;
     incoming.hello = hello;
     if (this.#mayClaim(hello, incoming)) this.#hear(incoming, hello);
+  }
+
+  /** @returns false if the certificate is not that of a removed node */
+  #refuseRevoked(incoming: Incoming, hello: Hello): boolean {
+    const { identity, connection } = incoming;
+    const { id, run = "" } = hello;
+    if (identity.kind !== "node" || identity.id !== id || !this.#revoked.includes(id)) return false;
+    const reason = `the certificate is that of node ${id}, which was removed from the cluster`;
+    if (this.#refused.get(id) !== run) {
+      this.#refused.set(id, run);
+      const facts = { remote: connection.remote };
+      this.#options.logger.warn(facts, `refused a peer's connection: ${reason}`);
+    }
+    const removedAt = this.#events?.revoked(toPeerHello(hello)) ?? 0;
+    this.#refuse(incoming, encodePeerFrame("refused", { reason, removedAt }));
+    return true;
   }
 
   #refuse(incoming: Incoming, answer: Buffer): void {

@@ -3994,6 +3994,8 @@ function Refused$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.reason)
     w.uint32(10).string(m.reason)
+  if(m.removedAt!==undefined)
+    w.uint32(16).uint64(m.removedAt)
   return w
 }
 function Refused$decode(r,l,e,n){
@@ -4010,12 +4012,16 @@ function Refused$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={reason:""}
+  m={reason:"",removedAt:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 10:{
         m.reason=r.string()
+        break
+      }
+      case 16:{
+        m.removedAt=r.uint64()
         break
       }
       default:
@@ -4257,6 +4263,8 @@ function FormResult$encode(m,w,q){
     w.uint32(24).uint64(m.removedAt)
   if(m.votesFrom)
     w.uint32(32).uint64(m.votesFrom)
+  if(m.current!==undefined)
+    CurrentMembers$encode(m.current,w.uint32(42).fork(),q+1).ldelim()
   return w
 }
 function FormResult$decode(r,l,e,n){
@@ -4273,7 +4281,7 @@ function FormResult$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={clusterId:"",phase:undefined,removedAt:0,votesFrom:0}
+  m={clusterId:"",phase:undefined,removedAt:0,votesFrom:0,current:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4293,6 +4301,10 @@ function FormResult$decode(r,l,e,n){
         m.votesFrom=r.uint64()
         break
       }
+      case 42:{
+        m.current=CurrentMembers$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -4305,6 +4317,73 @@ function FormResult$decode(r,l,e,n){
   }
   if(m.phase===undefined)
     throw missing("FormResult.phase")
+  return m
+}
+
+export const CurrentMembersCodec: Codec<messages.CurrentMembers> = new Codec(CurrentMembers$encode, CurrentMembers$decode);
+function CurrentMembers$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.ids!=null&&m.ids.length){
+    w.uint32(18).fork()
+    for(var i=0;i<m.ids.length;++i)
+      w.uint64(m.ids[i])
+    w.ldelim()
+  }
+  return w
+}
+function CurrentMembers$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,ids:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 18:case 16:{
+        if(!(m.ids&&m.ids.length))
+          m.ids=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.ids.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.ids.push(r.uint64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 

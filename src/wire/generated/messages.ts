@@ -593,6 +593,8 @@ export interface Taken {
 /** Instead of a hello: the connection is not accepted, for instance without TLS. */
 export interface Refused {
   readonly reason: string;
+  /** as in FormResult */
+  readonly removedAt?: number | undefined;
 }
 
 /** The sender stops in order; it has not crashed. */
@@ -627,6 +629,14 @@ export interface FormResult {
   readonly removedAt: number;
   /** as in the hello */
   readonly votesFrom: number;
+  /** in the answer of a formed node to a Form */
+  readonly current?: CurrentMembers | undefined;
+}
+
+/** The sender's configuration. It shows a lagging node that a removed id is a member again. */
+export interface CurrentMembers {
+  readonly index: number;
+  readonly ids: readonly number[];
 }
 
 /** The effects that the sender computed for a log entry, and whether it requests the receiver's (docs/decisions/divergence.md). */

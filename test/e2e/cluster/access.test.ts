@@ -374,3 +374,60 @@ describe("three nodes with certificates", () => {
     expect(await askUnaryWrite(own, late)).not.toBe(SERVED);
   });
 });
+
+describe("the certificate of a removed node", () => {
+  const REVOKED = /was removed from the cluster/;
+  const WAIT = { timeout: 30_000, interval: 50 };
+  let cluster: TestCluster;
+
+  beforeAll(async () => {
+    cluster = await TestCluster.start({ nodes: 4, tls: true, directConnections: true });
+    await cluster.connect().exec("CREATE TABLE t (v)");
+  });
+  afterAll(() => cluster.stop());
+
+  /** How node 1 answers a peer connection with the certificate of node 4. */
+  const askAsNode4 = () => {
+    const tls = certificateOf(join(cluster.dir, "certs"), "node-4");
+    return askPeer(cluster.node(1).endpoint, { tls }, 4);
+  };
+  const change = (kind: "add" | "remove") => {
+    const address = cluster.node(4).endpoint;
+    return cluster.admin.changeMembers({ steps: [{ kind, id: 4, address }] });
+  };
+  const count = (id: number) => cluster.connectTo(id).prepare("SELECT count(*) AS n FROM t").get();
+
+  test("the members close its peer connections and refuse new ones, also after a restart", async () => {
+    await change("remove");
+    for (const id of [1, 2, 3]) {
+      const refusal = /refused a peer's connection: .* node 4, which was removed/;
+      await vi.waitFor(() => expect(cluster.node(id).lastWords(100)).toMatch(refusal), WAIT);
+    }
+    await cluster.node(4).stop();
+    await cluster.node(1).kill();
+    cluster.node(1).start();
+    await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
+  });
+
+  test("a node that missed that the id was added again follows it as the leader", async () => {
+    await cluster.node(1).stop();
+    cluster.node(4).start();
+    await change("add");
+    await cluster.voter(4);
+    await cluster.admin.transferLeadership(4);
+    await cluster.connect().exec("INSERT INTO t VALUES (1)");
+    cluster.node(1).start();
+    await vi.waitFor(async () => expect(await count(1)).toEqual({ n: 1 }), WAIT);
+  });
+
+  test("a node that was removed while it was down learns of it and serves no client", async () => {
+    await cluster.node(4).stop();
+    await cluster.leader();
+    await change("remove");
+    await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
+    cluster.node(4).start();
+    const tls = certificateOf(join(cluster.dir, "certs"), "client-admin");
+    const ask = () => askLibsql("SELECT 1")(cluster.node(4).endpoint, { tls });
+    await vi.waitFor(async () => expect(await ask()).toMatch(/was removed/), WAIT);
+  });
+});
