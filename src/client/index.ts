@@ -4,7 +4,14 @@ export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "
 export type { ExecResult, RunResult, StatementResult } from "../sql/result.ts";
 export type { Consistency, OnError, Statement as StatementInput } from "../sql/statement.ts";
 export type { Role } from "../sql/users.ts";
-export type { Args, BindValue, IntegerMode, Row, Value } from "../sql/value.ts";
+export {
+  type Args,
+  type BindValue,
+  type IntegerMode,
+  Real,
+  type Row,
+  type Value,
+} from "../sql/value.ts";
 export type { TlsOptions } from "../tls/credentials.ts";
 export type { MemberStatus, SlowStatement, UserToken } from "../wire/generated/messages.ts";
 export {

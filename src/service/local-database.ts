@@ -1,7 +1,7 @@
 /** Synchronous reads of the node's database file in the app's own process, as fast as better-sqlite3 itself. */
 
 import { BalsaError } from "../sql/errors.ts";
-import type { Args, BindValue, Row } from "../sql/value.ts";
+import { type Args, type BindValue, Real, type Row } from "../sql/value.ts";
 import { type Form, type LocalFile, localFailure, type Prepared } from "./local-file.ts";
 
 const PREPARED_MAX = 500;
@@ -182,7 +182,8 @@ function ready(given: Given): readonly unknown[] {
 function bound(given: BindValue | Args): unknown {
   if (typeof given === "number") return Number.isSafeInteger(given) ? BigInt(given) : given;
   if (typeof given === "boolean") return given ? 1n : 0n;
-  if (typeof given !== "object" || given === null || given instanceof Uint8Array) return given;
+  if (typeof given !== "object" || given === null || ArrayBuffer.isView(given)) return given;
+  if (given instanceof Real) return given.value;
   if (given instanceof Date) return given.toISOString();
   if (Array.isArray(given)) return given.map(bound);
   return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, bound(value)]));

@@ -5,7 +5,7 @@
 
 import { Buffer } from "node:buffer";
 import { BalsaError } from "../sql/errors.ts";
-import type { BindValue, IntegerMode, Value } from "../sql/value.ts";
+import { type BindValue, type IntegerMode, Real, type Value } from "../sql/value.ts";
 import { VALUE } from "./generated/tags.ts";
 import type { MessageReader } from "./message-reader.ts";
 import type { MessageWriter } from "./message-writer.ts";
@@ -74,6 +74,10 @@ function writeNumber(writer: MessageWriter, value: number): void {
 function writeObject(writer: MessageWriter, value: object, name: string | number): void {
   if (value instanceof Uint8Array) {
     writer.uint32(BLOB).bytes(value);
+  } else if (ArrayBuffer.isView(value)) {
+    writer.uint32(BLOB).bytes(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
+  } else if (value instanceof Real) {
+    if (!Number.isNaN(value.value)) writer.uint32(REAL).double(value.value);
   } else if (value instanceof Date) {
     if (Number.isNaN(value.getTime())) throw invalid(name, "is an invalid Date");
     writer.uint32(TEXT).string(value.toISOString());
