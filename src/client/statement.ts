@@ -16,6 +16,8 @@ import { type Route, routeOf } from "./sql-text.ts";
 export interface QueryResult<R> extends RunResult {
   /** Names of the columns, in order; empty if the statement returns no rows. */
   readonly columns: readonly string[];
+  /** Declared type of each column, such as "DATETIME"; null for an expression and for a column without a type. */
+  readonly types: readonly (string | null)[];
   readonly rows: R[];
   /** Id of the node that served a read; null for a write. */
   readonly node: number | null;
@@ -25,9 +27,11 @@ export interface QueryResult<R> extends RunResult {
 
 /** Rows one by one. */
 export interface RowIterator<R> extends AsyncIterableIterator<R> {
-  /** Names of the columns, in order: from the first row on. Empty for a write. */
+  /** Names of the columns, in order: from the first row on. */
   readonly columns: readonly string[];
-  /** The node that serves them and how fresh they are: from the first row on. Null for a write. */
+  /** Declared types of the columns, as in `QueryResult`: from the first row on. */
+  readonly types: readonly (string | null)[];
+  /** The node that serves them and how fresh they are: from the first row on. Null for a write and in a transaction. */
   readonly served: Served | null;
 }
 
@@ -111,7 +115,8 @@ export class Statement<R extends object = Row> {
     const call = this.#client.read(this.#encode(args), this.#options);
     const rows = (await call.promise) as R[];
     if (call.served === null) throw new BalsaError("PROTOCOL", "rows without their source");
-    return { columns: call.columns, rows, changes: 0, lastInsertRowid: 0, ...call.served };
+    const { columns, types } = call;
+    return { columns, types, rows, changes: 0, lastInsertRowid: 0, ...call.served };
   }
 
   /**
@@ -120,14 +125,9 @@ export class Statement<R extends object = Row> {
    * the first row fails with UNAVAILABLE. Can be iterated once.
    */
   iterate(...args: Given): RowIterator<R> {
-    if (this.#isWrite("iterate"))
-      return Object.assign(this.#iterateWritten(args), { served: null, columns: [] });
+    if (this.#isWrite("iterate")) return iterateResult(() => this.query(...args));
     const rows = this.#client.stream(this.#encode(args), this.#options);
     return rows as RowIterator<unknown> as RowIterator<R>;
-  }
-
-  async *#iterateWritten(args: Given): AsyncIterableIterator<R> {
-    yield* await this.#writtenRows(args);
   }
 
   #encode(args: Given): Uint8Array {
@@ -159,6 +159,19 @@ export class Statement<R extends object = Row> {
     const message = `this statement writes and returns no rows: use run() instead of ${method}(), or add RETURNING`;
     throw new BalsaError("REFUSED", message);
   }
+}
+
+/** Iterates over a result that arrives as a whole. Requests it at the first `next`. */
+export function iterateResult<R extends object>(
+  request: () => Promise<StatementResult<R>>,
+): RowIterator<R> {
+  async function* generate(): AsyncIterableIterator<R> {
+    const { columns, types, rows } = await request();
+    Object.assign(iterator, { columns, types });
+    yield* rows;
+  }
+  const iterator = Object.assign(generate(), { served: null, columns: [], types: [] });
+  return iterator;
 }
 
 /** The result of an executed request of one statement. */

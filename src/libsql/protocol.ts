@@ -253,8 +253,8 @@ function encodeRows({ rows }: Result): readonly string[] {
   });
 }
 
-function encodeColumns({ columns }: Result): string {
-  return JSON.stringify(columns.map((name) => ({ name, decltype: null })));
+function encodeColumns({ columns, types }: Result): string {
+  return JSON.stringify(columns.map((name, at) => ({ name, decltype: types[at] ?? null })));
 }
 
 function encodeChanges({ changes, lastInsertRowid }: Result): string {

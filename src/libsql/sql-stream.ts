@@ -29,7 +29,7 @@ const STORED_MAX = 150_000;
 /** Texts of a stream, however short. */
 const TEXTS_MAX = 5_000;
 
-const NOTHING: Result = { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
+const NOTHING: Result = { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
 
 export interface SqlStreamParts {
   /** Its rows are lists, and its integers bigint. */

@@ -21,6 +21,23 @@ export interface RowChunk {
   readonly rows: readonly (readonly Value[])[];
 }
 
+const NO_COLUMNS = new Uint8Array(0);
+
+/** Encodes the names and declared types of columns. A StatementResult and a RowChunk have them in the same fields. */
+export function encodeHeader(
+  columns: readonly { readonly name: string; readonly type: string | null }[],
+): Uint8Array {
+  headerWriter.start();
+  for (const { name } of columns) headerWriter.uint32(ROW_CHUNK.columns).string(name);
+  if (columns.some(({ type }) => type)) {
+    for (const { type } of columns) headerWriter.uint32(ROW_CHUNK.types).string(type ?? "");
+  }
+  // A copy, because a statement keeps it, and a view would keep the writer's whole buffer.
+  return new Uint8Array(headerWriter.finish());
+}
+
+const headerWriter = new MessageWriter();
+
 /** Collects the results of a request's statements, in order. */
 export class BatchResultWriter {
   readonly #writer = new MessageWriter();
@@ -40,9 +57,10 @@ export class BatchResultWriter {
     this.#writer.truncate(length);
   }
 
-  beginResult(columns: readonly string[]): void {
+  /** @param header from `encodeHeader` */
+  beginResult(header: Uint8Array = NO_COLUMNS): void {
     this.#result = this.#writer.beginMessage(BATCH_RESULT.results);
-    for (const column of columns) this.#writer.uint32(STATEMENT_RESULT.columns).string(column);
+    if (header.length > 0) this.#writer.encoded(header);
   }
 
   row(values: readonly SqliteValue[]): void {
@@ -136,9 +154,10 @@ export class RowChunkWriter {
     return this.#writer.length;
   }
 
-  start(columns: readonly string[]): void {
+  /** @param header from `encodeHeader`, for the first chunk */
+  start(header: Uint8Array = NO_COLUMNS): void {
     this.#writer.start();
-    for (const column of columns) this.#writer.uint32(ROW_CHUNK.columns).string(column);
+    if (header.length > 0) this.#writer.encoded(header);
   }
 
   row(values: readonly SqliteValue[]): void {
@@ -184,12 +203,14 @@ function readStatementResult(
   raw: boolean,
 ): DecodedResult {
   const columns: string[] = [];
+  const types: (string | null)[] = [];
   const rows: Value[][] = [];
   let changes: number | bigint = 0;
   let failure: Failure | null = null;
   let lastInsertRowid: number | bigint = integers === "bigint" ? 0n : 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === STATEMENT_RESULT.columns) columns.push(reader.string());
+    else if (tag === STATEMENT_RESULT.types) types.push(reader.knownString(names) || null);
     else if (tag === STATEMENT_RESULT.rows) rows.push(readRow(reader, integers));
     else if (tag === STATEMENT_RESULT.changes) changes = reader.int64();
     else if (tag === STATEMENT_RESULT.lastInsertRowid) {
@@ -197,8 +218,10 @@ function readStatementResult(
     } else if (tag === STATEMENT_RESULT.failure) failure = decodeFailure(reader.bytes());
     else reader.skip(tag);
   }
+  while (types.length < columns.length) types.push(null);
   const result = {
     columns,
+    types,
     rows: toRows(columns, rows, raw),
     changes: Number(changes),
     lastInsertRowid,
@@ -219,6 +242,20 @@ export function decodeRowChunk(bytes: Uint8Array, integers: IntegerMode): RowChu
     else reader.skip(tag);
   }
   return { columns, rows };
+}
+
+/** The declared types in the first chunk of a query. Decoded separately, because most reads do not use them. */
+export function decodeChunkTypes(bytes: Uint8Array): (string | null)[] {
+  const reader = new MessageReader(bytes);
+  const types: (string | null)[] = [];
+  let count = 0;
+  for (let tag = reader.tag(); tag !== 0 && tag !== ROW_CHUNK.rows; tag = reader.tag()) {
+    if (tag === ROW_CHUNK.columns) count += 1;
+    if (tag === ROW_CHUNK.types) types.push(reader.knownString(names) || null);
+    else reader.skip(tag);
+  }
+  while (types.length < count) types.push(null);
+  return types;
 }
 
 function readRow(reader: MessageReader, integers: IntegerMode): Value[] {

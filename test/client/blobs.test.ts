@@ -12,6 +12,7 @@ import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, RowChunkWriter } from "../../src/wire/result-codec.ts";
 import { decodeBatch, decodeStatement } from "../../src/wire/statement-codec.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
+import { headerOf } from "../support/header.ts";
 import { FakeCluster, type FakeStream, until } from "./fake-cluster.ts";
 
 const NEVER = new AbortController().signal;
@@ -109,9 +110,9 @@ describe("an upload", () => {
   function answerDiscard(stream: FakeStream, id: number, changes: number, found: boolean): void {
     const writer = new BatchResultWriter();
     writer.start();
-    writer.beginResult([]);
+    writer.beginResult();
     writer.endResult(changes, 0);
-    writer.beginResult(["id"]);
+    writer.beginResult(headerOf(["id"]));
     if (found) writer.row([9n]);
     writer.endResult(0, 0);
     stream.send(id, { kind: "execute", result: writer.finish(), index: 55 });
@@ -330,7 +331,7 @@ describe("a read", () => {
 
   function answer(stream: FakeStream, id: number, names: string, rows: SqliteValue[][]): void {
     const writer = new RowChunkWriter();
-    writer.start(names.split(" "));
+    writer.start(headerOf(names.split(" ")));
     for (const row of rows) writer.row(row);
     const chunk = writer.finish();
     stream.send(id, { kind: "query", chunk, done: true, node: 1, index: 9, lagMs: 0 });

@@ -12,6 +12,7 @@ import {
   type ResponseBody,
 } from "../../src/wire/sql-codec.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
+import { headerOf } from "../support/header.ts";
 import { FakeCluster, type FakeNode, type FakeStream, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;
@@ -31,7 +32,7 @@ const STATEMENT = encodeStatement({ sql: "SELECT 1" });
 
 function answer(): ResponseBody {
   const writer = new RowChunkWriter();
-  writer.start(["one"]);
+  writer.start(headerOf(["one"]));
   writer.row([1n]);
   return { kind: "query", chunk: writer.finish(), done: true, node: 1, index: 1, lagMs: 0 };
 }

@@ -29,6 +29,7 @@ import {
 } from "../../src/wire/statement-codec.ts";
 import { CLUSTER_ID_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
+import { headerOf } from "../support/header.ts";
 
 export type Body<K extends Request["body"]["kind"]> = Extract<Request["body"], { kind: K }>;
 
@@ -300,7 +301,7 @@ export class FakeCluster {
     for (const { sql, args } of statements) {
       this.executed.push(sql);
       this.args.push(args);
-      writer.beginResult(this.returned.length > 0 ? this.columns : []);
+      writer.beginResult(headerOf(this.returned.length > 0 ? this.columns : []));
       for (const row of this.returned) writer.row(row);
       writer.endResult(1, this.executed.length);
     }
@@ -324,7 +325,7 @@ export class FakeCluster {
     function pump(): void {
       while (query.window > 0 && queries.has(key)) {
         query.window -= 1;
-        writer.start(query.at === 0 ? columns : []);
+        writer.start(headerOf(query.at === 0 ? columns : []));
         for (const row of rows.slice(query.at, query.at + rowsInChunk)) writer.row(row);
         query.at += rowsInChunk;
         const done = query.at >= rows.length;

@@ -61,7 +61,7 @@ export class ReplayCluster extends FakeCluster {
 function plainResult(): Buffer {
   const writer = new BatchResultWriter();
   writer.start();
-  writer.beginResult([]);
+  writer.beginResult();
   writer.endResult(1, 5);
   return writer.finish();
 }

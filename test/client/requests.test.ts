@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { BalsaError, connect, type Database } from "../../src/client/index.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
+import { headerOf } from "../support/header.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;
@@ -160,6 +161,7 @@ test("query gives rows, columns, and who served them and how fresh they are", as
   const [node] = cluster.nodes.filter((each) => each.of("query").length > 0);
   expect(result).toEqual({
     columns: ["n"],
+    types: [null],
     rows: [{ n: 1 }],
     changes: 0,
     lastInsertRowid: 0,
@@ -180,7 +182,7 @@ test("how fresh a read is may be unknown", async () => {
     node.script = ({ id, body }, stream) => {
       if (body.kind !== "query") return false;
       const writer = new RowChunkWriter();
-      writer.start(["n"]);
+      writer.start(headerOf(["n"]));
       const chunk = writer.finish();
       const lagMs = LAG_NEVER;
       stream.send(id, { kind: "query", chunk, done: true, node: node.id, index: 3, lagMs });

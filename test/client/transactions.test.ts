@@ -5,6 +5,7 @@ import { connect, type Database, type Transaction } from "../../src/client/index
 import { WINDOW } from "../../src/client/session.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED } from "../../src/wire/result-codec.ts";
+import { headerOf } from "../support/header.ts";
 import { FakeCluster, type FakeNode, type FakeStream, type Script, until } from "./fake-cluster.ts";
 
 const EMPTY = Buffer.alloc(0);
@@ -38,7 +39,7 @@ const serve: Script = ({ id, body }, stream) => {
   if (body.kind !== "step") return false;
   const writer = new BatchResultWriter();
   writer.start();
-  writer.beginResult(["n"]);
+  writer.beginResult(headerOf(["n"]));
   writer.row([7n]);
   writer.endResult(1, 5);
   stream.send(id, { kind: "execute", result: writer.finish(), index: 0 });
@@ -72,7 +73,13 @@ test("a transaction sends its steps in order on one connection, then the commit"
 
 test("tx.exec() returns the rows of each statement, as db.exec() does", async () => {
   const result = await db.transaction((tx) => tx.exec("INSERT INTO t VALUES (7) RETURNING n"));
-  const inserted = { columns: ["n"], rows: [{ n: 7 }], changes: 1, lastInsertRowid: 5 };
+  const inserted = {
+    columns: ["n"],
+    types: [null],
+    rows: [{ n: 7 }],
+    changes: 1,
+    lastInsertRowid: 5,
+  };
   expect(result).toEqual({ changes: 1, lastInsertRowid: 5, index: 0, results: [inserted] });
 });
 

@@ -18,7 +18,7 @@ test("a blob that is not base64 is refused, because other bytes would be stored"
 test("a blob in a result has no padding, because libSQL's client for Go would read NULL", () => {
   const blobOf = (length: number) => {
     const rows = [[Buffer.alloc(length, 255)]];
-    const result = { columns: ["b"], rows, changes: 0, lastInsertRowid: 0 };
+    const result = { columns: ["b"], types: [null], rows, changes: 0, lastInsertRowid: 0 };
     return JSON.parse(encodeResult(result)).rows[0][0].base64;
   };
   expect([0, 1, 2, 3, 4].map(blobOf)).toEqual(["", "/w", "//8", "////", "/////w"]);

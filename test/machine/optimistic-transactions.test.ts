@@ -83,7 +83,8 @@ async function transact(requests: Requests, order: Attempt[], run: Run): Promise
           step.result = String(error);
           return null;
         });
-        if (response === null) return { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
+        if (response === null)
+          return { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
         const results = decodeBatchResult(response.result, "auto");
         response.rowids?.watch(results, "auto");
         step.result = results[0];

@@ -219,7 +219,7 @@ test("all steps of a read-only transaction see the same snapshot", () => {
   const reader = openReader(leader.path);
   reader.start(new Uint8Array(0));
   const count = encodeBatch([{ sql: "SELECT count(*) AS n FROM t" }]);
-  const seen = { columns: ["n"], rows: [{ n: 2 }] };
+  const seen = { columns: ["n"], types: [null], rows: [{ n: 2 }] };
   // The first query after the change.
   leader.run("INSERT INTO t VALUES (3, 'c')");
   leader.exec("ALTER TABLE t ADD COLUMN w; CREATE TABLE u (a)");

@@ -224,7 +224,7 @@ test("the result of the fast path has the same bytes as that of the full path", 
   const writer = new BatchResultWriter();
   const made = (changes: number, id: number | bigint) => {
     writer.start();
-    writer.beginResult([]);
+    writer.beginResult();
     writer.endResult(changes, id);
     return writer.finish();
   };

@@ -292,7 +292,11 @@ export const OPENED = encode("OpenSessionResponse", { session: 77, index: 5 });
 
 function rowChunk(number: number, bytes: number): Buffer {
   const values = [{ integer: number }, { blob: Buffer.alloc(bytes) }];
-  return encode("RowChunk", { columns: number === 1 ? ["n", "b"] : [], rows: [{ values }] });
+  return encode("RowChunk", {
+    columns: number === 1 ? ["n", "b"] : [],
+    types: [],
+    rows: [{ values }],
+  });
 }
 
 export const MONITOR: Monitor = {

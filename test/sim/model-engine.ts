@@ -33,6 +33,7 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
+import { headerOf } from "../support/header.ts";
 import type { Content, SimSnapshot, Store } from "./machine.ts";
 import type { Prng } from "./prng.ts";
 
@@ -423,7 +424,7 @@ export class ModelWriter implements WriterEngine {
     this.#results.start();
     for (const [at, statement] of decodeBatch(batch).statements.entries()) {
       const value = this.#run(statement, seed, at);
-      this.#results.beginResult(value === null ? [] : ["value"]);
+      this.#results.beginResult(headerOf(value === null ? [] : ["value"]));
       if (value !== null) this.#results.row([BigInt(value)]);
       this.#results.endResult(1, this.#file.state.rows.length);
     }
@@ -481,7 +482,7 @@ export class ModelReader implements ReaderEngine {
     const { args } = decodeStatement(bytes);
     const key = args.kind === "positional" ? Number(args.values[0]) : 0;
     const value = this.#value(key);
-    this.#rows.start(["value"]);
+    this.#rows.start(headerOf(["value"]));
     if (value !== undefined) this.#rows.row([BigInt(value)]);
     return { bytes: Uint8Array.from(this.#rows.finish()), done: true };
   }

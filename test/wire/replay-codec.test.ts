@@ -82,7 +82,7 @@ test("the content of a result does not depend on its rowids, but on whose change
     const writer = new BatchResultWriter();
     writer.start();
     for (const [changes, rowid] of statements) {
-      writer.beginResult([]);
+      writer.beginResult();
       writer.endResult(changes, rowid);
     }
     return splitRowids(writer.finish());

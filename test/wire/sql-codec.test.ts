@@ -35,6 +35,7 @@ import {
 } from "../../src/wire/statement-codec.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { cases } from "../support/cases.ts";
+import { headerOf } from "../support/header.ts";
 import { writeSeed } from "../support/random.ts";
 import { messageType } from "./schema.ts";
 
@@ -207,7 +208,7 @@ describe("results", () => {
     fc.assert(
       fc.property(ROWS, INTEGERS, (rows, rowid) => {
         writer.start();
-        writer.beginResult(["a", "b"]);
+        writer.beginResult(headerOf(["a", "b"]));
         for (const row of rows) writer.row(row);
         writer.endResult(7, rowid);
         const bytes = writer.finish();
@@ -227,7 +228,7 @@ describe("results", () => {
 
   test("integers are decoded as number or bigint, as requested", () => {
     const writer = new RowChunkWriter();
-    writer.start(["n"]);
+    writer.start(headerOf(["n"]));
     writer.row([2n ** 53n]);
     writer.row([-5n]);
     const bytes = writer.finish();
@@ -239,7 +240,7 @@ describe("results", () => {
   test("a column called __proto__ is decoded like any other", () => {
     const writer = new BatchResultWriter();
     writer.start();
-    writer.beginResult(["__proto__"]);
+    writer.beginResult(headerOf(["__proto__"]));
     writer.row(["x"]);
     writer.endResult(0, 0);
     const [result] = decodeBatchResult(writer.finish(), "auto");

@@ -7,7 +7,7 @@ import { BalsaError, type SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import type { IntegerMode, Row, Value } from "../../sql/value.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
-import { decodeRowChunk, toRows } from "../../wire/result-codec.ts";
+import { decodeChunkTypes, decodeRowChunk, toRows } from "../../wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
@@ -32,6 +32,8 @@ export abstract class ReadCall extends Call {
   /** Set by the first response. */
   served: Served | null = null;
   #columns: readonly string[] | null = null;
+  #firstChunk: Uint8Array | null = null;
+  #types: readonly (string | null)[] | null = null;
   #consumed = 0;
 
   constructor(owner: CallOwner, terms: ReadTerms) {
@@ -66,10 +68,17 @@ export abstract class ReadCall extends Call {
     return this.#columns ?? [];
   }
 
+  get types(): readonly (string | null)[] {
+    if (this.#firstChunk === null) return [];
+    this.#types ??= decodeChunkTypes(this.#firstChunk);
+    return this.#types;
+  }
+
   /** The rows of the next chunk. Throws INVALID_ARGUMENT for an integer that `integers` does not allow. */
   protected decode(bytes: Uint8Array): { columns: readonly string[]; rows: Cells } {
     const { columns, rows } = decodeRowChunk(bytes, this.terms.integers);
     this.#columns ??= columns;
+    this.#firstChunk ??= bytes;
     return { columns: this.#columns, rows };
   }
 
@@ -88,6 +97,8 @@ export abstract class ReadCall extends Call {
   override restart(): boolean {
     this.served = null;
     this.#columns = null;
+    this.#firstChunk = null;
+    this.#types = null;
     this.#consumed = 0;
     return true;
   }

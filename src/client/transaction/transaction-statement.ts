@@ -6,6 +6,7 @@ import type { Statement as StatementInput } from "../../sql/statement.ts";
 import type { Row, Value } from "../../sql/value.ts";
 import { type Given, toArgs } from "../args.ts";
 import { routeOf } from "../sql-text.ts";
+import { iterateResult, type RowIterator } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 
 type Execute = (statement: StatementInput, raw: boolean) => Promise<StatementResult>;
@@ -45,34 +46,34 @@ export class TransactionStatement<R extends object = Row> {
     return this.#calls.track(async () => {
       const result = await this.#result(args);
       // Copied without reading, because an optimistic transaction notes whether the function reads its rowid.
-      const { columns: _columns, rows: _rows, ...rest } = Object.getOwnPropertyDescriptors(result);
+      const { changes, lastInsertRowid } = Object.getOwnPropertyDescriptors(result);
       const index = { value: 0, enumerable: true, writable: true, configurable: true };
-      return Object.defineProperties({}, { ...rest, index }) as RunResult;
+      return Object.defineProperties({}, { changes, lastInsertRowid, index }) as RunResult;
     });
   }
 
   /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
   get(...args: Given): Promise<R | undefined> {
-    return this.#calls.track(async () => (await this.#rows(args))[0]);
+    return this.#calls.track(async () => (await this.#withRows(args)).rows[0]);
   }
 
   /** All rows, up to the node's limit resultBytes. A write must have a RETURNING clause. */
   all(...args: Given): Promise<R[]> {
-    return this.#calls.track(() => this.#rows(args));
+    return this.#calls.track(async () => (await this.#withRows(args)).rows as R[]);
   }
 
-  async #rows(args: Given): Promise<R[]> {
+  async #withRows(args: Given): Promise<StatementResult<R>> {
     if (routeOf(this.source) === "write") {
       const message = "this statement writes and returns no rows: use run(), or add RETURNING";
       throw new BalsaError("REFUSED", message);
     }
     // The caller declares the type of the rows; it is not checked.
-    return (await this.#result(args)).rows as unknown as R[];
+    return (await this.#result(args)) as StatementResult<object> as StatementResult<R>;
   }
 
   /** The rows one by one; they are read as a whole before the first. */
-  async *iterate(...args: Given): AsyncIterableIterator<R> {
-    yield* await this.all(...args);
+  iterate(...args: Given): RowIterator<R> {
+    return iterateResult(() => this.#calls.track(() => this.#withRows(args)));
   }
 
   async #result(args: Given): Promise<StatementResult> {

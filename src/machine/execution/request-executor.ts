@@ -403,7 +403,7 @@ export class RequestExecutor {
 
   /** Writes the result of a statement that has no effect. */
   #skipStep(progress: Progress): void {
-    this.#writer.beginResult([]);
+    this.#writer.beginResult();
     this.#writer.endResult(0, progress.rowid);
   }
 
@@ -450,7 +450,7 @@ export class RequestExecutor {
     // If a statement inserts nothing, SQLite still returns the rowid of an earlier request.
     const inserted = rowid === "inserts" ? info.changes > 0 : rowid !== "keeps";
     if (inserted) progress.rowid = this.#rowidOf(info);
-    this.#writer.beginResult([]);
+    this.#writer.beginResult();
     this.#writer.endResult(info.changes, progress.rowid);
     return info.changes;
   }
@@ -472,7 +472,7 @@ export class RequestExecutor {
   ): number {
     const { resultBytes } = progress;
     const before = this.#totalChanges.get();
-    this.#writer.beginResult(columns);
+    this.#writer.beginResult(prepared.header);
     for (const row of this.#rowsOf(prepared, args)) {
       if (prepared.givesRowids) checkWrittenRowid(row.pop());
       if (columns.length > 0) this.#writer.row(row);

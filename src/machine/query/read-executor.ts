@@ -9,14 +9,13 @@ import { BalsaError, SqlError } from "../../sql/errors.ts";
 import type { Extension } from "../../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
 import { invariant } from "../../std/invariant.ts";
-import { RowChunkWriter } from "../../wire/result-codec.ts";
+import { encodeHeader, RowChunkWriter } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeStatement } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { isSqliteError } from "../machine-fault.ts";
 import {
   bindArguments,
-  columnNames,
   type PreparedStatement,
   SchemaWatch,
   StatementCache,
@@ -104,15 +103,14 @@ export class ReadExecutor {
     this.#rows = rows;
     const first = rows.next();
     // Without a held snapshot, the schema may have changed before the first row was read.
-    const known = this.#isHeld ? prepared.columns : null;
-    this.#writer.start(known ?? columnNames(prepared.statement));
+    this.#writer.start(this.#isHeld ? prepared.header : encodeHeader(prepared.statement.columns()));
     return this.#fill(rows, first);
   }
 
   /** Fast path for queries with at most one row: one call instead of an iterator's four. */
   #single(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
     const row = prepared.statement.get(...args);
-    this.#writer.start(prepared.columns ?? []);
+    this.#writer.start(prepared.header);
     if (row !== undefined) this.#writer.row(row);
     if (this.#writer.length >= this.#chunkBytes) this.#checkRow();
     return { bytes: this.#writer.finish(), done: true };
@@ -127,7 +125,7 @@ export class ReadExecutor {
     const rows = this.#rows;
     invariant(rows !== null, "a query is open");
     try {
-      this.#writer.start([]);
+      this.#writer.start();
       return this.#fill(rows, rows.next());
     } catch (error) {
       throw this.#failed(error);

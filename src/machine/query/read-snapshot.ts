@@ -10,7 +10,6 @@ import { STEP_ANSWER } from "../ipc/pipe-messages.ts";
 import { isSqliteError } from "../machine-fault.ts";
 import {
   bindArguments,
-  columnNames,
   type PreparedStatement,
   type StatementCache,
 } from "../statement/prepared-statement.ts";
@@ -82,7 +81,7 @@ export class ReadSnapshot {
     const prepared = this.#prepare(sql);
     const rows = prepared.statement.iterate(...bindArguments(prepared, args));
     let next = rows.next();
-    this.#writer.beginResult(columnNames(prepared.statement));
+    this.#writer.beginResult(prepared.header);
     for (; next.done !== true; next = rows.next()) {
       this.#writer.row(next.value);
       if (this.#writer.length > this.#limits.resultBytes) {

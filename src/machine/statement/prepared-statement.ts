@@ -4,6 +4,7 @@ import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../sql/errors.ts";
 import { onlyStatement, type SplitStatement } from "../../sql/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
+import { encodeHeader } from "../../wire/result-codec.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import type { UndeclaredNames } from "./nondeterministic-names.ts";
@@ -26,6 +27,8 @@ export interface PreparedStatement extends ClassifiedStatement {
   readonly class: Exclude<StatementClass, "sqlite" | "switch" | "ignored">;
   /** Column names; null if it returns no rows. */
   readonly columns: readonly string[] | null;
+  /** Names and declared types of the columns, encoded for a result. */
+  readonly header: Uint8Array;
   /** Each row ends with its rowid, which the caller did not request (max-rowid.ts). */
   readonly givesRowids: boolean;
   /** Set by single-write-fast-path.ts, for one schema. */
@@ -111,7 +114,8 @@ export class StatementCache {
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
     const source = this.#mode === "read" ? readerText(shape) : writerText(shape);
     let statement = this.#database.prepare<unknown[], SqliteValue[]>(source);
-    let columns = statement.reader ? columnNames(statement) : null;
+    const definitions = statement.reader ? statement.columns() : [];
+    let columns = statement.reader ? definitions.map(({ name }) => name) : null;
     // After the caller's own text, so that errors refer to that.
     const extended = this.#withRowids(shape);
     if (extended !== null) {
@@ -128,6 +132,7 @@ export class StatementCache {
       policy,
       class: sort,
       columns,
+      header: encodeHeader(definitions),
       givesRowids: extended !== null,
       plain: null,
       givesOneRow: null,
@@ -183,10 +188,6 @@ export class SchemaWatch {
     this.#known = version;
     return true;
   }
-}
-
-export function columnNames(statement: Statement<unknown[], SqliteValue[]>): string[] {
-  return statement.columns().map((column) => column.name);
 }
 
 /** Arguments for better-sqlite3. @throws BalsaError INVALID_ARGUMENT if values are missing, or too many */

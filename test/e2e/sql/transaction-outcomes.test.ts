@@ -24,7 +24,7 @@ const parents = () => db.prepare("SELECT id FROM parent").raw().all();
 
 test("results of statements without an effect are not shared between calls", async () => {
   const connection = new SqlConnection(db);
-  const empty = { columns: [], rows: [], changes: 0, lastInsertRowid: 0 };
+  const empty = { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
   for (let round = 0; round < 2; round += 1) {
     const begun = await connection.query("BEGIN");
     await connection.query("ROLLBACK");

@@ -1,0 +1,8 @@
+/** The columns of a result that a test writes itself. */
+
+import { encodeHeader } from "../../src/wire/result-codec.ts";
+
+/** Encodes columns without declared types. */
+export function headerOf(names: readonly string[]): Uint8Array {
+  return encodeHeader(names.map((name) => ({ name, type: null })));
+}
