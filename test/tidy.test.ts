@@ -183,7 +183,6 @@ describe("house rules", () => {
 
   test("every dependency is imported, declared and explained in the README", () => {
     const used = new Set<string>();
-    // protobufjs generates src/wire/generated/; at run time, proto-loader uses the same version.
     for (const file of files.filter(({ path }) => /^(src|proto)\//.test(path))) {
       for (const { specifier } of importsOf(file)) {
         if (/^(node:|\.)/.test(specifier)) continue;

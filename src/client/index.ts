@@ -1,7 +1,7 @@
 /** The package's entry "balsa": the client and its types. */
 
 export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../sql/errors.ts";
-export type { ExecResult, RunResult, StatementResult } from "../sql/result.ts";
+export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../sql/result.ts";
 export type { Consistency, OnError, Statement as StatementInput } from "../sql/statement.ts";
 export type { Role } from "../sql/users.ts";
 export {

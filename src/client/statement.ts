@@ -1,7 +1,7 @@
 /** Prepared statements with better-sqlite3's methods, as promises. Nothing is kept on a node between executions. */
 
 import { BalsaError } from "../sql/errors.ts";
-import type { ExecResult, RunResult, StatementResult } from "../sql/result.ts";
+import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../sql/result.ts";
 import type { Row, Value } from "../sql/value.ts";
 import type { ExecuteResponse } from "../wire/generated/messages.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
@@ -128,6 +128,20 @@ export class Statement<R extends object = Row> {
     if (this.#isWrite("iterate")) return iterateResult(() => this.query(...args));
     const rows = this.#client.stream(this.#encode(args), this.#options);
     return rows as RowIterator<unknown> as RowIterator<R>;
+  }
+
+  /**
+   * The columns of its result, as in better-sqlite3; none if it returns no rows. A node compiles the statement, but does not
+   * execute it.
+   *
+   * @throws SqlError if it does not compile; BalsaError as a read does
+   * @example
+   * const [born] = await db.prepare("SELECT born AS day FROM person").columns();
+   * // { name: "day", column: "born", table: "person", database: "main", type: "DATE" }
+   */
+  columns(): Promise<ColumnDefinition[]> {
+    const options = { ...this.#options, raw: false };
+    return new Statement<ColumnDefinition>(this.#client, `DESCRIBE ${this.source}`, options).all();
   }
 
   #encode(args: Given): Uint8Array {

@@ -10,7 +10,7 @@ import {
 } from "../client/options.ts";
 import type { Caller } from "../rpc/access/access.ts";
 import type { HttpRequest } from "../rpc/http/http-handler.ts";
-import { BalsaError, toFailure } from "../sql/errors.ts";
+import { BalsaError, SqlError, toFailure } from "../sql/errors.ts";
 import { includesRole } from "../sql/users.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
 import { OpenStreams } from "./open-streams.ts";
@@ -39,6 +39,8 @@ const CLIENT_IDLE_MS = 3_600_000;
 const STATUS: { readonly [code: string]: number } = {
   INVALID_ARGUMENT: 400,
   LIMIT_EXCEEDED: 400,
+  REFUSED: 400,
+  PERMISSION_DENIED: 403,
   STREAM_EXPIRED: 400,
   TRANSACTION_ABORTED: 400,
   TRANSACTION_TIMEOUT: 400,
@@ -81,17 +83,21 @@ export class LibsqlService {
       const client = this.#clientFor(caller.delegation);
       const stream = this.#streams.take(readBaton(request), caller) ?? this.#open(client, caller);
       try {
-        const run = path.endsWith("/cursor") ? this.#cursor : this.#pipeline;
-        const text = await this.#results.during((keep) =>
-          run.call(this, stream, request, caller, keep),
-        );
+        const text = await this.#results.during((keep) => {
+          const type = path.slice(path.lastIndexOf("/") + 1);
+          if (type === "cursor") return this.#cursor(stream, request, caller, keep);
+          if (type !== "execute" && type !== "batch")
+            return this.#pipeline(stream, request, caller, keep);
+          return this.#single(stream, { ...request, type }, keep);
+        });
         return { status: 200, text };
       } catch (error) {
         await stream.close();
         throw error;
       }
     } catch (error) {
-      return { status: STATUS[toFailure(error).code] ?? 500, text: encodeError(error) };
+      const status = error instanceof SqlError ? 400 : STATUS[toFailure(error).code];
+      return { status: status ?? 500, text: encodeError(error) };
     }
   }
 
@@ -116,6 +122,19 @@ export class LibsqlService {
       results.push(result);
     }
     return `{${await this.#batonFields(stream, caller)},"results":[${results.join()}]}`;
+  }
+
+  /** Version 1 of the protocol: executes one request, on a stream that ends with it. */
+  async #single(stream: SqlStream, request: JsonObject, keep: Keep): Promise<string> {
+    const response = await stream.respond(readRequest(request, stream.storedText), keep);
+    if (stream.isInTransaction) {
+      const message =
+        "the transaction was rolled back, because version 1 of libSQL's protocol cannot keep it open: " +
+        "send BEGIN and COMMIT in one batch, or use a client for version 2 or 3";
+      throw new BalsaError("REFUSED", message);
+    }
+    await stream.close();
+    return response;
   }
 
   /** Executes a batch. The answer has a line of JSON for each row. */

@@ -1,9 +1,11 @@
-/** JSON of the libSQL protocol (Hrana 2 and 3 over HTTP): reads requests, and writes results and errors. */
+/** JSON of the libSQL protocol (Hrana 1 to 3 over HTTP): reads requests, and writes results and errors. */
 
 import { BalsaError, toFailure } from "../sql/errors.ts";
 import { checkStatementText } from "../sql/limits.ts";
 import type { StatementResult } from "../sql/result.ts";
-import type { Args, Value } from "../sql/value.ts";
+import { tokenize, wordOf } from "../sql/tokenizer.ts";
+import { type Args, type BindValue, Real, type Value } from "../sql/value.ts";
+import { argsOf } from "./parameters.ts";
 
 export type JsonObject = { readonly [name: string]: unknown };
 
@@ -183,22 +185,16 @@ function readSql(from: JsonObject, stored: StoredText): string {
 }
 
 function readStatement(from: JsonObject, stored: StoredText): StatementRequest {
-  const args = objectsIn(from, "args").map(readValue);
+  const sql = readSql(from, stored);
+  const positional = objectsIn(from, "args").map(readValue);
   const named = objectsIn(from, "named_args").map((one) => {
-    // Clients send names with or without their prefix.
-    return [textIn(one, "name").replace(/^[:@$]/, ""), readValue(objectIn(one, "value"))] as const;
+    return [textIn(one, "name"), readValue(objectIn(one, "value"))] as const;
   });
-  if (args.length > 0 && named.length > 0) {
-    throw invalid("a statement takes parameters by position or by name, not both");
-  }
-  return {
-    sql: readSql(from, stored),
-    args: named.length > 0 ? Object.fromEntries(named) : args,
-    wantsRows: from["want_rows"] !== false,
-  };
+  const args = argsOf(sql, positional, new Map(named));
+  return { sql, args, wantsRows: from["want_rows"] !== false };
 }
 
-function readValue(value: JsonObject): Value {
+function readValue(value: JsonObject): BindValue {
   const type = textIn(value, "type");
   switch (type) {
     case "null":
@@ -208,9 +204,8 @@ function readValue(value: JsonObject): Value {
       if (!/^-?\d{1,19}$/.test(digits)) throw invalid(`"${digits}" is no integer`);
       return BigInt(digits);
     }
-    // Clients send every JavaScript number in this way. Balsa stores a whole one as INTEGER.
     case "float":
-      return numberIn(value, "value");
+      return new Real(numberIn(value, "value"));
     case "text":
       return textIn(value, "value");
     case "blob":
@@ -227,19 +222,23 @@ function blobOf(base64: string): Buffer {
 }
 
 /** JSON text. @throws BalsaError LIMIT_EXCEEDED */
-export function encodeResult(result: Result, wantsRows = true): string {
-  const rows = wantsRows ? encodeRows(result).join() : "";
-  return `{"cols":${encodeColumns(result)},"rows":[${rows}],${encodeChanges(result)}}`;
+export function encodeResult(result: Result, statement: StatementRequest): string {
+  const rows = statement.wantsRows ? encodeRows(result).join() : "";
+  return `{"cols":${encodeColumns(result)},"rows":[${rows}],${encodeChanges(result, statement)}}`;
 }
 
 /** The same as entries of a cursor, a line each. Null: the step was not executed. */
-export function encodeEntries(step: number, result: Result | null, wantsRows: boolean): string {
+export function encodeEntries(
+  step: number,
+  result: Result | null,
+  statement: StatementRequest,
+): string {
   if (result === null) return "";
-  const rows = wantsRows ? encodeRows(result) : [];
+  const rows = statement.wantsRows ? encodeRows(result) : [];
   return [
     `{"type":"step_begin","step":${step},"cols":${encodeColumns(result)}}`,
     ...rows.map((row) => `{"type":"row","row":${row}}`),
-    `{"type":"step_end",${encodeChanges(result)}}\n`,
+    `{"type":"step_end",${encodeChanges(result, statement)}}\n`,
   ].join("\n");
 }
 
@@ -254,12 +253,25 @@ function encodeRows({ rows }: Result): readonly string[] {
 }
 
 function encodeColumns({ columns, types }: Result): string {
-  return JSON.stringify(columns.map((name, at) => ({ name, decltype: types[at] ?? null })));
+  return encodeJson(columns.map((name, at) => ({ name, decltype: types[at] ?? null })));
 }
 
-function encodeChanges({ changes, lastInsertRowid }: Result): string {
-  const rowid = Number(lastInsertRowid) === 0 ? "null" : `"${lastInsertRowid}"`;
+function encodeChanges({ changes, lastInsertRowid }: Result, { sql }: StatementRequest): string {
+  // 0 means that there is none, unless the statement has inserted it.
+  const hasRowid = Number(lastInsertRowid) !== 0 || (changes > 0 && inserts(sql));
+  const rowid = hasRowid ? `"${lastInsertRowid}"` : "null";
   return `"affected_row_count":${changes},"last_insert_rowid":${rowid}`;
+}
+
+function inserts(sql: string): boolean {
+  return /into/i.test(sql) && tokenize(sql).some((token) => wordOf(sql, token) === "into");
+}
+
+/** Also escapes the line breaks of Unicode, at which some clients would split the entries of a cursor. */
+function encodeJson(value: unknown): string {
+  return JSON.stringify(value).replace(/[\u0085\u2028\u2029]/g, (character) => {
+    return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  });
 }
 
 export function tooLong(): BalsaError {
@@ -276,7 +288,7 @@ function encodeValue(value: Value): string {
     case "number":
       return `{"type":"float","value":${encodeReal(value)}}`;
     case "string":
-      return `{"type":"text","value":${JSON.stringify(value)}}`;
+      return `{"type":"text","value":${encodeJson(value)}}`;
     default:
       if (value === null) return '{"type":"null"}';
       return `{"type":"blob","base64":"${encodeBlob(value)}"}`;
@@ -289,20 +301,22 @@ function encodeBlob(value: Uint8Array): string {
   return base64.slice(0, Math.ceil((value.length * 4) / 3));
 }
 
-/** JSON has no infinity, but its readers take a number that is too large for one. */
 function encodeReal(value: number): string {
-  if (Number.isFinite(value)) return `${value}`;
-  return value > 0 ? "9e999" : "-9e999";
+  // JSON has no infinity. Its readers take a number that is too large for one, or fail.
+  if (!Number.isFinite(value)) return value > 0 ? "9e999" : "-9e999";
+  // Without a fraction, readers in other languages would take it for an integer, which also has no negative zero.
+  const text = Object.is(value, -0) ? "-0" : `${value}`;
+  return /[.e]/.test(text) ? text : `${text}.0`;
 }
 
-/** JSON text, with SQLite's extended code, or Balsa's. */
 /** SQLite quotes values in some messages, which can make them as large as any value. */
 const MESSAGE_LENGTH_MAX = 1_000;
 
+/** JSON text, with SQLite's extended code, or Balsa's. */
 export function encodeError(error: unknown): string {
   const { code, message } = toFailure(error);
   const isLong = message.length > MESSAGE_LENGTH_MAX;
-  return JSON.stringify({
+  return encodeJson({
     message: isLong ? `${message.slice(0, MESSAGE_LENGTH_MAX)}…` : message,
     code,
   });

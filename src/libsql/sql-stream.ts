@@ -69,6 +69,10 @@ export class SqlStream {
     return !this.#connection.isInTransaction && this.#connection.hasForeignKeys;
   }
 
+  get isInTransaction(): boolean {
+    return this.#connection.isInTransaction;
+  }
+
   readonly storedText = (id: number): string | undefined => this.#texts.get(id);
 
   /** Executes a request, and returns the response as JSON text. */
@@ -85,7 +89,7 @@ export class SqlStream {
       case "execute": {
         const { statement } = request;
         const result = await this.#query(statement);
-        return `,"result":${keep(encodeResult(result, statement.wantsRows))}`;
+        return `,"result":${keep(encodeResult(result, statement))}`;
       }
       case "batch":
         return `,"result":${await this.#runBatch(request.steps, keep)}`;
@@ -96,7 +100,7 @@ export class SqlStream {
         }
         return "";
       case "describe": {
-        const query = (sql: string, args: Args) => this.#query({ sql, args });
+        const query = (sql: string) => this.#query({ sql, args: [] });
         return `,"result":${keep(JSON.stringify(await describeStatement(query, request.sql)))}`;
       }
       case "store_sql":
@@ -149,8 +153,8 @@ export class SqlStream {
     const results: string[] = [];
     const errors: string[] = [];
     let length = 0;
-    for await (const { result, error, wantsRows } of this.#resultsOf(steps)) {
-      const text = result === null ? "null" : encodeResult(result, wantsRows);
+    for await (const { result, error, statement } of this.#resultsOf(steps)) {
+      const text = result === null ? "null" : encodeResult(result, statement);
       length += text.length;
       if (length > ANSWER_LENGTH_MAX) throw tooLong();
       results.push(keep(text));
@@ -164,10 +168,10 @@ export class SqlStream {
     const entries: string[] = [];
     let length = 0;
     let step = 0;
-    for await (const { result, error, wantsRows } of this.#resultsOf(steps)) {
+    for await (const { result, error, statement } of this.#resultsOf(steps)) {
       const text =
         error === null
-          ? encodeEntries(step, result, wantsRows)
+          ? encodeEntries(step, result, statement)
           : `{"type":"step_error","step":${step},"error":${encodeError(error)}}\n`;
       length += text.length;
       if (length > ANSWER_LENGTH_MAX) throw tooLong();
@@ -179,13 +183,13 @@ export class SqlStream {
 
   async *#resultsOf(
     steps: readonly Step[],
-  ): AsyncGenerator<StepResult & { readonly wantsRows: boolean }> {
+  ): AsyncGenerator<StepResult & { readonly statement: StatementRequest }> {
     const outcomes: Outcome[] = [];
     while (outcomes.length < steps.length) {
       for (const one of await this.#runSteps(steps, outcomes)) {
-        const { wantsRows = true } = steps[outcomes.length]?.statement ?? {};
+        const { statement } = steps[outcomes.length] as Step;
         outcomes.push(one.error !== null ? "error" : one.result !== null ? "ok" : "skipped");
-        yield { ...one, wantsRows };
+        yield { ...one, statement };
       }
     }
   }

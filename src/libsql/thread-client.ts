@@ -6,8 +6,8 @@ import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-hand
 import { combined } from "./combined.ts";
 import type { FromThread, ToThread } from "./thread-main.ts";
 
-const POST_PATHS = ["/v2/pipeline", "/v3/pipeline", "/v3/cursor"];
-const PATHS: ReadonlySet<string> = new Set(["/v2", "/v3", ...POST_PATHS]);
+const POST_PATHS = ["/v1/execute", "/v1/batch", "/v2/pipeline", "/v3/pipeline", "/v3/cursor"];
+const PATHS: ReadonlySet<string> = new Set(["/v1", "/v2", "/v3", ...POST_PATHS]);
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import.meta.url);
 /** Beyond it only the thread ends, and not the node. */

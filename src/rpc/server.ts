@@ -5,12 +5,7 @@
 
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
-import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { Server as GrpcServer, ServerCredentials, status } from "@grpc/grpc-js";
-import { loadSync } from "@grpc/proto-loader";
-import { ReflectionService } from "@grpc/reflection";
-import { protoPath as healthProto } from "grpc-health-check";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
 import type { NodeService } from "../ports/node-service.ts";
@@ -25,6 +20,7 @@ import { clusterService, type ServedArchiver } from "./admin/cluster-service.ts"
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
 import { serviceOf } from "./grpc-calls.ts";
 import { addHealth } from "./grpc-health.ts";
+import { addReflection } from "./grpc-reflection.ts";
 import type { HttpHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
@@ -62,9 +58,6 @@ const SMALL_CALLS = [
   { prefix: "/grpc.health.", bytesMax: 1024 },
   { prefix: "/grpc.reflection.", bytesMax: 16 * 1024 },
 ];
-
-/** The .proto files, for gRPC reflection. The path is the same from src/ and from dist/. */
-const PROTO_DIRECTORY = fileURLToPath(new URL("../../proto", import.meta.url));
 
 export interface ServerOptions {
   /** Where to listen, or a listener that is bound already (to know its port before the node is made). */
@@ -230,12 +223,4 @@ function shutdown(grpc: GrpcServer, clients: ClientSockets, graceMs: number): Pr
       resolve();
     });
   });
-}
-
-function addReflection(grpc: GrpcServer): void {
-  const files = ["sql.proto", "cluster.proto"].map((name) => join("balsa", "v1", name));
-  const definition = loadSync([...files, healthProto], {
-    includeDirs: [PROTO_DIRECTORY, join(healthProto, "..", "..", "..")],
-  });
-  new ReflectionService(definition).addToServer(grpc);
 }

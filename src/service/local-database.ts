@@ -1,6 +1,7 @@
 /** Synchronous reads of the node's database file in the app's own process, as fast as better-sqlite3 itself. */
 
 import { BalsaError } from "../sql/errors.ts";
+import type { ColumnDefinition } from "../sql/result.ts";
 import { type Args, type BindValue, Real, type Row } from "../sql/value.ts";
 import { type Form, type LocalFile, localFailure, type Prepared } from "./local-file.ts";
 
@@ -118,6 +119,11 @@ export class LocalStatement<R extends object = Row> {
     } catch (error) {
       throw localFailure(error);
     }
+  }
+
+  /** The columns of its result, as `Statement.columns`. @throws SqlError if it no longer fits the schema. */
+  columns(): ColumnDefinition[] {
+    return this.#file.query(() => this.#current().columns());
   }
 
   /** The same statement, giving only the first column of each row. */

@@ -11,6 +11,7 @@ import {
 } from "../machine/statement/read-only-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import type { Extension } from "../sql/extension.ts";
+import type { ColumnDefinition } from "../sql/result.ts";
 
 /** The form of the rows; see better-sqlite3's methods with these names. */
 export interface Form {
@@ -24,6 +25,7 @@ export interface Prepared {
   get(...args: readonly unknown[]): unknown;
   all(...args: readonly unknown[]): unknown[];
   iterate(...args: readonly unknown[]): IterableIterator<unknown>;
+  columns(): ColumnDefinition[];
 }
 
 /** The writer holds its lock only briefly. */

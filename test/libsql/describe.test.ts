@@ -4,6 +4,6 @@ import { describeStatement } from "../../src/libsql/describe.ts";
 test("a statement with very many named parameters is described without delay", async () => {
   const names = Array.from({ length: 120_000 }, (_, at) => `:${at.toString(36)}`);
   const sql = `SELECT ${[...names, ...names].join()}`;
-  const described = await describeStatement(async () => ({ columns: ["one"] }), sql);
+  const described = await describeStatement(async () => ({ rows: [] }), sql);
   expect(described).toMatchObject({ params: { length: names.length } });
 });

@@ -19,7 +19,8 @@ test("a blob in a result has no padding, because libSQL's client for Go would re
   const blobOf = (length: number) => {
     const rows = [[Buffer.alloc(length, 255)]];
     const result = { columns: ["b"], types: [null], rows, changes: 0, lastInsertRowid: 0 };
-    return JSON.parse(encodeResult(result)).rows[0][0].base64;
+    return JSON.parse(encodeResult(result, { sql: "", args: [], wantsRows: true })).rows[0][0]
+      .base64;
   };
   expect([0, 1, 2, 3, 4].map(blobOf)).toEqual(["", "/w", "//8", "////", "/////w"]);
 });

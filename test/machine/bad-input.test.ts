@@ -63,10 +63,10 @@ describe("statements", () => {
       /no value for the parameter b/,
     ],
     [
-      "values for names",
-      { sql: "SELECT :a", args: [1] },
+      "two values for names that differ only in their prefix",
+      { sql: "SELECT :a, @a", args: [1, 2] },
       "INVALID_ARGUMENT",
-      /names its parameters \(a\)/,
+      /differ only in their prefix/,
     ],
     ["names for values", { sql: "SELECT ?", args: { a: 1 } }, "INVALID_ARGUMENT", /without a name/],
     [

@@ -155,7 +155,7 @@ describe("over TLS", () => {
 
 describe("another protocol", () => {
   const JSON_TYPE = { "content-type": "application/json" };
-  const TEXT_TYPE = { "content-type": "text/plain" };
+  const FORM_TYPES = ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
 
   class EchoHandler implements HttpHandler {
     readonly requests: HttpRequest[] = [];
@@ -227,8 +227,16 @@ describe("another protocol", () => {
     const { address } = await serve(new FakeNode(), { http });
     const origin = { ...JSON_TYPE, origin: "http://localhost" };
     expect((await post(address, "{}", { headers: origin })).status).toBe(403);
-    for (const type of ["text/plain", "application/x-www-form-urlencoded"]) {
-      expect((await post(address, "{}", { headers: { "content-type": type } })).status).toBe(415);
+    for (const type of FORM_TYPES) {
+      for (const sign of [
+        { origin: "null" },
+        { "sec-fetch-site": "cross-site" },
+        { "user-agent": "Mozilla/5.0 (X11; Linux x86_64)" },
+        { "user-agent": "Opera/9.80" },
+      ]) {
+        const headers = { "content-type": type, ...sign };
+        expect((await post(address, "{}", { headers })).status).toBe(403);
+      }
     }
     // An old browser with a body that has no type.
     const agent = { "user-agent": "Mozilla/5.0 (X11; Linux x86_64)" };
@@ -245,13 +253,22 @@ describe("another protocol", () => {
     expect(http.requests).toEqual([]);
   });
 
+  test("a client that is not a browser may send any content type", async () => {
+    const { address } = await serve(new FakeNode(), { http: new EchoHandler() });
+    for (const type of FORM_TYPES) {
+      // Node's fetch sends the second header.
+      const headers = { "content-type": type, "sec-fetch-mode": "cors", "user-agent": "node" };
+      expect((await post(address, "{}", { headers })).status).toBe(200);
+    }
+  });
+
   test("the answer to a request that is refused arrives, although its client still sends the body", async () => {
     const { address } = await serve(new FakeNode(), { http: new EchoHandler() });
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
     closeLater(async () => agent.destroy());
     const body = "x".repeat(10_000_000);
     for (let count = 0; count < 3; count += 1) {
-      expect((await post(address, body, { agent, headers: TEXT_TYPE })).status).toBe(415);
+      expect((await post(address, body, { agent, headers: { origin: "null" } })).status).toBe(403);
     }
     expect((await post(address, "{}", { agent })).text).toBe("{}");
   });

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import type { Client, ClientDuplexStream, ClientReadableStream } from "@grpc/grpc-js";
 import { protoPath as healthProto } from "grpc-health-check";
 import type protobuf from "protobufjs";
+import descriptor from "protobufjs/ext/descriptor/index.js";
 import { afterEach, describe, expect, test } from "vitest";
 import { ClusterAdmin } from "../../src/client/index.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
@@ -116,6 +117,18 @@ describe("reflection", () => {
       expect(text).toContain("balsa.v1");
       expect(text).toMatch(/StatusResponse/);
       expect(text).toMatch(/ExecuteRequest/);
+      // grpcurl takes the names of fields from here, and refuses a map whose type has another name.
+      expect(text).toContain("timeout_ms");
+      const { messageType = [] } = descriptor.FileDescriptorProto.decode(
+        file,
+      ) as descriptor.IFileDescriptorProto;
+      const maps = messageType.flatMap(({ field = [], nestedType = [] }) =>
+        nestedType
+          .filter(({ options }) => options?.mapEntry)
+          .map(({ name }) => `${field.find(({ typeName }) => typeName === name)?.name}: ${name}`),
+      );
+      expect(maps).toContain("named: NamedEntry");
+      expect(maps.filter((map) => !/^(?!undefined)\w+: \w+Entry$/.test(map))).toEqual([]);
     }
     stream.end();
   });

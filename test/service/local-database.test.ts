@@ -54,6 +54,15 @@ describe("a node's own file, read in the app's process", () => {
     return "nothing was thrown";
   };
 
+  it("columns() describes a statement with the present schema", () => {
+    const writer = make(path, 1);
+    const statement = local.prepare("SELECT * FROM t");
+    expect(statement.columns()).toEqual(writer.prepare("SELECT * FROM t").columns());
+    writer.exec("ALTER TABLE t ADD COLUMN at DATE");
+    expect(statement.columns()[2]).toMatchObject({ name: "at", table: "t", type: "DATE" });
+    writer.close();
+  });
+
   it("the local database sees each commit of the writer", () => {
     const writer = make(path, 1);
     const n = local.prepare("SELECT n FROM t").pluck();

@@ -190,16 +190,16 @@ describe("parameters", () => {
   };
 
   test.each([
-    ["?, ?", [null, null], true],
-    ["?2, ?", [null, "2", null], true],
-    ["?, ?1", ["1"], true],
-    [":a, :b, :a", ["a", "b"], false],
-    [":a, @a, $a", ["a", "a", "a"], false],
-    [":a, ?3, ?", ["a", null, "3", null], false],
-    ["1", [], true],
-    ["':a', \"?\", [?2], /* ? */ 1 -- ?", [], true],
-  ])("the parameters of SELECT %s have SQLite's numbers and names", (text, names, positional) => {
-    expect(parametersOf(`SELECT ${text}`)).toMatchObject({ names, positional });
+    ["?, ?", [null, null]],
+    ["?2, ?", [null, "2", null]],
+    ["?, ?1", ["1"]],
+    [":a, :b, :a", ["a", "b"]],
+    [":a, @a, $a", ["a", "a", "a"]],
+    [":a, ?3, ?", ["a", null, "3", null]],
+    ["1", []],
+    ["':a', \"?\", [?2], /* ? */ 1 -- ?", []],
+  ])("the parameters of SELECT %s have SQLite's numbers and names", (text, names) => {
+    expect(parametersOf(`SELECT ${text}`)).toMatchObject({ names });
   });
 
   test("SQLite counts the same number of parameters", () => {

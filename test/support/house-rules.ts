@@ -65,7 +65,13 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     // A follower forwards writes over a client's connection.
     values: ["std", "sql", "tls", "wire", "client/connection"],
     types: ["raft", "ports"],
-    packages: ["@grpc/grpc-js", "@grpc/proto-loader", "@grpc/reflection", "grpc-health-check"],
+    packages: [
+      "@grpc/grpc-js",
+      "@grpc/proto-loader",
+      "@grpc/reflection",
+      "grpc-health-check",
+      "protobufjs",
+    ],
   },
   client: { values: ["std", "sql", "tls", "wire"], types: [], packages: ["@grpc/grpc-js"] },
   migrate: {

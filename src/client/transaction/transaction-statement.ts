@@ -1,7 +1,7 @@
 /** A statement of an interactive transaction, with the methods of `Statement`. */
 
 import { BalsaError } from "../../sql/errors.ts";
-import type { RunResult, StatementResult } from "../../sql/result.ts";
+import type { ColumnDefinition, RunResult, StatementResult } from "../../sql/result.ts";
 import type { Statement as StatementInput } from "../../sql/statement.ts";
 import type { Row, Value } from "../../sql/value.ts";
 import { type Given, toArgs } from "../args.ts";
@@ -74,6 +74,12 @@ export class TransactionStatement<R extends object = Row> {
   /** The rows one by one; they are read as a whole before the first. */
   iterate(...args: Given): RowIterator<R> {
     return iterateResult(() => this.#calls.track(() => this.#withRows(args)));
+  }
+
+  /** The columns of its result, as `Statement.columns`, with the schema that the transaction sees. Does not execute it. */
+  columns(): Promise<ColumnDefinition[]> {
+    const sql = `DESCRIBE ${this.source}`;
+    return new TransactionStatement<ColumnDefinition>(sql, false, this.#execute, this.#calls).all();
   }
 
   async #result(args: Given): Promise<StatementResult> {

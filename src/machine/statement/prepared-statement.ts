@@ -2,15 +2,17 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../sql/errors.ts";
+import type { ColumnDefinition } from "../../sql/result.ts";
 import { onlyStatement, type SplitStatement } from "../../sql/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeHeader } from "../../wire/result-codec.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
+import { describedStatement, descriptionQuery } from "./describe-statement.ts";
 import type { UndeclaredNames } from "./nondeterministic-names.ts";
 import { readerText, writerText } from "./read-only-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
-import { classify, type PolicyMode, type StatementClass } from "./statement-policy.ts";
+import { classify, DoesNotRead, type PolicyMode, type StatementClass } from "./statement-policy.ts";
 import { type ParameterList, type StatementShape, shapeOf } from "./statement-shape.ts";
 
 /** A statement that the statement policy allows. SQLite may not have compiled it yet. */
@@ -18,6 +20,8 @@ export interface ClassifiedStatement {
   readonly shape: StatementShape;
   /** Its class by the text alone. */
   readonly policy: StatementClass;
+  /** Of DESCRIBE: the statement after that word. */
+  readonly described?: ClassifiedStatement | undefined;
 }
 
 export interface PreparedStatement extends ClassifiedStatement {
@@ -101,19 +105,45 @@ export class StatementCache {
 
   /** @throws BalsaError REFUSED. */
   classify(split: SplitStatement): ClassifiedStatement {
+    const inner = describedStatement(split);
+    if (inner !== null) {
+      const described = this.#classifyDescribed(shapeOf(inner));
+      return { shape: descriptionQuery([]), policy: "inspection", described };
+    }
     const shape = shapeOf(split);
     return { shape, policy: classify(shape, this.#mode, this.#undeclared) };
+  }
+
+  /** A reader describes writes too. */
+  #classifyDescribed(shape: StatementShape): ClassifiedStatement {
+    try {
+      return { shape, policy: classify(shape, this.#mode, this.#undeclared) };
+    } catch (error) {
+      if (!(error instanceof DoesNotRead)) throw error;
+      return { shape, policy: classify(shape, "write") };
+    }
+  }
+
+  /** Compiles a statement only to learn its columns. */
+  #columnsOf({ shape, policy }: ClassifiedStatement): readonly ColumnDefinition[] {
+    if (policy === "switch" || policy === "ignored") return [];
+    const statement = this.#database.prepare(this.#sourceOf(shape));
+    return statement.reader ? statement.columns() : [];
+  }
+
+  #sourceOf(shape: StatementShape): string {
+    return this.#mode === "read" ? readerText(shape) : writerText(shape);
   }
 
   /** Prepares the result of `find` or `classify`. @throws SQLite's error */
   prepare(text: string, classified: ClassifiedStatement): PreparedStatement {
     const known = this.known(text);
     if (known !== null) return known;
-    const { shape, policy } = classified;
+    const { policy, described } = classified;
+    const shape = described ? descriptionQuery(this.#columnsOf(described)) : classified.shape;
     // SQLite applies such a pragma when it compiles it.
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
-    const source = this.#mode === "read" ? readerText(shape) : writerText(shape);
-    let statement = this.#database.prepare<unknown[], SqliteValue[]>(source);
+    let statement = this.#database.prepare<unknown[], SqliteValue[]>(this.#sourceOf(shape));
     const definitions = statement.reader ? statement.columns() : [];
     let columns = statement.reader ? definitions.map(({ name }) => name) : null;
     // After the caller's own text, so that errors refer to that.
@@ -130,6 +160,7 @@ export class StatementCache {
       statement,
       shape,
       policy,
+      described,
       class: sort,
       columns,
       header: encodeHeader(definitions),
@@ -195,20 +226,29 @@ export function bindArguments(prepared: PreparedStatement, args: BoundArgs): rea
   const { parameters } = prepared.shape;
   if (args.kind === "named") return bindNamed(parameters, args.values);
   const { values } = args;
-  if (values.length !== parameters.count || !parameters.positional) {
-    throw wrongCount(parameters, values.length);
-  }
+  if (values.length !== parameters.count) throw wrongCount(parameters, values.length);
   if (values.length === 0) return [];
   if (parameters.plain) return [values];
-  // better-sqlite3 binds ?NNN by name only.
+  // better-sqlite3 binds all other parameters by name only, without the prefix.
   const plain: SqliteValue[] = [];
-  const numbered: { [name: string]: SqliteValue } = {};
+  const named: { [name: string]: SqliteValue } = Object.create(null);
   parameters.names.forEach((name, index) => {
     const value = values[index] ?? null;
     if (name === null) plain.push(value);
-    else numbered[name] = value;
+    else if (name in named && !isSameValue(named[name] ?? null, value)) throw sameName(name);
+    else named[name] = value;
   });
-  return [plain, numbered];
+  return [plain, named];
+}
+
+function isSameValue(a: SqliteValue, b: SqliteValue): boolean {
+  if (a instanceof Uint8Array && b instanceof Uint8Array) return Buffer.compare(a, b) === 0;
+  return Object.is(a, b);
+}
+
+function sameName(name: string): BalsaError {
+  const message = `two parameters called ${name} differ only in their prefix, and cannot have different values: rename one`;
+  return new BalsaError("INVALID_ARGUMENT", message, { facts: { parameter: name } });
 }
 
 function bindNamed(
@@ -233,13 +273,8 @@ function bindNamed(
 }
 
 function wrongCount(parameters: ParameterList, given: number): BalsaError {
-  const { count, positional } = parameters;
+  const { count } = parameters;
   const facts = { parameters: String(count), values: String(Math.max(given, 0)) };
-  if (!positional) {
-    const names = parameters.names.filter((name) => name !== null).join(", ");
-    const message = `the statement names its parameters (${names}); give the values by name`;
-    return new BalsaError("INVALID_ARGUMENT", message, { facts });
-  }
   const has = count === 1 ? "1 parameter" : `${count} parameters`;
   const values =
     given < 0 ? "values by name were given" : `${given} ${given === 1 ? "was" : "were"} given`;

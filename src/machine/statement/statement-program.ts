@@ -28,9 +28,8 @@ export function programOf(database: Database, prepared: PreparedStatement): Inst
   return explain.all(...bindArguments(prepared, unknownValues(parameters)));
 }
 
-function unknownValues({ names, positional }: ParameterList): BoundArgs {
-  if (positional) return { kind: "positional", values: names.map(() => null) };
-  return { kind: "named", values: Object.fromEntries(names.map((name) => [name, null])) };
+function unknownValues({ names }: ParameterList): BoundArgs {
+  return { kind: "positional", values: names.map(() => null) };
 }
 
 // --- at most one row --------------------------------------------------------------------------------------------------

@@ -51,9 +51,9 @@ export function isRead(classified: ClassifiedStatement): boolean {
 /** The statement has no effects but its changes and its rowid. See also isAtomic in statement-program.ts. */
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {
   const { shape } = prepared;
-  const { plain, positional } = shape.parameters;
+  const { plain } = shape.parameters;
   const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain && prepared.columns === null;
-  if (prepared.class !== "replicated" || !isCounted || !plain || !positional) return false;
+  if (prepared.class !== "replicated" || !isCounted || !plain) return false;
   if (!facts.plain || sendsFtsCommand(prepared, facts)) return false;
   if (facts.usesConnectionState || usesConnectionState(prepared)) return false;
   return rowidRule(prepared, facts) !== "ask";

@@ -18,8 +18,6 @@ export interface ParameterList {
   readonly count: number;
   /** By index − 1: the name without its prefix, or null for a plain `?` and for a gap. */
   readonly names: readonly (string | null)[];
-  /** Only `?` and `?NNN`, which can be bound by position. */
-  readonly positional: boolean;
   /** Only `?`: the values can be bound unchanged. */
   readonly plain: boolean;
 }
@@ -211,7 +209,6 @@ function isColumnsStar(text: string, tokens: readonly Token[], index: number): b
 function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
   const names: (string | null)[] = [];
   const indexes = new Map<string, number>();
-  let positional = true;
   let plain = true;
   for (const token of tokens) {
     if (token.kind !== "parameter") continue;
@@ -227,11 +224,10 @@ function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
       names[index - 1] ??= name.slice(1);
     } else {
       plain = false;
-      positional = false;
       if (indexes.has(name)) continue;
       names.push(name.slice(1));
       indexes.set(name, names.length);
     }
   }
-  return { count: names.length, names, positional, plain };
+  return { count: names.length, names, plain };
 }

@@ -1,7 +1,7 @@
 /** Requests that are passed to an `HttpHandler`: who may send them, their limits, and the deadlines of their connections. */
 
 import { isUtf8 } from "node:buffer";
-import type { IncomingMessage, ServerResponse } from "node:http";
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { NodeService } from "../../ports/node-service.ts";
 import { UserLimit } from "../../std/user-limit.ts";
@@ -87,15 +87,8 @@ export class HandledRequests {
   async #answerTo(request: IncomingMessage, path: string): Promise<HttpAnswer> {
     const { handler, access, node } = this.#parts;
     const { headers, socket } = request;
-    // A page in a browser must not reach a node on its user's machine. Its requests have an origin. Those of very old browsers
-    // lack it, but such a browser asks for permission before it sends JSON. Some clients of libSQL send no type.
-    const { origin, "content-type": type, "user-agent": agent = "" } = headers;
-    const isFromBrowser = origin !== undefined || (type === undefined && /^Mozilla/i.test(agent));
-    if (isFromBrowser) {
+    if (isFromWebPage(headers)) {
       return handler.refusal(403, "REFUSED", "requests from web pages are not accepted");
-    }
-    if (type !== undefined && !/^application\/json\b/i.test(type)) {
-      return handler.refusal(415, "REFUSED", "the header Content-Type must be application/json");
     }
     const caller = await access.http(request);
     if (!("role" in caller)) {
@@ -217,6 +210,16 @@ export class HandledRequests {
     clearTimeout(connection.deadline);
     this.#unsentBytes -= connection.unsentBytes;
   }
+}
+
+/**
+ * A page must not reach a node on the machine of its visitor. Browsers add headers that a page cannot remove. Very old ones do not,
+ * but they ask for permission before they send JSON. Other clients send any type: none, text/plain, or that of a form.
+ */
+function isFromWebPage(headers: IncomingHttpHeaders): boolean {
+  const { origin, "content-type": type = "", "user-agent": agent = "" } = headers;
+  if (origin !== undefined || headers["sec-fetch-site"] !== undefined) return true;
+  return /^(?:Mozilla|Opera)/i.test(agent) && !/^application\/json\b/i.test(type);
 }
 
 /** Estimates the memory that a piece of JSON takes once it is parsed: three bytes of `{},` become nearly a hundred. */

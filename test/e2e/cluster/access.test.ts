@@ -7,6 +7,7 @@ import { gzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
 import type { Role, SecurityOptions } from "../../../src/client/index.ts";
+import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { createAuthority, issueCertificate } from "../../../src/tls/certificate.ts";
 import { certificateOf, writeCertificates } from "../../../src/tls/certificate-files.ts";
@@ -335,6 +336,33 @@ describe("three nodes with certificates", () => {
     });
     await expect(ended).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
     expect((await cluster.status()).nodes.every(({ status }) => status !== null)).toBe(true);
+  });
+
+  test("a user who may only read can describe a write, which has no effect", async () => {
+    const { admin } = cluster;
+    await admin.addUser("viewer", "read");
+    const db = cluster.connect();
+    await db.exec("CREATE TABLE viewed (at DATE); INSERT INTO viewed VALUES (1)");
+    const { ca } = certificateOf(join(cluster.dir, "certs"), "");
+    const token = await admin.addToken("viewer");
+    const fetch = clusterFetch({ endpoints: cluster.endpoints, tls: { ca }, token });
+    const described = ["DELETE FROM viewed RETURNING at", "PRAGMA user_version = 7"];
+    const describes = described.map((sql) => ({ type: "describe", sql }));
+    const begin = { type: "execute", stmt: { sql: "BEGIN READONLY" } };
+    const body = JSON.stringify({
+      requests: [...describes, begin, ...describes, { type: "close" }],
+    });
+    const answer = await fetch("http://balsa/v3/pipeline", { method: "POST", body });
+    await fetch.close();
+    const [deletion, pragma] = [[{ name: "at", decltype: "DATE" }], []].map((cols) => ({
+      response: { result: { cols, is_readonly: false } },
+    }));
+    const ok = { type: "ok" };
+    expect(await answer.json()).toMatchObject({
+      results: [deletion, pragma, ok, deletion, pragma, ok],
+    });
+    expect(await db.prepare("SELECT at FROM viewed").all()).toEqual([{ at: 1 }]);
+    expect(await db.prepare("PRAGMA user_version").get()).toEqual({ user_version: 0 });
   });
 
   test("a client keeps working when its user gets another role, with the new rights", async () => {

@@ -49,11 +49,11 @@ describe("statements", () => {
     ]);
   });
 
-  test("parameters have names, and a whole number is stored as an integer", async () => {
+  test("parameters have names, and a number is a REAL, as with a file", async () => {
     const sql = "SELECT :a AS a, typeof($b) AS b, @c AS c";
     const { rows, columns } = await client.execute({ sql, args: { a: 1, b: 2, c: "three" } });
     expect(columns).toEqual(["a", "b", "c"]);
-    expect(rows[0]).toMatchObject({ a: 1, b: "integer", c: "three" });
+    expect(rows[0]).toMatchObject({ a: 1, b: "real", c: "three" });
   });
 
   test("integers beyond 2^53 are exact if the client asks for bigint", async () => {

@@ -120,7 +120,7 @@ describe("streams", () => {
     expect(await describeSql("SELECT id AS x, n AS x FROM a WHERE n = :n")).toEqual({
       params: [{ name: ":n" }],
       cols: [
-        { name: "x", decltype: null },
+        { name: "x", decltype: "INTEGER" },
         { name: "x", decltype: null },
       ],
       is_explain: false,
@@ -134,6 +134,99 @@ describe("streams", () => {
     const { results } = await send([execute("SELECT * FROM a WHERE id = 9")]);
     expect(results[0].response.result.rows).toEqual([]);
   });
+
+  test("a description has the columns of RETURNING, also of a table that is not committed yet", async () => {
+    const { results } = await send([
+      { type: "describe", sql: "DELETE FROM a RETURNING id;" },
+      execute("BEGIN"),
+      execute("CREATE TABLE fresh (at DATE)"),
+      { type: "describe", sql: "INSERT INTO fresh VALUES (?) RETURNING at" },
+      { type: "describe", sql: "COMMIT" },
+      { type: "close" },
+    ]);
+    expect([0, 3, 4].map((at) => results[at].response.result.cols)).toEqual([
+      [{ name: "id", decltype: "INTEGER" }],
+      [{ name: "at", decltype: "DATE" }],
+      [],
+    ]);
+  });
+});
+
+const integer = (value: number) => ({ type: "integer", value: `${value}` });
+
+describe("values", () => {
+  const run = async (sql: string, more: object = {}) => {
+    const [{ response, error }] = (await send([{ type: "execute", stmt: { sql, ...more } }]))
+      .results;
+    return response?.result ?? error;
+  };
+  const named = (...pairs: [string, number][]) =>
+    pairs.map(([name, value]) => ({ name, value: integer(value) }));
+
+  test("a parameter keeps the type that it was sent with", async () => {
+    const args = [{ type: "float", value: 100 }, integer(100)];
+    const { rows } = await run("SELECT 1999 / ?, 1999 / ?", { args });
+    expect(rows).toEqual([[{ type: "float", value: 19.99 }, integer(19)]]);
+  });
+
+  test.each([
+    ["$1 - $2", { args: [3, 1].map(integer) }],
+    [":a - @b + :a - :a", { args: [3, 1].map(integer) }],
+    ["?1 - :b", { args: [3, 1].map(integer) }],
+    [":__proto__ - ?", { args: [3, 1].map(integer) }],
+    ["? - :b", { args: [integer(3)], named_args: named(["b", 1]) }],
+    [":a - :b", { args: [3, 9].map(integer), named_args: named([":b", 1]) }],
+    ["?2 - ?1", { named_args: named(["?2", 3], ["?1", 1]) }],
+    [":a + @a", { named_args: named(["a", 1]) }],
+  ])("the parameters of %s are bound by position, by name, or both", async (terms, values) => {
+    expect(await run(`SELECT ${terms}`, values)).toMatchObject({
+      cols: [{ name: terms }],
+      rows: [[integer(2)]],
+    });
+  });
+
+  test("a missing value is refused, and so are two values for names that differ only in their prefix", async () => {
+    const named_args = named([":a", 1], ["@a", 2]);
+    expect((await run("SELECT :a, @a", { named_args })).message).toContain("rename one");
+    expect((await run("SELECT :a, :b", { named_args })).message).toContain("parameter b");
+  });
+
+  test("an insert reports the rowid 0", async () => {
+    expect(await run("INSERT INTO a VALUES (0, 0)")).toMatchObject({ last_insert_rowid: "0" });
+  });
+
+  test("JSON keeps whole numbers and negative zero as floats, and has no line break in a text", async () => {
+    const steps = [{ stmt: { sql: `SELECT -0.0, 2.0, char(133, 8232, 8233) AS "\u2028"` } }];
+    const { text } = await post("/v3/cursor", { batch: { steps } });
+    expect(text).toMatch(/"value":-0\.0}.*"value":2\.0}.*"value":"\\u0085\\u2028\\u2029"/);
+    expect(text).not.toContain("\u2028");
+  });
+});
+
+describe("version 1", () => {
+  const stmt = (sql: string) => ({ stmt: { sql } });
+
+  test("a batch and a statement are executed, and an error has the status 400", async () => {
+    const steps = ["BEGIN", "INSERT INTO a VALUES (11, 11)", "COMMIT"].map(stmt);
+    const batch = await post("/v1/batch", { batch: { steps } });
+    expect(JSON.parse(batch.text).result.step_errors).toEqual([null, null, null]);
+    const read = await post("/v1/execute", stmt("SELECT n FROM a WHERE id = 11"));
+    expect(JSON.parse(read.text).result.rows).toEqual([[integer(11)]]);
+    expect(await post("/v1/execute", stmt("INSERT INTO a VALUES (11, 11)"))).toMatchObject({
+      status: 400,
+      text: expect.stringContaining("SQLITE_CONSTRAINT"),
+    });
+  });
+
+  test("a request that leaves a transaction open fails, because its writes are rolled back", async () => {
+    const steps = ["BEGIN", "INSERT INTO a VALUES (12, 12)"].map(stmt);
+    expect(await post("/v1/batch", { batch: { steps } })).toMatchObject({
+      status: 400,
+      text: expect.stringContaining("rolled back"),
+    });
+    const { results } = await send([execute("INSERT INTO a VALUES (12, 12)")]);
+    expect(results[0].type).toBe("ok");
+  });
 });
 
 describe("refusals", () => {
@@ -142,8 +235,8 @@ describe("refusals", () => {
     expect(await post("/v2/pipeline", body, { origin: "http://localhost:4001" })).toMatchObject({
       status: 403,
     });
-    expect(await post("/v2/pipeline", body, { "content-type": "text/plain" })).toMatchObject({
-      status: 415,
+    expect(await post("/v2/pipeline", body, { "sec-fetch-site": "cross-site" })).toMatchObject({
+      status: 403,
     });
   });
 

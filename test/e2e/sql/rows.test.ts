@@ -1,7 +1,7 @@
 /** Rows by position, in every way of reading, and one method for any statement. */
 
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { Database } from "../../../src/client/index.ts";
+import type { Database, Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { RunningCommand } from "../../cli/command.ts";
 
@@ -56,6 +56,36 @@ test("query() executes any statement and returns its columns, rows and changes",
   await db.transaction(async (tx) => {
     const { rows } = await tx.prepare("DELETE FROM made RETURNING id").query();
     expect(rows).toEqual([{ id: 5 }]);
+  });
+});
+
+test("results have declared types, and statements their columns, in every way of executing", async () => {
+  await db.exec("CREATE TABLE typed (at DATETIME); INSERT INTO typed VALUES (1)");
+  const types = ["DATETIME", null];
+  const columns = [
+    { name: "day", column: "at", table: "typed", database: "main", type: "DATETIME" },
+    { name: "1", column: null, table: null, database: null, type: null },
+  ];
+  const check = async (on: Database | Transaction, sql: string) => {
+    expect(await on.prepare(sql).raw().columns()).toEqual(columns);
+    expect((await on.prepare(sql).query()).types).toEqual(types);
+    expect((await on.batch([{ sql }]))[0]?.types).toEqual(types);
+    const rows = on.prepare(sql).iterate();
+    await rows.next();
+    expect([rows.columns, rows.types]).toEqual([["day", "1"], types]);
+    await rows.return?.();
+  };
+  const read = "SELECT at AS day, 1 FROM typed";
+  await db.transaction((tx) => check(tx, read), { readOnly: true });
+  for (const sql of [read, "INSERT INTO typed VALUES (2) RETURNING at AS day, 1"]) {
+    await check(db, sql);
+    for (const retries of [0, 3]) await db.transaction((tx) => check(tx, sql), { retries });
+  }
+  await db.transaction(async (tx) => {
+    await tx.exec("CREATE TABLE uncommitted (a BLOB)");
+    expect(await tx.prepare("SELECT a FROM uncommitted").columns()).toMatchObject([
+      { type: "BLOB" },
+    ]);
   });
 });
 

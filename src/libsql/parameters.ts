@@ -1,0 +1,45 @@
+/** The parameters of a statement, and their values in the libSQL protocol, which come by position, by name, or both. */
+
+import { tokenize } from "../sql/tokenizer.ts";
+import type { Args, BindValue } from "../sql/value.ts";
+
+const PARAMETERS_MAX = 32_766;
+const PREFIX = /^[:@$?]/;
+
+/** Names with their prefix, by number; null for `?`. */
+export function parameterNames(sql: string): (string | null)[] {
+  const names: (string | null)[] = [];
+  const named = new Set<string>();
+  for (const { kind, start, end } of tokenize(sql)) {
+    if (kind !== "parameter") continue;
+    const name = sql.slice(start, end);
+    if (name === "?") names.push(null);
+    else if (!name.startsWith("?")) {
+      if (!named.has(name)) names.push(name);
+      named.add(name);
+    } else {
+      // SQLite refuses a larger number.
+      const number = Math.min(Number(name.slice(1)), PARAMETERS_MAX);
+      while (names.length < number) names.push(null);
+      if (number > 0) names[number - 1] ??= name;
+    }
+  }
+  return names;
+}
+
+/** Gives each parameter the value with its name, or else the one at its position. Names may lack their prefix. */
+export function argsOf(
+  sql: string,
+  positional: readonly BindValue[],
+  named: ReadonlyMap<string, BindValue>,
+): Args {
+  if (named.size === 0) return positional;
+  const bare = new Map([...named].map(([name, value]) => [name.replace(PREFIX, ""), value]));
+  const values = parameterNames(sql).map((name, at) => {
+    if (name !== null && named.has(name)) return named.get(name);
+    return name !== null && bare.has(name.slice(1)) ? bare.get(name.slice(1)) : positional[at];
+  });
+  // By name, the node says which value is missing.
+  if (!values.every((value) => value !== undefined)) return Object.fromEntries(bare);
+  return [...values, ...positional.slice(values.length)];
+}

@@ -1,0 +1,43 @@
+/** Server reflection, with which tools such as grpcurl need no .proto files. */
+
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import type { Server } from "@grpc/grpc-js";
+import { loadSync } from "@grpc/proto-loader";
+import { ReflectionService } from "@grpc/reflection";
+import { protoPath as healthProto } from "grpc-health-check";
+import descriptor from "protobufjs/ext/descriptor/index.js";
+
+/** The path is the same from src/ and from dist/. */
+const PROTO_DIRECTORY = fileURLToPath(new URL("../../proto", import.meta.url));
+
+export function addReflection(grpc: Server): void {
+  const files = ["sql.proto", "cluster.proto"].map((name) => join("balsa", "v1", name));
+  const definition = loadSync([...files, healthProto], {
+    includeDirs: [PROTO_DIRECTORY, join(healthProto, "..", "..", "..")],
+    keepCase: true,
+  });
+  // All types share one list of descriptors.
+  const types = Object.values(definition).map(({ fileDescriptorProtos }) => fileDescriptorProtos);
+  for (const list of new Set(types)) {
+    if (Array.isArray(list)) list.splice(0, list.length, ...list.map(withValidMaps));
+  }
+  new ReflectionService(definition).addToServer(grpc);
+}
+
+/** protobufjs calls the type of a map `named` Named. Protobuf requires NamedEntry, and its library for Go checks that. */
+function withValidMaps(bytes: Buffer): Buffer {
+  const file = descriptor.FileDescriptorProto.decode(bytes);
+  const rename = ({ field = [], nestedType = [] }: descriptor.IDescriptorProto): void => {
+    for (const type of nestedType) {
+      const map = field.find(({ typeName }) => typeName === type.name);
+      if (type.options?.mapEntry !== true || map?.name === undefined) rename(type);
+      else {
+        type.name = `${map.name.replace(/(?:^|_)(.)/g, (_, first) => first.toUpperCase())}Entry`;
+        map.typeName = type.name;
+      }
+    }
+  };
+  (file as descriptor.IFileDescriptorProto).messageType?.forEach(rename);
+  return Buffer.from(descriptor.FileDescriptorProto.encode(file).finish());
+}
