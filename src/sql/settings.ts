@@ -5,17 +5,17 @@ import { isUsersSetting, NO_USERS, type Users, withUsersSetting } from "./users.
 export interface ClusterSettings {
   /** Whether foreign keys are enforced. */
   readonly foreignKeys: boolean;
-  /** Whether a trigger may set itself off. */
+  /** Whether a trigger may fire itself, and REPLACE fires delete triggers. */
   readonly recursiveTriggers: boolean;
   /** The machine version whose nodes may lead; empty: none was set yet, and all may. */
   readonly machineVersion: string;
   readonly users: Users;
 }
 
-/** The defaults of better-sqlite3, which differ from SQLite's. */
+/** The defaults of better-sqlite3. */
 export const DEFAULT_SETTINGS: ClusterSettings = {
   foreignKeys: true,
-  recursiveTriggers: true,
+  recursiveTriggers: false,
   machineVersion: "",
   users: NO_USERS,
 };

@@ -99,6 +99,14 @@ describe("a content", () => {
     expectAgreement(leader);
   });
 
+  test("a blob that UPDATE OR REPLACE displaces is removed, and one that UPDATE OR IGNORE spares is not", () => {
+    const [displaced] = [stored("a"), stored("b"), stored("c")];
+    leader.run("UPDATE OR REPLACE db_blob SET name = 'a' WHERE name = 'b'");
+    leader.run("UPDATE OR IGNORE db_blob SET name = 'c' WHERE name = 'a'");
+    pass(60);
+    expect(leader.all(DUE)).toEqual([{ id: displaced }]);
+  });
+
   test("an unfinished blob is abandoned an hour after its last chunk", () => {
     const content = begin();
     put(content, 0, "ab");

@@ -60,7 +60,7 @@ class Bench {
           timeMs: 0,
           originIndex: 0,
           configuration: null,
-          settings: { foreignKeys: true, recursiveTriggers: true, machineVersion: "" },
+          settings: { foreignKeys: true, recursiveTriggers: false, machineVersion: "" },
           settled: null,
         } as never,
         walSize: () => ({ ...NO_WAL, all: this.all, uncopied: this.uncopied }),

@@ -74,10 +74,26 @@ test("the next writer reads the settings from the file", () => {
   leader.commit();
   leader.reopen();
   leader.run(ORPHAN);
-  leader.set("recursive_triggers", "off");
+  leader.set("recursive_triggers", "on");
   leader.commit();
   leader.reopen();
-  expect(leader.all("PRAGMA recursive_triggers")).toStrictEqual([{ recursive_triggers: 0 }]);
+  expect(leader.all("PRAGMA recursive_triggers")).toStrictEqual([{ recursive_triggers: 1 }]);
+});
+
+test("by default a trigger can update its own table, and REPLACE fires no delete trigger", () => {
+  const leader = new TestLeader();
+  leader.exec(`
+    CREATE TABLE t (id INTEGER PRIMARY KEY, v, edits DEFAULT 0);
+    CREATE TABLE gone (id);
+    CREATE TRIGGER edited AFTER UPDATE ON t BEGIN UPDATE t SET edits = edits + 1 WHERE id = new.id; END;
+    CREATE TRIGGER deleted AFTER DELETE ON t BEGIN INSERT INTO gone VALUES (old.id); END;
+    INSERT INTO t (id) VALUES (1);
+    REPLACE INTO t (id) VALUES (1);
+    UPDATE t SET v = 1;
+  `);
+  expect(leader.all("SELECT edits, (SELECT count(*) FROM gone) AS gone FROM t")).toStrictEqual([
+    { edits: 1, gone: 0 },
+  ]);
 });
 
 test("the setting recursive_triggers decides whether triggers recurse", () => {
@@ -87,8 +103,8 @@ test("the setting recursive_triggers decides whether triggers recurse", () => {
     CREATE TRIGGER tr AFTER INSERT ON t WHEN new.n < 3 BEGIN INSERT INTO t VALUES (new.n + 1); END;
   `);
   leader.run("INSERT INTO t VALUES (1)");
-  expect(leader.all("SELECT count(*) AS n FROM t")).toStrictEqual([{ n: 3 }]);
-  leader.set("recursive_triggers", "off");
+  expect(leader.all("SELECT count(*) AS n FROM t")).toStrictEqual([{ n: 2 }]);
+  leader.set("recursive_triggers", "on");
   leader.run("INSERT INTO t VALUES (1)");
   expect(leader.all("SELECT count(*) AS n FROM t")).toStrictEqual([{ n: 5 }]);
   leader.commit();
@@ -108,7 +124,7 @@ test("a reader returns the cluster's setting, also if it was opened before the c
   expect(readAll(reader, "PRAGMA foreign_keys")).toStrictEqual([{ foreign_keys: 1 }]);
   reader.release();
   expect(readAll(reader, "PRAGMA foreign_keys")).toStrictEqual([{ foreign_keys: 0 }]);
-  expect(readAll(reader, "PRAGMA recursive_triggers")).toStrictEqual([{ recursive_triggers: 1 }]);
+  expect(readAll(reader, "PRAGMA recursive_triggers")).toStrictEqual([{ recursive_triggers: 0 }]);
   expect(() => readAll(reader, "SELECT * FROM pragma_foreign_keys")).toThrow(/PRAGMA foreign_keys/);
   expect(() => readAll(reader, OFF)).toThrow(/does not read/);
 });

@@ -211,7 +211,7 @@ test.each([
 
 test("a PRAGMA that changes nothing is accepted everywhere", () => {
   const leader = boxes();
-  for (const sql of [ON, "PRAGMA recursive_triggers = 1", "PRAGMA defer_foreign_keys = ON"]) {
+  for (const sql of [ON, "PRAGMA recursive_triggers = 0", "PRAGMA defer_foreign_keys = ON"]) {
     expect(leader.batch([{ sql }]).kind).toBe("answer");
   }
   leader.exec(`${ON}; INSERT INTO box (id) VALUES (3)`);
@@ -220,20 +220,20 @@ test("a PRAGMA that changes nothing is accepted everywhere", () => {
   leader.transact("commit");
   const going = encodeBatch([{ sql: OFF }, { sql: ORPHAN }], undefined, "continue");
   expect(leader.execute(going).kind).toBe("answer");
-  expect(leader.batch([{ sql: "PRAGMA recursive_triggers = OFF" }]).kind).toBe("failure");
+  expect(leader.batch([{ sql: "PRAGMA recursive_triggers = ON" }]).kind).toBe("failure");
 });
 
-test("a script that turns recursive triggers off is refused, and the error names that statement", () => {
+test("a script that turns recursive triggers on is refused, and the error names that statement", () => {
   const leader = boxes();
   const off = "PRAGMA recursive_triggers = OFF";
   const on = "PRAGMA recursive_triggers = ON";
   const expected = {
     code: "REFUSED",
-    message: expect.stringContaining("balsa setting recursive_triggers off"),
+    message: expect.stringContaining("balsa setting recursive_triggers on"),
   };
-  const first = failureOf(leader.script(`${off}; DELETE FROM note; ${on}`));
+  const first = failureOf(leader.script(`${on}; DELETE FROM note; ${off}`));
   expect(first).toMatchObject({ ...expected, statementIndex: 0 });
-  const second = failureOf(leader.script(`DELETE FROM note; ${off}; DELETE FROM box; ${on}`));
+  const second = failureOf(leader.script(`DELETE FROM note; ${on}; DELETE FROM box; ${off}`));
   expect(second).toMatchObject({ ...expected, statementIndex: 1 });
 });
 

@@ -250,6 +250,7 @@ describe("writes that would differ between nodes", () => {
       CREATE TABLE deep (a);
       CREATE TRIGGER td AFTER INSERT ON deep BEGIN INSERT INTO deep VALUES (1); END;
       INSERT INTO k VALUES (6), (7)`);
+    leader.set("recursive_triggers", "on");
     leader.commit();
     const before = readFileContent(leader.path);
     expect(leader.batch([{ sql }])).toMatchObject({ kind: "failure" });

@@ -9,7 +9,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .description(
       "change an SQLite setting on all nodes, permanently; balsa status shows changed settings",
     )
-    .argument("<name>", "foreign_keys or recursive_triggers; both are on in a new cluster")
+    .argument("<name>", "foreign_keys (on in a new cluster) or recursive_triggers (off)")
     .argument("<value>", "on or off", (value) => {
       if (value === "on" || value === "off") return value;
       throw new InvalidArgumentError("Allowed are on and off.");

@@ -9,6 +9,9 @@ const KEPT_SECONDS = 60;
  * Triggers maintain the state of a content, whatever statement changes the rows: `writing` until a row of db_blob
  * refers to it, `stored` while one does, then `removed`. `keep_until` is log time, NULL while stored. The view is
  * written so that older versions of SQLite can read the schema.
+ *
+ * UPDATE OR REPLACE fires no delete trigger, so db_blob_renamed marks the content that a new name displaces. After
+ * UPDATE OR IGNORE a row still refers to that content, and DUE leaves it out.
  */
 export const BLOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_blob_content (
@@ -43,6 +46,10 @@ WHEN new.content <> old.content BEGIN
 END;
 CREATE TRIGGER IF NOT EXISTS db_blob_deleted AFTER DELETE ON db_blob BEGIN
   UPDATE db_blob_content SET state = 'removed', keep_until = unixepoch() + ${KEPT_SECONDS} WHERE id = old.content;
+END;
+CREATE TRIGGER IF NOT EXISTS db_blob_renamed BEFORE UPDATE OF name ON db_blob BEGIN
+  UPDATE db_blob_content SET state = 'removed', keep_until = unixepoch() + ${KEPT_SECONDS}
+  WHERE id = (SELECT content FROM db_blob WHERE name = new.name AND id <> old.id);
 END;
 CREATE VIEW IF NOT EXISTS db_blob_value AS
 SELECT id, name, type, size,
@@ -82,8 +89,9 @@ WHERE id = :content AND state = 'writing'`;
 // --- removing --------------------------------------------------------------------------------------------------------
 
 /** Candidates by the node's clock. The statements below decide by log time. */
-export const DUE = `SELECT id FROM db_blob_content
-WHERE state <> 'stored' AND keep_until <= unixepoch() ORDER BY keep_until, id LIMIT 100`;
+export const DUE = `SELECT id FROM db_blob_content AS c
+WHERE state <> 'stored' AND keep_until <= unixepoch() AND NOT EXISTS (SELECT 1 FROM db_blob WHERE content = c.id)
+ORDER BY keep_until, id LIMIT 100`;
 
 export const ABANDON = `UPDATE db_blob_content SET state = 'removed'
 WHERE id = :content AND state = 'writing' AND keep_until <= unixepoch()`;

@@ -22,7 +22,6 @@ import { WalState } from "./wal-state.ts";
 const BUSY_TIMEOUT_MS = 1000;
 const PREPARED_STATEMENTS = 500;
 
-/** Foreign keys and recursive triggers are on, as in better-sqlite3, not as in SQLite. */
 const PRAGMAS = [
   "journal_mode = WAL",
   "synchronous = NORMAL",
@@ -30,7 +29,6 @@ const PRAGMAS = [
   // A reader with an old snapshot makes the WAL grow: when SQLite restarts it, it is cut to this, twice its usual size.
   "journal_size_limit = 134217728",
   "foreign_keys = ON",
-  "recursive_triggers = ON",
   "trusted_schema = ON",
   // Large sorts and savepoints use files in the data directory, so that memory stays bounded.
   "temp_store = FILE",

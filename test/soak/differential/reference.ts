@@ -31,8 +31,6 @@ export class Reference {
 
   constructor() {
     this.database.defaultSafeIntegers(true);
-    this.database.pragma("foreign_keys = ON");
-    this.database.pragma("recursive_triggers = ON");
     this.database.exec("CREATE TEMP TABLE scratch(value)");
     this.#savepoint = this.database.prepare("SAVEPOINT one");
     this.#release = this.database.prepare("RELEASE one");
