@@ -67,6 +67,11 @@ export function isSqliteError(error: unknown): error is Error & { readonly code:
   return error instanceof Database.SqliteError;
 }
 
+/** A constraint was violated, or a trigger raised an error. */
+export function isViolation(error: unknown): error is Error & { readonly code: string } {
+  return isSqliteError(error) && primaryCode(error.code) === "CONSTRAINT";
+}
+
 /** Whether an SQLite error with this code is a fault. */
 export function isFault(code: string): boolean {
   const unnamed = UNNAMED.exec(code);

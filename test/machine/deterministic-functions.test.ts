@@ -137,6 +137,35 @@ describe("date and time functions", () => {
     );
   });
 
+  test("the usual time stamps, modifiers and formats return the same as in SQLite", () => {
+    const two = (max: number) => fc.nat(max).map((value) => String(value).padStart(2, "0"));
+    const year = fc.constantFrom("0070", "1969", "1970", "2023", "2024", "2100", "9999");
+    const end = fc.constantFrom("", "Z", ".000", ".999Z", ".057", ".9996");
+    const text = fc
+      .tuple(year, two(13), two(32), fc.constantFrom(" ", "T", ""), two(24), two(60), two(60), end)
+      .map(([y, m, d, gap, h, min, s, rest]) => [
+        `${y}-${m}-${d}${gap && `${gap}${h}:${min}:${s}${rest}`}`,
+      ]);
+    const seconds = fc.bigInt(-9n, 2n ** 38n).map((value) => [value, "unixepoch"]);
+    const shift = fc
+      .tuple(
+        fc.integer({ min: -999_999, max: 999_999 }),
+        fc.constantFrom("second", "minutes", "hour", "days"),
+      )
+      .map((parts) => parts.join(" "));
+    const modifiers = fc.array(fc.oneof(shift, fc.constantFrom("start of day", "start of month")), {
+      maxLength: 2,
+    });
+    const format = fc.constantFrom("%Y-%m", "ä %d.%H:%M:%S!", "%s", "%Y%", "none");
+    fc.assert(
+      fc.property(NAME, format, fc.oneof(text, seconds), modifiers, (name, pattern, time, rest) => {
+        same(name, [...time, ...rest]);
+        same("strftime", [pattern, ...time, ...rest]);
+      }),
+      { numRuns: cases(3000) },
+    );
+  });
+
   test("a wrong number of arguments raises SQLite's error", () => {
     for (const call of ["timediff('now')", "random(1)", "randomblob()", "current_date()"]) {
       expect(() => ask(fed, call), call).toThrow(expect.objectContaining({ code: "SQLITE_ERROR" }));
@@ -215,21 +244,6 @@ describe("the current time is the entry's log time", () => {
       c: "23:59:58",
       x: "2024-02-29",
     });
-    database.close();
-  });
-
-  test("SQLite refuses date functions in indexes and generated columns", () => {
-    const database = new Database(":memory:");
-    functions.register(database);
-    database.exec("CREATE TABLE t (a)");
-    for (const sql of [
-      "CREATE INDEX i ON t(date(a))",
-      "CREATE INDEX i ON t(a) WHERE a > date('now')",
-      "CREATE TABLE g (a, b AS (date(a)))",
-      "CREATE INDEX i ON t(random())",
-    ]) {
-      expect(() => database.exec(sql), sql).toThrow(/non-deterministic/);
-    }
     database.close();
   });
 });

@@ -418,15 +418,6 @@ describe("what may differ between nodes", () => {
     const [first, second] = resultsOf(both).map((result) => result.rows[0]?.["r"]);
     expect(first).not.toBe(second);
   });
-
-  test("a date function in an index is refused, with an alternative", () => {
-    const leader = leaderWith("CREATE TABLE t (a)");
-    for (const sql of ["CREATE INDEX i ON t(date(a))", "CREATE TABLE g (a, b AS (datetime(a)))"]) {
-      expect(leader.fail(sql).message).toMatch(
-        /non-deterministic.*store the value in an ordinary column/,
-      );
-    }
-  });
 });
 
 describe("files and processes", () => {

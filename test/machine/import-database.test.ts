@@ -53,6 +53,8 @@ test.each(["UTF-8", "UTF-16be"])(
       "PRAGMA page_size = 8192",
       RICH_SCHEMA,
       RICH_ROWS,
+      "CREATE TABLE dated (at, day AS (date(at))); CREATE INDEX by_second ON dated (unixepoch(at))",
+      "INSERT INTO dated VALUES ('2024-02-29 10:00:00')",
       "ANALYZE",
     );
     const digest = await take();
@@ -104,7 +106,6 @@ test("a file that changes during the copy is not imported", async () => {
 test.each([
   ["CREATE TABLE balsa_mine (a)", /balsa_mine: names that begin with balsa_/],
   ["CREATE TABLE t (a); CREATE VIEW v AS SELECT * FROM dbstat", /v: dbstat is not allowed/],
-  ["CREATE TABLE t (a); CREATE INDEX i ON t (date(a))", /non-deterministic/],
   [
     "CREATE VIRTUAL TABLE f USING fts5 (x); CREATE VIRTUAL TABLE g USING fts5 (block, content='f_data')",
     /g would be over a table in which FTS5 keeps/,

@@ -264,30 +264,20 @@ describe("time, random values and connection state are the same on all nodes", (
     expectSameEverywhere(leader);
   });
 
-  test.each([
-    "date(a)",
-    "time(a)",
-    "datetime(a)",
-    "julianday(a)",
-    "unixepoch(a)",
-    "strftime('%Y', a)",
-    "timediff(a, b)",
-    "random()",
-    "randomblob(3)",
-    "CURRENT_TIMESTAMP",
-    "last_insert_rowid()",
-    "changes()",
-  ])("%s is refused in an index and in a generated column", (expression) => {
-    const leader = leaderWith("CREATE TABLE t (a, b)");
-    for (const sql of [
-      `CREATE INDEX i ON t(${expression})`,
-      `CREATE INDEX i ON t(a) WHERE ${expression} > 5`,
-      `CREATE TABLE g (a, b, c AS (${expression}))`,
-      `CREATE TABLE g (a, b, c AS (${expression}) STORED)`,
-    ]) {
-      expect(leader.fail(sql).message, sql).toMatch(/non-deterministic functions prohibited/);
-    }
-  });
+  test.each(["random()", "randomblob(3)", "CURRENT_TIMESTAMP", "last_insert_rowid()", "changes()"])(
+    "%s is refused in an index and in a generated column",
+    (expression) => {
+      const leader = leaderWith("CREATE TABLE t (a, b)");
+      for (const sql of [
+        `CREATE INDEX i ON t(${expression})`,
+        `CREATE INDEX i ON t(a) WHERE ${expression} > 5`,
+        `CREATE TABLE g (a, b, c AS (${expression}))`,
+        `CREATE TABLE g (a, b, c AS (${expression}) STORED)`,
+      ]) {
+        expect(leader.fail(sql).message, sql).toMatch(/non-deterministic functions prohibited/);
+      }
+    },
+  );
 });
 
 /**

@@ -94,9 +94,7 @@ test("a refused statement has an error with an alternative, and leaves no change
   for (const sql of examplesOf(REFUSED)) {
     const outcome = leader.batch([{ sql }]);
     const { code, message } = failureOf(outcome);
-    if (/\bdate\(/.test(sql))
-      expect(message, sql).toMatch(/non-determin.*store the value in an ordinary col/);
-    else expect([code, /[:;] ?\S/.test(message)], sql).toStrictEqual(["REFUSED", true]);
+    expect([code, /[:;] ?\S/.test(message)], sql).toStrictEqual(["REFUSED", true]);
     if (outcome.kind === "broken") leader.reopen();
   }
   leader.commit();

@@ -17,21 +17,10 @@ function rowsOf(path: string, sql: string): unknown[] {
   }
 }
 
-test.each([
-  [
-    "a CHECK with the time",
-    "CREATE TABLE t (a CHECK (a >= date('now', '-10 years')))",
-    "2024-01-01",
-  ],
-  [
-    "a CHECK that is violated by now",
-    "CREATE TABLE t (a CHECK (a > CURRENT_TIMESTAMP))",
-    "2024-03-01",
-  ],
-])("a snapshot can have %s", (_what, schema, value) => {
+test("a snapshot can have a CHECK that is violated by now", () => {
   const leader = new TestLeader();
-  leader.exec(schema);
-  leader.run("INSERT INTO t VALUES (?)", [value]);
+  leader.exec("CREATE TABLE t (a CHECK (a > CURRENT_TIMESTAMP))");
+  leader.run("INSERT INTO t VALUES ('2024-03-01')");
   leader.commit();
   expect(() => inspectDatabase(leader.path)).not.toThrow();
 });

@@ -9,6 +9,7 @@ import type { Statement } from "better-sqlite3";
 import Database from "better-sqlite3";
 import { SqlError } from "../../sql/errors.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
+import { commonDate, dateResult } from "./common-dates.ts";
 
 /** Positions of the time values in the arguments of each function. */
 const TIME_ARGUMENTS = {
@@ -24,8 +25,6 @@ const TIME_ARGUMENTS = {
 export type DateFunction = keyof typeof TIME_ARGUMENTS;
 export const DATE_FUNCTIONS = Object.keys(TIME_ARGUMENTS) as readonly DateFunction[];
 
-const JULIAN_EPOCH_MS = 210_866_760_000_000;
-const DAY_MS = 86_400_000;
 const ARGUMENTS_MAX = 100;
 
 /**
@@ -47,6 +46,10 @@ export class DateFunctions {
 
   /** The current time was read since `setNow`. */
   hasReadNow = false;
+  /** Counts the calls that depended on the current time or the time zone. */
+  clockUses = 0;
+  /** The functions of such calls, until the caller clears the set. */
+  readonly clockUsers = new Set<DateFunction>();
 
   setNow(timeMs: number): void {
     this.hasReadNow = false;
@@ -56,39 +59,32 @@ export class DateFunctions {
   }
 
   /** `YYYY-MM-DD HH:MM:SS.SSS`. */
-  #now(): string {
+  #now(name: DateFunction): string {
     this.hasReadNow = true;
+    this.#noteUse(name);
     if (this.#nowText === "") {
       this.#nowText = new Date(this.#nowMs).toISOString().replace("T", " ").slice(0, 23);
     }
     return this.#nowText;
   }
 
-  call(name: DateFunction, given: readonly SqliteValue[]): SqliteValue {
-    if (given.length === 0 || (given.length === 1 && given[0] === "now")) {
-      const known = this.#current(name);
-      if (known !== undefined) return known;
-    }
-    return this.#evaluate(name, this.#withoutClock(name, given));
+  #noteUse(name: DateFunction): void {
+    this.clockUses += 1;
+    this.clockUsers.add(name);
   }
 
-  /** Fast path for the current time without modifiers. Undefined: not one of these functions. */
-  #current(name: DateFunction): SqliteValue | undefined {
+  call(name: DateFunction, given: readonly SqliteValue[]): SqliteValue {
+    const common = commonDate(name, given);
+    if (common !== undefined) return common;
+    const args = this.#withoutClock(name, given);
+    return commonDate(name, args) ?? this.#evaluate(name, args);
+  }
+
+  /** CURRENT_DATE, CURRENT_TIME or CURRENT_TIMESTAMP, which SQLite allows in a CHECK. */
+  current(name: "date" | "time" | "datetime"): SqliteValue {
     this.hasReadNow = true;
-    switch (name) {
-      case "date":
-        return this.#now().slice(0, 10);
-      case "time":
-        return this.#now().slice(11, 19);
-      case "datetime":
-        return this.#now().slice(0, 19);
-      case "julianday":
-        return (this.#nowMs + JULIAN_EPOCH_MS) / DAY_MS;
-      case "unixepoch":
-        return BigInt(Math.floor(this.#nowMs / 1000));
-      default:
-        return undefined;
-    }
+    this.clockUses += 1;
+    return dateResult(name, this.#nowMs) ?? null;
   }
 
   /** Replaces all arguments that would make SQLite use its clock or its time zone. */
@@ -104,14 +100,15 @@ export class DateFunctions {
         const isTime = (at as readonly number[]).includes(i);
         const isSubsecond = isTime && (word === "subsec" || word === "subsecond");
         if (isSubsecond) subsecond = true;
-        args.push(isSubsecond || (isTime && word === "now") ? this.#now() : value);
+        args.push(isSubsecond || (isTime && word === "now") ? this.#now(name) : value);
       } else {
+        if (NO_SHIFT.has(word) && args[modifiersFrom - 1] !== null) this.#noteUse(name);
         args.push(NO_SHIFT.get(word) ?? value);
       }
     }
     // Without a time value, as in date() and strftime('%s'), SQLite uses the current time.
     if (given.length < modifiersFrom && name !== "timediff" && (at[0] as number) === args.length) {
-      args.push(this.#now());
+      args.push(this.#now(name));
     }
     if (subsecond && name !== "timediff") args.push("subsec");
     return args;

@@ -2,8 +2,8 @@
  * Replaces SQLite's date, time and random functions on the writer's connection.
  *
  * The new ones use the log time and the random seed of the entry, also in triggers, defaults and views. Readers keep the
- * originals. They are registered as not deterministic, so SQLite refuses them in indexes and generated columns, where a stored
- * 'now' would change its value (docs/decisions/determinism.md).
+ * originals. The date functions are registered as deterministic, so that SQLite evaluates datetime('now') once and not for each
+ * row, and allows them in indexes. stored-dates.ts keeps the clock out of those (docs/decisions/determinism.md).
  */
 
 import type { Database } from "better-sqlite3";
@@ -18,7 +18,7 @@ const BLOB_MAX = 536_870_888;
 export const NO_SEED: Uint8Array = new Uint8Array(0);
 
 export class DeterministicFunctions {
-  readonly #dates = new DateFunctions();
+  readonly dates = new DateFunctions();
   #nowMs = 0;
   #seed: Uint8Array = NO_SEED;
   #hasUsedSeed = false;
@@ -30,7 +30,7 @@ export class DeterministicFunctions {
 
   /** Call it before each request. */
   beginRequest(timeMs: number, seed: Uint8Array): void {
-    this.#dates.setNow(timeMs);
+    this.dates.setNow(timeMs);
     this.#nowMs = timeMs;
     this.#seed = seed;
     this.#hasUsedSeed = false;
@@ -47,28 +47,29 @@ export class DeterministicFunctions {
   logRequest(logTimeMs: number): Uint8Array {
     // The client of an optimistic transaction supplies its time, and must not move that of others ahead.
     const nowMs = Math.min(this.#nowMs, logTimeMs);
-    if (this.#dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
+    if (this.dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
     return this.#hasUsedSeed ? this.#seed : NO_SEED;
   }
 
   register(database: Database): void {
-    const options = { safeIntegers: true, deterministic: false };
+    const options = { safeIntegers: true, deterministic: true };
     for (const name of DATE_FUNCTIONS) {
       if (name === "timediff") {
         database.function(name, options, (a: SqliteValue, b: SqliteValue) =>
-          this.#dates.call(name, [a, b]),
+          this.dates.call(name, [a, b]),
         );
       } else {
         database.function(name, { ...options, varargs: true }, (...args: SqliteValue[]) =>
-          this.#dates.call(name, args),
+          this.dates.call(name, args),
         );
       }
     }
-    database.function("current_date", options, () => this.#dates.call("date", []));
-    database.function("current_time", options, () => this.#dates.call("time", []));
-    database.function("current_timestamp", options, () => this.#dates.call("datetime", []));
-    database.function("random", options, () => this.#seededRandom().int64());
-    database.function("randomblob", options, (length: SqliteValue) => this.#blob(length));
+    database.function("current_date", options, () => this.dates.current("date"));
+    database.function("current_time", options, () => this.dates.current("time"));
+    database.function("current_timestamp", options, () => this.dates.current("datetime"));
+    const varying = { safeIntegers: true, deterministic: false };
+    database.function("random", varying, () => this.#seededRandom().int64());
+    database.function("randomblob", varying, (length: SqliteValue) => this.#blob(length));
   }
 
   #seededRandom(): SeededRandom {

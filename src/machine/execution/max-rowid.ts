@@ -7,6 +7,8 @@
  * - where a statement may remove the row again, the rowid of each row that it writes, with RETURNING;
  * - in tables that a statement changes without naming them, such as a trigger's, temporary triggers.
  *
+ * The triggers of stored-dates.ts are installed together with these.
+ *
  * Some of these triggers are on the shadow tables of virtual tables, which SQLite's defensive mode forbids. That mode is off only
  * while this file creates or loads them, never while a client's statement is compiled or executed.
  */
@@ -17,6 +19,7 @@ import { isOperator, quoteName, type Token, tokenize, wordOf } from "../../sql/t
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import type { RowidColumns, SchemaFacts } from "../statement/schema-facts.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
+import { type GuardTrigger, storedDateTriggers } from "./stored-dates.ts";
 
 export const ROWID_MAX = 2n ** 63n - 1n;
 /** From this rowid on, the table is searched for the largest one: only the rowid of the last inserted row is known. */
@@ -38,8 +41,6 @@ const CANARY = "balsa_canary_trigger";
 const CREATE_CANARY = `
   CREATE VIRTUAL TABLE temp.balsa_canary USING rtree(id, low, high);
   CREATE TEMP TRIGGER ${CANARY} AFTER INSERT ON balsa_canary_rowid BEGIN SELECT 1; END`;
-
-type Trigger = [name: string, table: string, sql: string];
 
 export class MaxRowidGuard {
   readonly #database: Database;
@@ -136,8 +137,13 @@ export class MaxRowidGuard {
     this.#withoutDefense(() => this.#database.exec(changes.join(";")));
   }
 
-  #triggersFor(facts: SchemaFacts): readonly Trigger[] {
-    const triggers = triggersOf(facts);
+  /** Before ALTER TABLE, which would not drop a column that a trigger names. The next `update` restores the triggers. */
+  dropDateTriggers(facts: SchemaFacts): void {
+    if (this.#hasTriggers) this.update({ ...facts, storedDates: new Map() });
+  }
+
+  #triggersFor(facts: SchemaFacts): readonly GuardTrigger[] {
+    const triggers = [...triggersOf(facts), ...storedDateTriggers(facts)];
     this.#facts = facts;
     this.#hasTriggers = triggers.length > 0;
     this.#hadShadowTables ||= facts.shadowTables.size > 0;
@@ -174,8 +180,8 @@ export class MaxRowidGuard {
   }
 }
 
-function triggersOf({ guardedTables, deleteGuardedTables }: SchemaFacts): Trigger[] {
-  const triggers: Trigger[] = [];
+function triggersOf({ guardedTables, deleteGuardedTables }: SchemaFacts): GuardTrigger[] {
+  const triggers: GuardTrigger[] = [];
   for (const [table, { rowid, aliases }] of guardedTables) {
     if (rowid === undefined) continue;
     const names = [...ROWID_NAMES, ...aliases].map(quoteName).join(", ");
@@ -189,7 +195,7 @@ function triggersOf({ guardedTables, deleteGuardedTables }: SchemaFacts): Trigge
   return triggers;
 }
 
-function triggerOn(table: string, event: string, rowid: string): Trigger {
+function triggerOn(table: string, event: string, rowid: string): GuardTrigger {
   const name = `balsa_${event.slice(0, 6).toLowerCase()}_${table}`;
   const head = `CREATE TRIGGER ${quoteName(name)} AFTER ${event} ON main.${quoteName(table)}`;
   const body = `WHEN ${rowid} = ${ROWID_MAX} BEGIN SELECT ${REPORT}(); SELECT RAISE(FAIL, '${ROWID_REFUSED}'); END`;

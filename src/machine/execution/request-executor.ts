@@ -12,7 +12,7 @@ import { quoteName, scriptStatements } from "../../sql/tokenizer.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { toExhaustion, toStatementFailure } from "../machine-fault.ts";
+import { isViolation, toExhaustion, toStatementFailure } from "../machine-fault.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { settingOf } from "../statement/pragmas.ts";
@@ -55,6 +55,7 @@ import {
   type TransactionProgress,
 } from "./request-outcome.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
+import { refuseStoredCurrentTime, StoredDateGuard } from "./stored-dates.ts";
 
 /** A statement of a request, checked but not executed yet. */
 interface Step {
@@ -114,6 +115,7 @@ export class RequestExecutor {
   readonly #setRowid: Statement;
   readonly #resetChanges: Statement;
   readonly #maxRowid: MaxRowidGuard;
+  readonly #storedDates: StoredDateGuard;
   readonly #fastPath: SingleWriteFastPath;
   #isOpen = false;
   /** A statement of the transaction had a schema with deferrable keys, which may be gone while one is still violated. */
@@ -131,7 +133,9 @@ export class RequestExecutor {
       undeclared: parts.undeclared,
       withRowids: (shape) =>
         shape.insertTarget === null ? null : withRowids(shape, this.#schema.facts),
+      clockUses: () => parts.functions.dates.clockUses,
     });
+    this.#storedDates = new StoredDateGuard(database, parts.functions.dates);
     this.#schema = new SchemaReader(database);
     this.#maxRowid = new MaxRowidGuard(database, this.#schema.facts);
     this.#keys = new ForeignKeys(database, parts.violationsBefore);
@@ -396,6 +400,9 @@ export class RequestExecutor {
   /** Checks that need all statements of the request. */
   #checkWrite(progress: Progress, resultBytesMax: number): void {
     refuseOverShadowTable(this.#schema.facts);
+    refuseStoredCurrentTime(this.#schema.facts);
+    // Here the request can still fail if SQLite rejects a trigger.
+    this.#maxRowid.update(this.#schema.facts);
     if (progress.inspected) throw readsNodeState();
     if (this.#writer.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
     if (progress.transaction === null) this.checkKeys();
@@ -416,8 +423,12 @@ export class RequestExecutor {
     const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;
     const facts = onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
     if (facts.deferrable) this.#hadDeferrable = true;
-    if (!onlyDefines(prepared)) refuseOverShadowTable(facts);
+    if (!onlyDefines(prepared)) {
+      refuseOverShadowTable(facts);
+      refuseStoredCurrentTime(facts);
+    }
     if (!changesSchema) this.#maxRowid.update(facts);
+    else if (prepared.shape.verb === "alter") this.#maxRowid.dropDateTriggers(facts);
     const inspects =
       prepared.class === "inspection" || readsFts5Index(this.#database, prepared, facts);
     if (inspects) progress.inspected = true;
@@ -425,10 +436,20 @@ export class RequestExecutor {
     if (prepared.class === "replicated") progress.wrote = true;
     const rowid = progress.native ? "native" : rowidRule(prepared, facts);
     if (rowid === "ask") this.#setRowid.run(progress.rowid);
-    const changes =
-      prepared.columns === null
-        ? this.#runSilent(prepared, args, progress, rowid)
-        : this.#runRows(prepared, prepared.columns, args, progress, rowid);
+    this.#storedDates.begin();
+    let changes: number;
+    try {
+      changes =
+        prepared.columns === null
+          ? this.#runSilent(prepared, args, progress, rowid)
+          : this.#runRows(prepared, prepared.columns, args, progress, rowid);
+    } catch (error) {
+      // SQLite would have stopped before it reached the constraint.
+      if (isViolation(error) && this.#database.inTransaction)
+        this.#storedDates.check(prepared, facts);
+      throw error;
+    }
+    this.#storedDates.check(prepared, facts);
     if (prepared.class === "replicated" && !changesSchema) {
       this.#fastPath.learn(prepared, facts);
       this.#maxRowid.check(prepared.shape, changes, progress.rowid, facts);

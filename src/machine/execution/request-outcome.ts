@@ -114,13 +114,7 @@ export function readsNodeState(): BalsaError {
   );
 }
 
-/** Adds advice to errors of SQLite's that do not show the way out. */
+/** An error that one of Balsa's triggers raised (max-rowid.ts) is a refusal. */
 export function explain(failure: Failure): Failure {
-  // Raised by one of Balsa's triggers (max-rowid.ts).
-  if (failure.message === ROWID_REFUSED) return { ...failure, code: "REFUSED" };
-  if (!failure.message.includes("non-deterministic functions prohibited")) return failure;
-  const advice =
-    "; date, time and random functions cannot be part of an index or a generated column of a " +
-    "replicated database: store the value in an ordinary column, with a trigger or from the client";
-  return { ...failure, message: failure.message + advice };
+  return failure.message === ROWID_REFUSED ? { ...failure, code: "REFUSED" } : failure;
 }

@@ -17,7 +17,6 @@ import { quoteName, splitStatements } from "../../sql/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { findDamage } from "../content/whole-file.ts";
-import { DeterministicFunctions } from "../execution/deterministic-functions.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
@@ -132,10 +131,6 @@ export function checkSeed(
     if (schemaFormat(copy) < SCHEMA_FORMAT) database.exec("VACUUM");
     const [damage] = findDamage(database, "integrity_check");
     if (damage !== undefined) throw new Error(`it is damaged: ${damage}`);
-    // With the same functions as the writer.
-    new DeterministicFunctions().register(database);
-    database.unsafeMode(true);
-    database.pragma("writable_schema = RESET");
     compileSchema(database);
     refuseQuotedText(database, extensions);
     const { facts } = new SchemaReader(database);

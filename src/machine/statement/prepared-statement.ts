@@ -63,6 +63,8 @@ export interface StatementCacheOptions {
   readonly undeclared?: UndeclaredNames | null;
   /** The text with the rowid of each written row as its last column; null if that is not needed. */
   readonly withRowids?: (shape: StatementShape) => string | null;
+  /** Counts the uses of the current time. Default: always 0. */
+  readonly clockUses?: () => number;
 }
 
 export class StatementCache {
@@ -71,18 +73,25 @@ export class StatementCache {
   readonly #size: number;
   readonly #undeclared: UndeclaredNames | null;
   readonly #withRowids: (shape: StatementShape) => string | null;
+  readonly #clockUses: () => number;
   readonly #statements = new Map<string, PreparedStatement>();
 
   constructor(
     database: Database,
     mode: PolicyMode,
-    { size = 500, undeclared = null, withRowids = () => null }: StatementCacheOptions = {},
+    {
+      size = 500,
+      undeclared = null,
+      withRowids = () => null,
+      clockUses = () => 0,
+    }: StatementCacheOptions = {},
   ) {
     this.#database = database;
     this.#mode = mode;
     this.#size = size;
     this.#undeclared = undeclared;
     this.#withRowids = withRowids;
+    this.#clockUses = clockUses;
   }
 
   /** After a change of the schema, which may change the columns. */
@@ -143,6 +152,7 @@ export class StatementCache {
     const shape = described ? descriptionQuery(this.#columnsOf(described)) : classified.shape;
     // SQLite applies such a pragma when it compiles it.
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
+    const clockUses = this.#clockUses();
     let statement = this.#database.prepare<unknown[], SqliteValue[]>(this.#sourceOf(shape));
     const definitions = statement.reader ? statement.columns() : [];
     let columns = statement.reader ? definitions.map(({ name }) => name) : null;
@@ -171,7 +181,9 @@ export class StatementCache {
       opensFts5Index: null,
       wasUsed: false,
     };
-    if (text.length <= KEEP_TEXT) this.#keep(text, prepared);
+    // With statistics, SQLite chooses the plan by the current time. A node that kept it would visit rows in another order.
+    const isDated = this.#clockUses() > clockUses;
+    if (text.length <= KEEP_TEXT && !isDated) this.#keep(text, prepared);
     return prepared;
   }
 

@@ -11,12 +11,18 @@ import {
   foldCase,
   isOperator,
   nameAt,
+  quoteName,
   type Token,
   tokenize,
   wordOf,
 } from "../../sql/tokenizer.ts";
 import { rowidName } from "../content/table-reader.ts";
 import { sendsFtsCommand } from "./statement-shape.ts";
+import {
+  type StoredDates,
+  type StoredExpressions,
+  storedExpressions,
+} from "./stored-expressions.ts";
 
 /** Names are in lower case. */
 export interface SchemaFacts extends Fts5IndexFacts {
@@ -46,10 +52,20 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly mistakenTable: string | null;
   /** An index, trigger or foreign key on a table in which a virtual table stores its rows. */
   readonly overShadowTable: string | null;
-  /** There are no triggers, foreign keys or virtual tables: a statement changes only rows of the table that it names. */
+  /** There are no triggers, foreign keys, virtual tables or stored dates: a statement affects only the table that it names. */
   readonly plain: boolean;
   /** Some trigger sends a full-text command whose effect may stay in the connection. */
   readonly sendsFtsCommand: boolean;
+  /** Tables with a date function in an index, a generated column or a CHECK: see stored-dates.ts. */
+  readonly storedDates: ReadonlyMap<string, DatedTable>;
+  /** See StoredExpressions. */
+  readonly currentTimeIn: string | null;
+}
+
+export interface DatedTable {
+  /** SQL names of the columns that identify a row. */
+  readonly key: readonly string[];
+  readonly dates: readonly StoredDates[];
 }
 
 /** FTS5's internal index tables, which differ between nodes: see fts5-index.ts. */
@@ -129,7 +145,11 @@ export class SchemaReader {
       this.#known.set(rowid, known?.sql === row[2] ? known : this.#describe(row));
       this.#last = rowid;
     }
-    return summarize(this.#known.values());
+    return summarize(this.#known.values(), (table) => this.#primaryKeyOf(table));
+  }
+
+  #primaryKeyOf(table: string): string[] {
+    return this.#columns.all(table).flatMap(({ name, pk }) => (pk > 0 ? [quoteName(name)] : []));
   }
 
   #describe(row: SchemaRow): Known {
@@ -147,7 +167,7 @@ export class SchemaReader {
 }
 
 /** In one pass, because a script may change the schema a thousand times. */
-function summarize(known: Iterable<Known>): SchemaFacts {
+function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => string[]): SchemaFacts {
   const rowidTables = new Map<string, RowidColumns>();
   const rowidAliases = new Set<string>();
   const unnamed = new Set<string>();
@@ -181,8 +201,21 @@ function summarize(known: Iterable<Known>): SchemaFacts {
   );
   const shadows = shadowTables(objects);
   for (const name of shadows) if (/_(docsize|rowid)$/.test(name)) unnamed.add(name);
+  const storedDates = new Map<string, DatedTable>();
+  for (const { table, stored } of objects) {
+    if (stored.dates.length === 0) continue;
+    const columns = rowidTables.get(table);
+    const key = columns === undefined ? primaryKeyOf(table) : columns.rowid ? [columns.rowid] : [];
+    storedDates.set(table, {
+      key,
+      dates: [...(storedDates.get(table)?.dates ?? []), ...stored.dates],
+    });
+  }
   return {
     ...found,
+    plain: found.plain && storedDates.size === 0,
+    storedDates,
+    currentTimeIn: objects.find(({ stored }) => stored.currentTimeIn)?.stored.currentTimeIn ?? null,
     rowidTables,
     rowidAliases,
     guardedTables: pick(rowidTables, unnamed),
@@ -291,6 +324,9 @@ export interface SchemaObject {
   readonly type: string;
   /** In lower case, as all names here. */
   readonly name: string;
+  /** The table of an index; for other objects their name. */
+  readonly table: string;
+  readonly stored: StoredExpressions;
   /** All words, quoted names and strings of a trigger, view or virtual table. Empty for other objects. */
   readonly mentions: ReadonlySet<string>;
   /** Tables that a trigger changes, or that a trigger, index or foreign key belongs to. */
@@ -312,6 +348,7 @@ export interface SchemaObject {
 }
 
 const NO_NAMES: ReadonlySet<string> = new Set();
+const NOT_STORED: StoredExpressions = { dates: [], currentTimeIn: null };
 
 export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   const tokens = tokenize(sql);
@@ -322,10 +359,17 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     words.some((word, at) => word === first && words[at + 1] === second);
   const isVirtual = type === "table" && words[1] === "virtual";
   const isPlainTable = type === "table" && !isVirtual;
+  const isIndex = type === "index";
+  const on = tokens.findIndex((token) => isIndex && wordOf(sql, token) === "on");
   return {
     type,
     name: foldCase(name),
-    mentions: isPlainTable || type === "index" ? NO_NAMES : names,
+    table: isIndex ? anyName(sql, tokens[on + 1]) : foldCase(name),
+    stored:
+      isIndex || isPlainTable
+        ? storedExpressions(isIndex ? "index" : "table", sql, tokens)
+        : NOT_STORED,
+    mentions: isPlainTable || isIndex ? NO_NAMES : names,
     changedTables: isVirtual || type === "view" ? NO_NAMES : changedTables(type, sql, tokens),
     module: isVirtual ? moduleOf(tokens, words) : null,
     hasOwnContent: !isVirtual || !hasOption(sql, tokens, "content"),

@@ -18,6 +18,7 @@ export interface Instruction {
   readonly p2: bigint;
   readonly p3: bigint;
   readonly p4: string | null;
+  readonly p5: bigint;
 }
 
 /** The program for any values: parameters are bound to NULL, because for other values SQLite may choose a partial index. */

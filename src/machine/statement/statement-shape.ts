@@ -40,6 +40,7 @@ export interface StatementShape {
   readonly strings: ReadonlySet<string>;
   /** It uses the temp schema. */
   readonly temporary: boolean;
+  readonly createsIndex: boolean;
   /** The table of an INSERT or REPLACE, also after WITH; null for other statements. */
   readonly insertTarget: string | null;
   /** The table of an INSERT, REPLACE or UPDATE; null for other statements. */
@@ -89,6 +90,7 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
     collations,
     strings,
     temporary: isTemporary(text, tokens, at),
+    createsIndex: verb === "create" && ["index", "unique"].includes(wordAt(at + 1)),
     insertTarget,
     target: insertTarget ?? updateTargetOf(text, tokens, at),
     assigned: assignedIn(text, tokens),

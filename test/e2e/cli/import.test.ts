@@ -158,11 +158,6 @@ describe("refused imports", () => {
       ],
       /r: total_changes\(\) is not allowed/,
     ],
-    [
-      "an index on a function of time",
-      ["CREATE TABLE t (a)", "CREATE INDEX i ON t (date(a))"],
-      /non-deterministic functions/,
-    ],
   ];
 
   test.each(CASES)("balsa import refuses %s", async (_what, statements, message) => {

@@ -209,7 +209,7 @@ export class SchemaMaker {
       const dated = random.chance(0.4);
       if (dated) this.#schema.covers.push("date in check");
       const rest = dated
-        ? `${random.pick(names)} < datetime('now')`
+        ? `coalesce(date(${random.pick(names)}), 0) < CURRENT_TIMESTAMP`
         : this.#expressions.condition(scope, 2);
       parts.push(`CHECK (coalesce(${random.pick(names)}, 0) < 10 OR ${rest})`);
     }
@@ -242,6 +242,7 @@ export class SchemaMaker {
           `lower(${random.pick(columns)})`,
           `${random.pick(columns)} % 4`,
           `abs(${random.pick(columns)})`,
+          `date(${random.pick(columns)})`,
         ])
       : random.pick(columns);
     const list = random.chance(0.4) ? `${first}, ${random.pick(columns)} DESC` : first;
