@@ -61,7 +61,7 @@ test("a program with an unknown instruction or a backward jump may return more t
       ["Goto", 1n],
     ] as const;
     return jumps.map(([name, target], at) => {
-      return { addr: BigInt(at), opcode: name, p1: 0n, p2: target, p3: 0n, p4: null };
+      return { addr: BigInt(at), opcode: name, p1: 0n, p2: target, p3: 0n, p4: null, p5: 0n };
     });
   };
   expect(givesNoSecondRow(program("Column", 0n))).toBe(true);
