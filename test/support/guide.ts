@@ -15,16 +15,11 @@ import { dirname, join } from "node:path";
 import { expect, test } from "vitest";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
+import { type Block, blocksOf, fileNameOf, withEndpoints } from "./guide-blocks.ts";
 import { packBalsa } from "./npm-packages.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 const TIMEOUT_MS = 300_000;
-const FILE_NAME = /^(?:\/\/|#|--) ([\w./-]+\.\w+)\n/;
-
-interface Block {
-  readonly kind: "commands" | "file" | "output" | "other";
-  readonly text: string;
-}
 
 interface GuideOptions {
   /** The leader is killed when this command has printed its first line. The command must print more after that. */
@@ -48,15 +43,6 @@ export function testGuide(path: string, { killDuring }: GuideOptions = {}): void
       await cluster.stop();
       removeDirectory(project);
     }
-  });
-}
-
-function blocksOf(page: string): Block[] {
-  const blocks = page.matchAll(/(prints:\n\n)?^```(\w*)\n(.*?)^```$/gms);
-  return [...blocks].map(([, prints, language, text = ""]) => {
-    if (prints !== undefined) return { kind: "output", text };
-    if (language === "sh") return { kind: "commands", text };
-    return { kind: FILE_NAME.test(text) ? "file" : "other", text };
   });
 }
 
@@ -97,10 +83,10 @@ class Guide {
   }
 
   #write(text: string): void {
-    const name = FILE_NAME.exec(text)?.[1] ?? "";
+    const name = fileNameOf(text);
     const path = join(this.#project, name);
     mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, this.#withEndpoints(text));
+    writeFileSync(path, withEndpoints(text, this.#cluster));
     if (/\.m?[jt]s$/.test(name)) this.#sources.push(name);
   }
 
@@ -123,7 +109,7 @@ class Guide {
     const leader = await this.#cluster.leader();
     const env = { ...process.env, BALSA_ENDPOINTS: this.#cluster.endpoints.join(",") };
     const options = { cwd: this.#project, env, timeout: TIMEOUT_MS / 2 };
-    const child = spawn("bash", ["-c", this.#withEndpoints(command)], options);
+    const child = spawn("bash", ["-c", withEndpoints(command, this.#cluster)], options);
     const ended = outputOf(child);
     if (command === this.#killDuring) {
       await Promise.race([new Promise((resolve) => child.stdout.once("data", resolve)), ended]);
@@ -137,12 +123,6 @@ class Guide {
     const errors = status === 0 && !/^(?:node|npx tsx) /.test(command) ? "" : stderr;
     expect({ command, status, errors }).toEqual({ command, status: 0, errors: "" });
     this.#printed = stdout;
-  }
-
-  #withEndpoints(text: string): string {
-    return text.replaceAll(/127\.0\.0\.1:400([123])/g, (_, id) => {
-      return this.#cluster.node(Number(id)).endpoint;
-    });
   }
 }
 
