@@ -201,7 +201,8 @@ export function onlyStatement(text: string): SplitStatement {
     throw new BalsaError("INVALID_ARGUMENT", `the statement ${what}`);
   }
   if (second === undefined) return first;
-  const message = "the text has more than one statement; use exec() for a script, or batch()";
+  const message =
+    "the text has more than one statement; send them one by one, as a batch, or as a script, such as with exec()";
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 

@@ -341,7 +341,9 @@ function toCallError(error: unknown): BalsaError {
 }
 
 function tooLarge(max: number): BalsaError {
-  const message = `the rows have more than ${max} bytes: use iterate(), or raise limits.resultBytes`;
+  const message =
+    `the rows have more than ${max} bytes: read in parts with LIMIT; with Balsa's client, ` +
+    "use iterate() or raise limits.resultBytes";
   const facts = { limit: "resultBytes", value: String(max) };
   return new BalsaError("LIMIT_EXCEEDED", message, { facts });
 }

@@ -101,7 +101,8 @@ export function describe(failure: Failure): string {
 }
 
 export function resultTooLarge(bytesMax: number): BalsaError {
-  const advice = "read with iterate(), with LIMIT, or write without RETURNING";
+  const advice =
+    "read in parts with LIMIT, or with iterate() of Balsa's client, or write without RETURNING";
   return limitExceeded("resultBytes", bytesMax, "the result has", advice);
 }
 

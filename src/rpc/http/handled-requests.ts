@@ -213,8 +213,8 @@ export class HandledRequests {
 }
 
 /**
- * A page must not reach a node on the machine of its visitor. Browsers add headers that a page cannot remove. Very old ones do not,
- * but they ask for permission before they send JSON. Other clients send any type: none, text/plain, or that of a form.
+ * A page must not reach a node on the machine of its visitor. Browsers add headers that a page cannot remove. Very old ones
+ * do not, but ask for permission before they send JSON. Other clients send any type: none, text/plain, or that of a form.
  */
 function isFromWebPage(headers: IncomingHttpHeaders): boolean {
   const { origin, "content-type": type = "", "user-agent": agent = "" } = headers;

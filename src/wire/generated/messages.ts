@@ -467,7 +467,7 @@ export interface FetchRequest {
 
 export interface CancelRequest {}
 
-/** Opens an interactive transaction, identified by the id of this request. It ends with the stream at the latest. */
+/** Opens an interactive transaction, identified by the id of this request. It ends with the stream at the latest. Unless it is read_only, it must begin on the leader: a follower does not forward it, and answers NOT_LEADER. */
 export interface BeginRequest {
   /** this field and the next two number its commit; 0: no session */
   readonly session: number;
@@ -526,7 +526,7 @@ export interface ServerFrame {
   readonly responses: readonly Response[];
 }
 
-/** Also in the trailing metadata "balsa-failure-bin" of a failed unary call. */
+/** Also in the trailing metadata "balsa-failure-bin" of a failed unary call. The gRPC status ABORTED can mean "rolled back" or "may have happened": check `outcome` before you retry a write that has no session. */
 export interface Failure {
   /** a code from docs/API.md#errors, or SQLite's, such as SQLITE_BUSY */
   readonly code: string;

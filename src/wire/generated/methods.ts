@@ -109,7 +109,7 @@ export const SQL_METHODS = {
     request: codecs.ExecuteRequestCodec,
     response: codecs.ExecuteResponseCodec,
   },
-  /** Runs a read and streams its rows in chunks. */
+  /** Runs a read and streams its rows in chunks. Rows are not split: one above 4 MiB needs a higher receive limit in the client. */
   query: {
     path: "/balsa.v1.Sql/Query",
     requestStream: false,

@@ -43,7 +43,11 @@ const GRPCURL = "github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3";
 
 export const LANGUAGES: readonly Section[] = [
   { name: "curl", program: "curl" },
-  { name: "grpcurl", program: "grpcurl", install: { program: "go", command: `go install ${GRPCURL}` } },
+  {
+    name: "grpcurl",
+    program: "grpcurl",
+    install: { program: "go", command: `go install ${GRPCURL}` },
+  },
   { name: "Python", ...PYTHON },
   { name: "SQLAlchemy and Alembic", ...PYTHON },
   { name: "Go and GORM", program: "go" },
@@ -61,7 +65,9 @@ export async function runLanguages(only = ""): Promise<Tally> {
     for (const section of chosen) {
       const { name, program, install } = section;
       if (!isInstalled(program) && (install === undefined || !isInstalled(install.program))) {
-        console.log(`--- ${name}: skipped, because ${install?.program ?? program} is not installed`);
+        console.log(
+          `--- ${name}: skipped, because ${install?.program ?? program} is not installed`,
+        );
         tally.skipped += 1;
         continue;
       }
