@@ -107,11 +107,9 @@ describe("statements", () => {
     ["DETACH", { sql: "DETACH x" }, "REFUSED", /DETACH/],
     ["VACUUM", { sql: "VACUUM" }, "REFUSED", /VACUUM/],
     ["VACUUM INTO", { sql: "VACUUM INTO 'x.db'" }, "REFUSED", /VACUUM/],
-    ["PRAGMA journal_mode", { sql: "PRAGMA journal_mode=DELETE" }, "REFUSED", /always a WAL/],
-    ["PRAGMA in brackets", { sql: "PRAGMA main.journal_mode(OFF)" }, "REFUSED", /always a WAL/],
+    ["PRAGMA in brackets", { sql: "PRAGMA main.query_only(ON)" }, "REFUSED", /always read-only/],
     ["PRAGMA foreign_keys", { sql: "PRAGMA foreign_keys=maybe" }, "REFUSED", /ON and OFF/],
     ["PRAGMA writable_schema", { sql: "PRAGMA writable_schema=1" }, "REFUSED", /one node only/],
-    ["PRAGMA wal_checkpoint", { sql: "PRAGMA wal_checkpoint" }, "REFUSED", /automatic/],
     ["an unknown PRAGMA", { sql: "PRAGMA nosuch = 1" }, "REFUSED", /PRAGMA nosuch/],
   ])("%s", (_what, statement, code, message) => {
     const leader = leaderWithTable();

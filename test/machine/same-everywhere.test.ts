@@ -186,7 +186,7 @@ describe("time, random values and connection state are the same on all nodes", (
     ],
     [
       "CHECK",
-      "CREATE TABLE x (a CHECK (a <= unixepoch() AND abs(random()) >= 0))",
+      "CREATE TABLE x (a CHECK (a <= unixepoch(CURRENT_TIMESTAMP) AND abs(random()) >= 0))",
       "INSERT INTO x VALUES (unixepoch())",
     ],
     [
@@ -335,8 +335,9 @@ describe("this SQLite has no unknown functions, modules or pragmas", () => {
 
   /** Accepted and ignored (statement-policy.ts). */
   const ACCEPTED = words(
-    `busy_timeout cache_size journal_size_limit mmap_size optimize shrink_memory synchronous temp_store threads
-      wal_autocheckpoint`,
+    `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill checkpoint_fullfsync fullfsync journal_mode
+      journal_size_limit mmap_size optimize page_size read_uncommitted shrink_memory soft_heap_limit synchronous temp_store
+      threads wal_autocheckpoint wal_checkpoint`,
   );
 
   test("a pragma with a value is refused, unless it is replicated or ignored", () => {

@@ -68,7 +68,7 @@ test("PRAGMA optimize is accepted as a read, although SQLite would write statist
   }
 });
 
-test.each(["journal_mode = DELETE", "locking_mode = EXCLUSIVE", "query_only = ON"])(
+test.each(["secure_delete = ON", "locking_mode = EXCLUSIVE", "query_only = ON"])(
   "PRAGMA %s asks for what is not so, and is refused",
   (pragma) => {
     const outcome = new TestLeader().batch([{ sql: `PRAGMA ${pragma}` }]);

@@ -105,7 +105,6 @@ describe("a node's own file, read in the app's process", () => {
       "CREATE TABLE u (a)",
       "BEGIN",
       "ATTACH 'x.db' AS x",
-      "PRAGMA wal_checkpoint(TRUNCATE)",
       "PRAGMA query_only = ON",
       "PRAGMA foreign_keys = ON",
       "PRAGMA user_version = 3",
@@ -117,7 +116,7 @@ describe("a node's own file, read in the app's process", () => {
       expect([sql, codeOf(() => local.prepare(sql).get())]).toEqual([sql, "REFUSED"]);
     }
     expect(() => local.prepare("DELETE FROM t")).toThrow(/node.db.*DELETE does not read/);
-    expect(() => local.prepare("PRAGMA journal_mode = OFF")).toThrow(/always a WAL/);
+    expect(() => local.prepare("PRAGMA query_only = ON")).toThrow(/always read-only/);
     expect(local.prepare("SELECT count(*) FROM t").pluck().get()).toBe(1);
   });
 

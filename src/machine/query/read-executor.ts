@@ -22,6 +22,7 @@ import {
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkStatement, limitExceeded } from "../statement/request-limits.ts";
+import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
 import { givesOneRow } from "../statement/statement-program.ts";
 import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
 
@@ -176,13 +177,10 @@ export class ReadExecutor {
     if (bytes > Math.min(statementBytes, valueBytes)) checkStatement(bound, this.#limits);
     const prepared = prepareQuery(this.#cache, bound.sql, this.#limits);
     if (writes(prepared)) {
-      throw new BalsaError("REFUSED", "the statement writes: use run(), batch() or exec()");
+      throw new BalsaError("REFUSED", `the statement writes: ${SEND_AS_WRITE}`);
     }
     if (prepared.columns === null) {
-      throw new BalsaError(
-        "REFUSED",
-        "the statement returns no rows: use run(), batch() or exec()",
-      );
+      throw new BalsaError("REFUSED", `the statement returns no rows: ${SEND_AS_WRITE}`);
     }
     return prepared;
   }

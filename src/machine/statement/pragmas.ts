@@ -52,44 +52,37 @@ const REPLICATED_PRAGMAS = new Set(["application_id", "incremental_vacuum", "use
  * anyway, or do not affect results. Null: any value.
  */
 const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = {
-  busy_timeout: null,
-  cache_size: null,
-  journal_mode: ["wal"],
-  journal_size_limit: null,
-  locking_mode: ["normal"],
-  mmap_size: null,
-  optimize: null,
-  shrink_memory: null,
-  synchronous: null,
-  temp_store: null,
-  threads: null,
-  wal_autocheckpoint: null,
-  encoding: ["utf-8", "utf8"],
-  ...Object.fromEntries(
-    ["case_sensitive_like", "ignore_check_constraints", "legacy_alter_table", "query_only"].map(
-      (name) => [name, ["off", "0", "false", "no"]],
-    ),
+  ...accepting(
+    null,
+    `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill cell_size_check checkpoint_fullfsync fullfsync
+    journal_mode journal_size_limit mmap_size optimize page_size read_uncommitted shrink_memory soft_heap_limit synchronous
+    temp_store threads wal_autocheckpoint wal_checkpoint`,
   ),
+  ...accepting(
+    ["off", "0", "false", "no"],
+    `case_sensitive_like count_changes full_column_names ignore_check_constraints legacy_alter_table query_only
+    reverse_unordered_selects secure_delete writable_schema`,
+  ),
+  ...accepting(["on", "1", "true", "yes"], "short_column_names trusted_schema"),
+  locking_mode: ["normal"],
+  encoding: ["utf-8", "utf8"],
 };
 
+function accepting(values: readonly string[] | null, names: string) {
+  return Object.fromEntries(names.split(/\s+/).map((name) => [name, values]));
+}
+
 const OTHER_PRAGMAS = "docs/SQL.md lists the pragmas that read, and those that are replicated";
-const MADE_WITH =
-  "it is fixed when a file is created: create one with it, and start with balsa import";
 
 const PRAGMA_ADVICE: { readonly [name: string]: string } = {
-  journal_mode: "the journal is always a WAL",
-  wal_checkpoint: "checkpoints are automatic",
-  auto_vacuum: "it is chosen when a database is created: balsa serve --auto-vacuum",
   case_sensitive_like:
     "indexes and CHECKs that use LIKE would no longer match their rows; use GLOB, or COLLATE in the schema",
-  page_size: MADE_WITH,
-  encoding: MADE_WITH,
+  encoding: "it is fixed when a file is created: create one with it, and start with balsa import",
   query_only: "reads are always read-only",
   locking_mode: "reads and writes do not block each other",
   ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
   writable_schema: "change the schema with ALTER TABLE, or create a new table and copy the rows",
   legacy_alter_table: "ALTER TABLE works as in current SQLite",
-  analysis_limit: "ANALYZE reads whole indexes; name a table or an index to limit its work",
 };
 
 /** Parses the tokens after the word PRAGMA. @throws SqlError for a syntax error, in SQLite's words */
@@ -172,6 +165,8 @@ export function pragmaText(pragma: Pragma): string {
   const found = classifyPragma(pragma);
   // Otherwise it writes statistics if SQLite thinks that they are too old.
   if (name === "optimize") return "PRAGMA optimize(0)";
+  // Checkpoints are automatic.
+  if (name === "wal_checkpoint") return "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed";
   const target = `PRAGMA ${schema === null ? "" : `${schema}.`}${name}`;
   if (value === null || found === "ignored" || found === "switch") return target;
   return `${target}(${isNumber ? value : `'${value.replaceAll("'", "''")}'`})`;
@@ -215,7 +210,8 @@ export function checkPragmaTable(name: string): void {
 export function isNodePragmaTable(name: string): boolean {
   if (!name.startsWith(TABLE_PREFIX)) return false;
   const pragma = name.slice(TABLE_PREFIX.length);
-  return !SHARED_PRAGMAS.has(pragma) || !PRAGMAS_WITH_ARGUMENT.has(pragma);
+  const isShared = SHARED_PRAGMAS.has(pragma) && PRAGMAS_WITH_ARGUMENT.has(pragma);
+  return !isShared && isKnownToSqlite(pragma);
 }
 
 const SWITCH_VALUES: { readonly [word: string]: "on" | "off" } = {

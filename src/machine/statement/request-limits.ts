@@ -29,7 +29,10 @@ export function checkRequest(batch: BoundBatch, batchBytes: number, limits: Limi
     throw new BalsaError("INVALID_ARGUMENT", "a script must be a single text");
   }
   if (script && hasArgs(statements[0])) {
-    throw new BalsaError("INVALID_ARGUMENT", "a script has no parameters; use batch()");
+    throw new BalsaError(
+      "INVALID_ARGUMENT",
+      "a script has no parameters; send its statements as a batch()",
+    );
   }
   refuse("requestBytes", batchBytes, limits.requestBytes, "split the request");
   checkCount(statements.length, limits);

@@ -26,8 +26,8 @@ export type StatementClass =
   | ("switch" | "ignored" | "sqlite");
 
 const TRANSACTION =
-  "db.transaction() commits when its function returns, and rolls back when it throws; " +
-  "outside of it, each batch or script is a transaction";
+  "use the transactions of your client, such as db.transaction(), which commits when its function returns; " +
+  "outside of one, each batch or script is a transaction";
 const ELSEWHERE = "a replicated database is one file on every node";
 
 /** Messages for statements that are never allowed, by their first word. */
@@ -68,26 +68,28 @@ const NODE_FUNCTIONS: { readonly [name: string]: string } = {
     "it writes, although it is called in a SELECT; use INSERT INTO f(f) VALUES ('optimize')",
 };
 
+/** Refused also in a query: the first would count the changes of all clients, and the second writes. */
+const NEVER_ON_WRITER = ["total_changes", "optimize"];
+
+export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
+
 /** Tables that describe one node, its file or its connection. */
-const NODE_TABLES = new Set([
-  "dbstat",
-  "sqlite_dbpage",
-  "sqlite_temp_master",
-  "sqlite_temp_schema",
-]);
+const NODE_TABLES = new Set(["dbstat", "sqlite_dbpage", ...TEMP_SCHEMA_TABLES]);
 
 const STATISTICS = /^sqlite_stat[0-9]$/;
 /** Balsa's tables, also the temporary ones of the writer's connection. */
-const OWN_TABLE = /^balsa_(meta|session|scratch|canary(_node|_parent|_rowid)?)$/;
+const OWN_TABLE = /^balsa_(meta|session|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
 
 function refused(message: string): BalsaError {
   return new BalsaError("REFUSED", message);
 }
 
+export const SEND_AS_WRITE = "send it as a write; with Balsa's client use run(), batch() or exec()";
+
 /** A statement writes where only reads are allowed. */
 export class DoesNotRead extends BalsaError {
   constructor(what: string) {
-    super("REFUSED", `${what} does not read: use run(), batch() or exec()`);
+    super("REFUSED", `${what} does not read: ${SEND_AS_WRITE}`);
   }
 }
 
@@ -103,10 +105,10 @@ export function classify(
   if (mode === "read" && WRITING_VERBS.has(shape.verb) && !shape.explain) {
     throw new DoesNotRead(shape.verb.toUpperCase());
   }
-  if (shape.temporary && mode === "write") {
+  if (shape.temporary && mode === "write" && !onlySelects(shape)) {
     throw refused(
-      "a temporary table exists on one connection of one node: create and use it within one script, with exec() " +
-        "and without temp. before its name, or use an ordinary table",
+      "a temporary table exists on one connection of one node: create and use it within one script, " +
+        "without temp. before its name, or use an ordinary table",
     );
   }
   if (shape.pragma !== null) {
@@ -124,7 +126,7 @@ export function classify(
   if (mode === "write") refuseNodeNames(shape);
   if (mode === "write" && undeclared !== null) refuseUndeclared(shape, undeclared);
   if (mode === "write" && onlySelects(shape)) {
-    if (readsRootpage(shape) || [...shape.names].some(isNodePragmaTable)) return "inspection";
+    if (describesNode(shape)) return "inspection";
   } else if (mode === "write" && readsRootpage(shape)) {
     throw refused(
       "rootpage of sqlite_schema differs between nodes; " +
@@ -168,30 +170,44 @@ function refuseReservedNames({ verb, names, functions, strings }: StatementShape
   }
 }
 
+function isNodeTable(name: string): boolean {
+  return NODE_TABLES.has(name) || isNodePragmaTable(name);
+}
+
+/** The rows of this query may differ between nodes. */
+function describesNode(shape: StatementShape): boolean {
+  const { temporary, names, strings, functions } = shape;
+  if (temporary || readsRootpage(shape) || [...names, ...strings].some(isNodeTable)) return true;
+  return [...functions].some((name) => Object.hasOwn(NODE_FUNCTIONS, name));
+}
+
 function refuseNodeNames(shape: StatementShape): void {
-  const { names, functions, strings, verb } = shape;
+  const { names, functions, strings } = shape;
   refuseRowidOfSequence(shape);
+  const isQuery = onlySelects(shape);
   for (const name of functions) {
     if (!Object.hasOwn(NODE_FUNCTIONS, name)) continue;
+    if (isQuery && !NEVER_ON_WRITER.includes(name)) continue;
     throw refused(`${name}() is not allowed in a write: ${NODE_FUNCTIONS[name]}`);
   }
+  if (isQuery) return;
   for (const name of names) {
-    if ((isNodePragmaTable(name) && !onlySelects(shape)) || NODE_TABLES.has(name)) {
+    if (isNodeTable(name)) {
       throw refused(
         `${name} is not allowed in a write: it may differ between nodes; ` +
           "read it first and pass what you need as parameters",
       );
     }
-    if (STATISTICS.test(name) && verb !== "select") throw refused(statisticsAdvice(name));
+    if (STATISTICS.test(name)) throw refused(statisticsAdvice(name));
   }
   for (const text of strings) {
-    if (text.startsWith("pragma_") || NODE_TABLES.has(text)) {
+    if (isNodeTable(text)) {
       throw refused(
         `'${text}' may be the name of a table that differs between nodes; ` +
           "if a value is meant, pass it as a parameter",
       );
     }
-    if (STATISTICS.test(text) && verb !== "select") throw refused(statisticsAdvice(text));
+    if (STATISTICS.test(text)) throw refused(statisticsAdvice(text));
   }
 }
 

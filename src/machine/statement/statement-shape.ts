@@ -100,7 +100,10 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
   };
 }
 
-/** CREATE TEMP …, ANALYZE temp, or any name that begins with `temp.` */
+/** Words that the name of a table, view, index or trigger follows. */
+const BEFORE_OBJECT = /^(analyze|exists|from|index|into|join|reindex|table|trigger|update|view)$/;
+
+/** CREATE TEMP …, ANALYZE temp, or an object whose name begins with `temp.`; not a column of a table or alias named temp. */
 function isTemporary(text: string, tokens: readonly Token[], at: number): boolean {
   const verb = wordOf(text, tokens[at]);
   if (verb === "create") {
@@ -108,9 +111,12 @@ function isTemporary(text: string, tokens: readonly Token[], at: number): boolea
     if (second === "temp" || second === "temporary") return true;
   }
   if (verb === "analyze" && anyName(text, tokens[at + 1]) === "temp") return true;
-  return tokens.some(
-    (token, index) => anyName(text, token) === "temp" && isOperator(text, tokens[index + 1], "."),
-  );
+  return tokens.some((token, index) => {
+    if (anyName(text, token) !== "temp" || !isOperator(text, tokens[index + 1], ".")) return false;
+    if (anyName(text, tokens[index + 2]).startsWith("sqlite_")) return true;
+    const isComparison = wordOf(text, tokens[index - 2]) === "distinct";
+    return !isComparison && BEFORE_OBJECT.test(wordOf(text, tokens[index - 1]));
+  });
 }
 
 function insertTargetOf(text: string, tokens: readonly Token[], at: number): string | null {

@@ -132,7 +132,7 @@ describe("bad input", () => {
     "ATTACH 'x.db' AS x",
     "DETACH x",
     "VACUUM",
-    "PRAGMA journal_mode=DELETE",
+    "PRAGMA locking_mode=EXCLUSIVE",
     "DELETE FROM balsa_session",
   ];
   for (const sql of refused) {
