@@ -9,7 +9,7 @@ import type { Row } from "../sql/value.ts";
 import { withoutForeignKeys } from "../sql/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
 import type { ExecuteResponse, StepKind } from "../wire/generated/messages.ts";
-import { isNotApplied } from "../wire/result-codec.ts";
+import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
@@ -39,6 +39,11 @@ const HASTY_ATTEMPTS_MAX = 3;
 const NOTHING = new Uint8Array(0);
 /** Estimated memory of a request, without its bytes. */
 const CALL_BYTES = 256;
+
+export interface WriteResponse extends ExecuteResponse {
+  /** On a SQLite connection: its last_insert_rowid() before the write. */
+  readonly rowidBefore?: Rowid;
+}
 
 export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueueOwner {
   readonly options: ClientOptions;
@@ -84,8 +89,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
    * Executes an encoded balsa.v1.Batch. Not async: an additional promise costs a write three turns of the microtask
    * queue.
    */
-  write(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
+  write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
     refuseInside(this, "a write");
+    if (options.tracker === undefined) return this.#write(batch, options);
+    return options.tracker.track(true, async (call) => {
+      const { result, index } = await call.send(batch, (bytes) => this.#write(bytes, options));
+      return { result, index, rowidBefore: call.rowidBefore };
+    });
+  }
+
+  #write(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
     const call = new WriteCall(this, termsOf(batch, options), batch, this.#withBlobTables);
     this.#submit(call);
     return call.promise;
@@ -104,7 +117,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   /** Begins a transaction. `batch`: its first step, or empty. `endTransaction` must follow in any case. */
   begin(
-    { call: options, foreignKeys, ...fields }: ResolvedTransactionOptions,
+    { call: options, foreignKeys, tracked: _, ...fields }: ResolvedTransactionOptions,
     batch: Uint8Array,
   ): BeginCall {
     const writeOptions = foreignKeys

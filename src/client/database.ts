@@ -94,15 +94,14 @@ export class Database {
     }
     if (statements.length === 0) return [];
     const batch = encodeBatch(statements, this.#client.requestLimits, onError);
-    const { index, result } = await this.#client.write(batch, resolved);
-    return decodeResults({ index, result }, resolved).map(
-      ({ failure, ...each }, statementIndex) => {
-        // The caller declares the type of the rows; it is not checked.
-        const result = { ...each, rows: each.rows as readonly object[] as readonly R[], index };
-        if (failure === undefined) return result;
-        return { ...result, error: toError({ ...failure, statementIndex }) };
-      },
-    );
+    const response = await this.#client.write(batch, resolved);
+    const { index } = response;
+    return decodeResults(response, resolved).map(({ failure, ...each }, statementIndex) => {
+      // The caller declares the type of the rows; it is not checked.
+      const result = { ...each, rows: each.rows as readonly object[] as readonly R[], index };
+      if (failure === undefined) return result;
+      return { ...result, error: toError({ ...failure, statementIndex }) };
+    });
   }
 
   /**

@@ -8,6 +8,7 @@ import type { IntegerMode } from "../sql/value.ts";
 import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { isToken } from "../tls/token.ts";
 import type { WriteOptions } from "../wire/generated/messages.ts";
+import type { ConnectionTracker, TrackedCall } from "./connection-tracker.ts";
 
 /** Options of a call. Given to `connect` or `with`, they apply to all calls of that object. */
 export interface CallOptions {
@@ -138,6 +139,15 @@ export interface ResolvedCallOptions {
   readonly retries: number;
   /** Sent with each write, and stored in its log entry; undefined if none is set. */
   readonly writeOptions: WriteOptions | undefined;
+  /** Undefined: the caller has no SQLite connection. */
+  readonly tracker?: ConnectionTracker | undefined;
+}
+
+const TRACKER = Symbol("tracker");
+
+/** Options for `db.with` that make all calls those of one SQLite connection. For adapters. */
+export function trackedBy(tracker: ConnectionTracker): CallOptions {
+  return { [TRACKER]: tracker } as CallOptions;
 }
 
 /** Options of a transaction with defaults applied. */
@@ -147,6 +157,8 @@ export interface ResolvedTransactionOptions {
   readonly totalMs: number;
   readonly readOnly: boolean;
   readonly foreignKeys: boolean;
+  /** Set while it runs on a SQLite connection. */
+  readonly tracked?: TrackedCall;
 }
 
 /** Options of the client with defaults applied. */
@@ -310,6 +322,7 @@ export function mergeCallOptions(
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     writeOptions: base.writeOptions,
+    tracker: (options as { [TRACKER]?: ConnectionTracker })[TRACKER] ?? base.tracker,
   };
   if (maxStalenessMs !== undefined && maxStalenessMs > 0 && merged.consistency !== "stale") {
     throw invalid(

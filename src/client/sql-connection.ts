@@ -1,21 +1,27 @@
 /**
- * A session that accepts BEGIN, COMMIT, ROLLBACK and PRAGMA foreign_keys as SQL, for query builders and clients of libSQL.
+ * Behaves like a connection to SQLite, for query builders and clients of libSQL (docs/decisions/connections.md).
  *
- * It uses `db.transaction`, one transaction at a time.
+ * It accepts BEGIN, COMMIT, ROLLBACK, SAVEPOINT and the pragmas of foreign keys as SQL, and carries last_insert_rowid() and
+ * changes() from one statement to the next. It uses `db.transaction`, one transaction at a time.
  */
 
+import type { ConnectionState } from "../sql/connection.ts";
 import { type Control, controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { emptyResult, type StatementResult } from "../sql/result.ts";
 import type { Statement as StatementInput } from "../sql/statement.ts";
 import type { Args, Row, Value } from "../sql/value.ts";
+import { ConnectionTracker } from "./connection-tracker.ts";
 import type { Database } from "./database.ts";
-import type { TransactionOptions } from "./options.ts";
-import { routeOf } from "./sql-text.ts";
+import { type TransactionOptions, trackedBy } from "./options.ts";
 import { HeldTransaction } from "./transaction/held-transaction.ts";
+import { opensSavepoint, Savepoints } from "./transaction/savepoints.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 
-const KEYS_OFF = { sql: "PRAGMA foreign_keys = OFF" };
+/** Nothing is known of what came before. */
+const NO_STATE: ConnectionState = { rowid: null, changes: null, keys: "default" };
+/** Is accepted, and does nothing. */
+const NO_EFFECT = { sql: "PRAGMA shrink_memory" };
 
 /** Query builders have the type `unknown` for their values. */
 type Parameters = Args | readonly unknown[];
@@ -26,6 +32,12 @@ export interface SqlConnectionOptions extends TransactionOptions {
    * rollback. Default false.
    */
   readonly isForOneTransaction?: boolean;
+  /**
+   * For an adapter that is one SQLite connection to its users, but has a SqlConnection for each query or transaction: they share
+   * last_insert_rowid() and changes(), and `PRAGMA foreign_keys` from `release` on. Default: a connection that was just opened,
+   * or with `isForOneTransaction` one whose values are not known.
+   */
+  readonly tracker?: ConnectionTracker;
 }
 
 export class SqlConnection {
@@ -41,23 +53,44 @@ export class SqlConnection {
   #isUnopened = false;
   /** Why the last COMMIT failed. As in SQLite, its transaction then lasts until ROLLBACK, but it executes nothing more. */
   #commitFailure: { readonly error: unknown } | null = null;
-  /** For the transactions that begin from now on. */
-  #foreignKeys: boolean;
+  readonly #shared: ConnectionTracker;
+  readonly #tracker: ConnectionTracker;
+  #hasSetKeys = false;
+  #defersNext = false;
+  /** The savepoints of a transaction that a SAVEPOINT has begun, and that ends with them; else null. */
+  #savepoints: Savepoints | null = null;
 
   /** @param options for its transactions */
   constructor(
     db: Database,
-    { isForOneTransaction = false, ...options }: SqlConnectionOptions = {},
+    { isForOneTransaction = false, tracker, ...options }: SqlConnectionOptions = {},
   ) {
-    this.#db = db;
+    this.#shared = tracker ?? new ConnectionTracker(isForOneTransaction ? NO_STATE : undefined);
+    this.#tracker = this.#shared.fork();
+    if (options.foreignKeys !== undefined) this.#tracker.keys = "default";
+    this.#db = db.with(trackedBy(this.#tracker));
     this.#options = options;
     this.#isForOneTransaction = isForOneTransaction;
-    this.#foreignKeys = options.foreignKeys ?? true;
   }
 
-  /** False after `PRAGMA foreign_keys = OFF`. */
-  get hasForeignKeys(): boolean {
-    return this.#foreignKeys;
+  /** For calls outside of its transactions that belong to this connection. */
+  get db(): Database {
+    return this.#db;
+  }
+
+  /** Outside of a transaction, a SqlConnection whose tracker begins with this state can continue in its place. */
+  get state(): ConnectionState {
+    return this.#tracker.state;
+  }
+
+  /** The last statement was `PRAGMA defer_foreign_keys = ON`: as in SQLite, it applies to a transaction that begins next. */
+  get defersNext(): boolean {
+    return this.#defersNext;
+  }
+
+  /** In a transaction that can still commit. */
+  get isOpen(): boolean {
+    return this.#open !== null;
   }
 
   get isInTransaction(): boolean {
@@ -72,6 +105,7 @@ export class SqlConnection {
   /** The query builder is done with it. Rolls back what is open, because other writes would wait. */
   async release(): Promise<void> {
     this.#isOver = true;
+    if (this.#hasSetKeys) this.#shared.keys = this.#tracker.keys;
     if (this.#open !== null) await this.#end(false);
   }
 
@@ -95,7 +129,9 @@ export class SqlConnection {
     args: Args,
     raw: boolean,
   ): Promise<StatementResult<R>> {
-    const control = this.#control(controlOf(sql));
+    const defers = this.#defersNext;
+    this.#defersNext = false;
+    const control = this.#control(controlOf(sql), defers) ?? this.#savepoint(sql, defers);
     if (control !== null) {
       await control;
       return emptyResult();
@@ -111,32 +147,15 @@ export class SqlConnection {
       return (await open.run(run)) as StatementResult<R>;
     }
     await this.#refuseLate();
-    if (this.#foreignKeys || routeOf(sql) === "read") {
-      return (await run(this.#db)) as StatementResult<R>;
-    }
-    const [result = emptyResult<R>()] = await this.#batch<R>([{ sql, args }], raw);
-    return result;
+    return (await run(this.#db)) as StatementResult<R>;
   }
 
-  /** Executes writes outside of a transaction, as one request: all or nothing. Rows are lists of values. */
-  batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
-    return this.#batch(statements, true);
-  }
-
-  /** Without foreign keys, they are checked at the end: rows that lack their parent then, but had one before, fail it. */
-  async #batch<R extends object>(
-    statements: readonly StatementInput[],
-    raw: boolean,
-  ): Promise<StatementResult<R>[]> {
+  /** Executes a whole transaction as one request: all or nothing. Rows are lists of values. */
+  async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();
-    const before = this.#foreignKeys ? [] : [KEYS_OFF];
-    try {
-      const results: object[] = await this.#db.with({ raw }).batch([...before, ...statements]);
-      return results.slice(before.length) as StatementResult<R>[];
-    } catch (error) {
-      if (this.#foreignKeys || !(error instanceof SqlError)) throw error;
-      throw new SqlError(error.code, error.message, Math.max(0, error.statementIndex - 1));
-    }
+    // As in SQLite, PRAGMA foreign_keys has no effect in a transaction.
+    const sent = statements.map((one) => (controlOf(one.sql).kind === "keys" ? NO_EFFECT : one));
+    return this.#db.batch<Value[]>(sent, { raw: true });
   }
 
   /** In a transaction, all rows are read before the first is returned. */
@@ -175,30 +194,61 @@ export class SqlConnection {
   }
 
   /** Executes a statement that this class handles itself; null for any other. */
-  #control(control: Control): Promise<void> | null {
+  #control(control: Control, defers: boolean): Promise<void> | null {
     switch (control.kind) {
       case "begin":
-        return this.#begin(control);
+        return this.#begin(control, defers);
       case "commit":
       case "rollback":
         return this.#end(control.kind === "commit");
       case "keys":
-        // As in SQLite, it belongs to the connection, and has no effect in a transaction.
-        if (this.#open === null) this.#foreignKeys = !control.isOff;
+        // As in SQLite, it has no effect in a transaction.
+        return this.isInTransaction ? Promise.resolve() : this.#setKeys(control.isOff);
+      case "defer":
+        if (this.isInTransaction) return null;
+        this.#defersNext = !control.isOff;
         return Promise.resolve();
       case "none":
         return null;
     }
   }
 
-  async #begin({ isReadOnly, isImmediate }: Extract<Control, { kind: "begin" }>): Promise<void> {
+  #setKeys(isOff: boolean): Promise<void> {
+    const set = setForeignKeys(this.#db, this.#tracker, isOff);
+    this.#hasSetKeys = true;
+    // Knex does not wait for the pragma with which it restores the keys after a transaction.
+    if (this.#isOver) this.#shared.keys = this.#tracker.keys;
+    return set;
+  }
+
+  /** Executes a savepoint statement outside of BEGIN and COMMIT; null for any other statement. */
+  #savepoint(sql: string, defers: boolean): Promise<void> | null {
+    const isFirst = !this.isInTransaction && !this.#isOver && opensSavepoint(sql);
+    if (isFirst) this.#savepoints = new Savepoints(async () => {});
+    const savepoints = this.#savepoints;
+    const noted = savepoints?.run(sql) ?? null;
+    if (noted === null) return null;
+    const isLast = savepoints?.isEmpty === true;
+    const send = () => this.#transaction()?.run((tx) => tx.exec(sql));
+    if (isLast) return this.#end(true);
+    const sent = isFirst
+      ? this.#begin({ isReadOnly: false, isImmediate: false }, defers).then(send)
+      : send();
+    return Promise.all([noted, sent]).then(() => {});
+  }
+
+  async #begin(
+    { isReadOnly, isImmediate }: { isReadOnly: boolean; isImmediate: boolean },
+    defers: boolean,
+  ): Promise<void> {
     if (this.#open !== null) throw refused("cannot start a transaction within a transaction");
     this.#commitFailure = null;
     // The statements cannot be repeated, so the transaction must not run again.
-    const options = { ...this.#options, foreignKeys: this.#foreignKeys, retries: 0 };
+    const options = { ...this.#options, retries: 0 };
     if (isReadOnly) options.readOnly = true;
     this.#open = await HeldTransaction.begin(this.#db, options);
     this.#isUnopened = isImmediate;
+    if (defers && !options.readOnly) await this.query("PRAGMA defer_foreign_keys = ON");
   }
 
   #end(isCommit: boolean): Promise<void> {
@@ -210,6 +260,7 @@ export class SqlConnection {
   async #finish(isCommit: boolean): Promise<void> {
     const [open, failed] = [this.#open, this.#commitFailure];
     this.#open = null;
+    this.#savepoints = null;
     this.#isUnopened = false;
     this.#isOver ||= this.#isForOneTransaction;
     if (failed !== null) {
@@ -229,6 +280,25 @@ export class SqlConnection {
       throw error;
     });
   }
+}
+
+/**
+ * Executes `PRAGMA foreign_keys = …` outside of a transaction. `db` must be tracked by `tracker`.
+ *
+ * @throws BalsaError REFUSED for ON if the cluster has them off
+ */
+export async function setForeignKeys(
+  db: Database,
+  tracker: ConnectionTracker,
+  isOff: boolean,
+): Promise<void> {
+  tracker.keys = isOff ? "off" : "default";
+  if (isOff) return;
+  const [isOn] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
+  if (Number(isOn) === 1) return;
+  const message =
+    "PRAGMA foreign_keys = ON has no effect, because they are off in the whole cluster: use balsa setting foreign_keys on";
+  throw new BalsaError("REFUSED", message);
 }
 
 /** As SQLite itself refuses it. */

@@ -14,7 +14,7 @@ const WRITES: ReadonlySet<string> = new Set([
 ]);
 /** They change something when they are given a value. */
 const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
-  ...["USER_VERSION", "APPLICATION_ID", "FOREIGN_KEYS", "RECURSIVE_TRIGGERS"],
+  ...["USER_VERSION", "APPLICATION_ID", "FOREIGN_KEYS", "DEFER_FOREIGN_KEYS", "RECURSIVE_TRIGGERS"],
 ]);
 
 /** A fast test first, because most statements are queries. */

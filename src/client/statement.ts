@@ -3,11 +3,10 @@
 import { BalsaError } from "../sql/errors.ts";
 import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../sql/result.ts";
 import type { Row, Value } from "../sql/value.ts";
-import type { ExecuteResponse } from "../wire/generated/messages.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
-import { encodeBatch, encodeStatement } from "../wire/statement-codec.ts";
+import { encodeBatch, encodeStatement, withConnection } from "../wire/statement-codec.ts";
 import { type Given, toArgs } from "./args.ts";
-import type { Client } from "./client.ts";
+import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "./options.ts";
 import { type Route, routeOf } from "./sql-text.ts";
@@ -83,7 +82,7 @@ export class Statement<R extends object = Row> {
     // Not async: most reads take this path, and another promise would add a tenth to its cost.
     try {
       if (this.#isWrite("get")) return this.#firstWrittenRow(args);
-      const row = this.#client.readFirst(this.#encode(args), this.#options);
+      const row = this.#read(args, (bytes) => this.#client.readFirst(bytes, this.#options));
       // The caller declares the type of the row; it is not checked.
       return row as Promise<object | undefined> as Promise<R | undefined>;
     } catch (error) {
@@ -97,7 +96,7 @@ export class Statement<R extends object = Row> {
    */
   async all(...args: Given): Promise<R[]> {
     if (this.#isWrite("all")) return await this.#writtenRows(args);
-    const rows = await this.#client.read(this.#encode(args), this.#options).promise;
+    const rows = await this.#read(args, (bytes) => this.#client.read(bytes, this.#options).promise);
     return rows as R[];
   }
 
@@ -112,11 +111,13 @@ export class Statement<R extends object = Row> {
       const result = decodeOnly(response, this.#options);
       return { ...result, rows: result.rows as unknown as R[], index, node: null, lagMs: null };
     }
-    const call = this.#client.read(this.#encode(args), this.#options);
-    const rows = (await call.promise) as R[];
-    if (call.served === null) throw new BalsaError("PROTOCOL", "rows without their source");
-    const { columns, types } = call;
-    return { columns, types, rows, changes: 0, lastInsertRowid: 0, ...call.served };
+    return this.#read(args, async (bytes) => {
+      const call = this.#client.read(bytes, this.#options);
+      const rows = (await call.promise) as R[];
+      if (call.served === null) throw new BalsaError("PROTOCOL", "rows without their source");
+      const { columns, types } = call;
+      return { columns, types, rows, changes: 0, lastInsertRowid: 0, ...call.served };
+    });
   }
 
   /**
@@ -126,7 +127,10 @@ export class Statement<R extends object = Row> {
    */
   iterate(...args: Given): RowIterator<R> {
     if (this.#isWrite("iterate")) return iterateResult(() => this.query(...args));
-    const rows = this.#client.stream(this.#encode(args), this.#options);
+    const bytes = this.#encode(args);
+    const state = this.#options.tracker?.state;
+    const statement = state === undefined ? bytes : withConnection(bytes, "statement", state);
+    const rows = this.#client.stream(statement, this.#options);
     return rows as RowIterator<unknown> as RowIterator<R>;
   }
 
@@ -142,6 +146,13 @@ export class Statement<R extends object = Row> {
   columns(): Promise<ColumnDefinition[]> {
     const options = { ...this.#options, raw: false };
     return new Statement<ColumnDefinition>(this.#client, `DESCRIBE ${this.source}`, options).all();
+  }
+
+  #read<T>(args: Given, send: (statement: Uint8Array) => Promise<T>): Promise<T> {
+    const bytes = this.#encode(args);
+    const { tracker } = this.#options;
+    if (tracker === undefined) return send(bytes);
+    return tracker.track(false, (call) => send(call.encode(bytes, "statement")));
   }
 
   #encode(args: Given): Uint8Array {
@@ -189,7 +200,7 @@ export function iterateResult<R extends object>(
 }
 
 /** The result of an executed request of one statement. */
-function decodeOnly(response: ExecuteResponse, options: ResolvedCallOptions): StatementResult {
+function decodeOnly(response: WriteResponse, options: ResolvedCallOptions): StatementResult {
   const [result] = decodeResults(response, options);
   if (result === undefined) throw new BalsaError("PROTOCOL", "an answer without a result");
   return result;
@@ -201,22 +212,18 @@ export function toExecResult(
   index: number,
   { integers }: ResolvedCallOptions,
 ): ExecResult {
-  let changes = 0;
-  let lastInsertRowid: number | bigint = integers === "bigint" ? 0n : 0;
-  for (const result of results) {
-    changes += result.changes;
-    if (Number(result.lastInsertRowid) !== 0) lastInsertRowid = result.lastInsertRowid;
-  }
+  const changes = results.reduce((sum, result) => sum + result.changes, 0);
+  const lastInsertRowid = results.at(-1)?.lastInsertRowid ?? (integers === "bigint" ? 0n : 0);
   return { changes, lastInsertRowid, index, results };
 }
 
 /** The results of an executed request, a statement each. */
 export function decodeResults(
-  response: ExecuteResponse,
+  response: WriteResponse,
   options: ResolvedCallOptions,
 ): DecodedResult[] {
   try {
-    return decodeBatchResult(response.result, options.integers, options.raw);
+    return decodeBatchResult(response.result, options.integers, options.raw, response.rowidBefore);
   } catch (error) {
     if (!(error instanceof BalsaError)) throw error;
     // The write was applied; only its result cannot be returned in the requested form.

@@ -28,6 +28,7 @@ import {
 } from "drizzle-orm/sqlite-core";
 import { type RemoteCallback, RemotePreparedQuery } from "drizzle-orm/sqlite-proxy";
 import { checkDatabase } from "../client/check-database.ts";
+import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type {
   BatchStatementResult,
   Database,
@@ -37,6 +38,9 @@ import type {
   TransactionOptions,
   Value,
 } from "../client/index.ts";
+import { trackedBy } from "../client/options.ts";
+import { setForeignKeys } from "../client/sql-connection.ts";
+import { controlOf } from "../sql/control-statement.ts";
 
 type Tables = Record<string, unknown>;
 
@@ -67,7 +71,10 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
   /** Made by `drizzle`. */
   constructor(client: Database, parts: Parts<T>) {
     // Drizzle maps numbers: a timestamp cannot be a bigint.
-    const session = new Session(client.with({ raw: false, integers: "auto" }), parts);
+    const session = new Session(
+      client.with({ raw: false, integers: "auto", ...trackedBy(parts.tracker) }),
+      parts,
+    );
     super("async", parts.dialect, session, parts.schema);
     this.$client = client;
     this.#session = session;
@@ -78,7 +85,7 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
     queries: Q,
   ): Promise<BatchResponse<Q>> {
     const prepared = queries.map((query) => (query as unknown as Preparable)._prepare());
-    return this.#session.batch(this.$client, prepared) as Promise<BatchResponse<Q>>;
+    return this.#session.batch(prepared) as Promise<BatchResponse<Q>>;
   }
 
   /** Runs the function in `db.transaction`, whose options it takes. */
@@ -104,6 +111,7 @@ export function drizzle<T extends Tables = Record<string, never>>(
     dialect: new SQLiteAsyncDialect(casing === undefined ? {} : { casing }),
     schema: schema && { fullSchema: schema, schema: tables, tableNamesMap },
     logger: typeof logger === "object" ? logger : logger ? new DefaultLogger() : new NoopLogger(),
+    tracker: new ConnectionTracker(),
   });
 }
 
@@ -111,6 +119,8 @@ interface Parts<T extends Tables> {
   readonly dialect: SQLiteAsyncDialect;
   readonly schema: RelationalSchemaConfig<ExtractTablesWithRelations<T>> | undefined;
   readonly logger: Logger;
+  /** On SQLite, an instance of Drizzle is one connection. */
+  readonly tracker: ConnectionTracker;
 }
 
 /** A query of Drizzle's builders; its types do not show this method. */
@@ -141,7 +151,7 @@ class Session<T extends Tables> extends SQLiteSession<
   ) {
     const isMapped = fields !== undefined || mapper !== undefined;
     return new RemotePreparedQuery(
-      sender(this.#on, isMapped),
+      sender(this.#on, this.#parts.tracker, isMapped),
       query,
       this.#parts.logger,
       new NoopCache(),
@@ -167,7 +177,9 @@ class Session<T extends Tables> extends SQLiteSession<
     return this.#on.transaction(inside, ...(given as never[]));
   }
 
-  async batch(client: Database, queries: readonly PreparedQuery[]): Promise<unknown[]> {
+  /** Only the session of the database has batches. */
+  async batch(queries: readonly PreparedQuery[]): Promise<unknown[]> {
+    const client = this.#on as Database;
     const statements = queries.map((query) => query.getQuery());
     for (const { sql, params } of statements) this.#parts.logger.logQuery(sql, params);
     const args = statements.map(({ sql, params }) => ({ sql, args: params as Value[] }));
@@ -183,8 +195,18 @@ class Session<T extends Tables> extends SQLiteSession<
 }
 
 /** Rows are lists of values where Drizzle maps them, and objects for a query in plain SQL. */
-function sender(on: Database | Transaction, isMapped: boolean): RemoteCallback {
+function sender(
+  on: Database | Transaction,
+  tracker: ConnectionTracker,
+  isMapped: boolean,
+): RemoteCallback {
   return async (sql, params, method) => {
+    const control = controlOf(sql);
+    if (control.kind === "keys" && method === "run" && "with" in on) {
+      await setForeignKeys(on, tracker, control.isOff);
+      // Gives the result of a statement that changes nothing.
+      return (await on.prepare("SELECT 1").run()) as unknown as { rows: [] };
+    }
     const statement = on.prepare(sql);
     // Drizzle returns this result as it is.
     if (method === "run") return (await statement.run(params)) as unknown as { rows: [] };

@@ -7,8 +7,10 @@ import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
 import { checkDatabase } from "../client/check-database.ts";
+import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
+import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError } from "../sql/errors.ts";
 
@@ -31,7 +33,6 @@ interface TransactionConfig {
   readonly connection?: SqlConnection;
   readonly readOnly?: boolean;
   readonly enforceForeignCheck?: boolean | null;
-  readonly userParams?: { readonly isProcessingDisabled?: boolean };
 }
 
 /** What a transaction's function is given. */
@@ -45,7 +46,6 @@ interface Transactor {
 interface SqliteMembers {
   /** Whether this is the client of an open transaction. */
   readonly transacting?: boolean;
-  ddl(compiler: unknown, pragma: unknown, connection: SqlConnection): object;
 }
 
 const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
@@ -63,6 +63,8 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
  */
 export function knexClient(db: Database): typeof Knex.Client {
   checkDatabase(db, 'knexClient(connect({ endpoints: ["127.0.0.1:4001"] }))');
+  // On SQLite, the pool of Knex has one connection.
+  const tracker = new ConnectionTracker();
   return class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
       refuseOptions(config);
@@ -70,10 +72,12 @@ export function knexClient(db: Database): typeof Knex.Client {
     }
 
     override async acquireConnection(): Promise<SqlConnection> {
-      return new SqlConnection(db);
+      return new SqlConnection(db, { tracker });
     }
 
-    override async releaseConnection(): Promise<void> {}
+    override async releaseConnection(connection: SqlConnection): Promise<void> {
+      await connection.release();
+    }
 
     override async destroy(callback?: (error?: unknown) => void): Promise<void> {
       await db.close();
@@ -89,27 +93,15 @@ export function knexClient(db: Database): typeof Knex.Client {
       if (this.transacting || config.connection !== undefined) {
         return super.transaction(container, given, outer);
       }
-      // Migrations rebuild tables, which would delete child rows. Only Knex's migrator sets this parameter.
-      const isMigration = config.userParams?.isProcessingDisabled !== undefined;
-      const foreignKeys = enforceForeignCheck ?? !isMigration;
-      const options = { readOnly, foreignKeys, isForOneTransaction: true };
+      const keys =
+        typeof enforceForeignCheck === "boolean" ? { foreignKeys: enforceForeignCheck } : {};
+      const options = { readOnly, ...keys, isForOneTransaction: true, tracker };
       const connection = new SqlConnection(db, options);
       const run = (trx: Transactor) => {
         reportFailedCommit(trx);
         return connection.enter(() => container(trx));
       };
       return super.transaction(run, { ...config, connection }, outer);
-    }
-
-    /** Called before a table is rebuilt. */
-    override ddl(compiler: unknown, pragma: unknown, connection: SqlConnection): object {
-      if (connection.isInTransaction && connection.hasForeignKeys) {
-        const message =
-          "this change rebuilds the table, which would delete the rows that refer to it: make it outside of the transaction, " +
-          "or begin that with { enforceForeignCheck: false }";
-        throw new BalsaError("REFUSED", message);
-      }
-      return super.ddl(compiler, pragma, connection);
     }
 
     async _query(connection: Connection, query: Query): Promise<Query> {
@@ -148,13 +140,10 @@ function reportFailedCommit(trx: Transactor): void {
   };
 }
 
-/** @throws BalsaError REFUSED for a statement that only affects later ones on the same connection */
+/** @throws BalsaError REFUSED for a statement that begins a transaction */
 function refuseLost(sql: string): void {
-  const control = controlOf(sql);
-  if (control.kind !== "begin" && !(control.kind === "keys" && control.isOff)) return;
-  const message =
-    `${sql.trim()} has no effect here, because each query uses a connection of its own: ` +
-    "use knex.transaction(), with { enforceForeignCheck: false } to turn foreign keys off";
+  if (controlOf(sql).kind !== "begin" && !opensSavepoint(sql)) return;
+  const message = `${sql.trim()} has no effect here, because the next query would not be part of its transaction: use knex.transaction()`;
   throw new BalsaError("REFUSED", message);
 }
 

@@ -5,15 +5,19 @@ import {
   type DatabaseConnection,
   type Dialect,
   type Driver,
+  type MigrationLockOptions,
   type QueryResult,
   SqliteAdapter,
   SqliteIntrospector,
   SqliteQueryCompiler,
 } from "kysely";
 import { checkDatabase } from "../client/check-database.ts";
+import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
+import { BalsaError } from "../sql/errors.ts";
 import { quoteName } from "../sql/tokenizer.ts";
+import { MigrationLock } from "./migration-lock.ts";
 
 export interface BalsaDialectConfig {
   /** From `connect`. Kysely's `destroy` closes it. */
@@ -31,7 +35,7 @@ export class BalsaDialect implements Dialect {
   }
 
   createAdapter(): SqliteAdapter {
-    return new BalsaAdapter();
+    return new BalsaAdapter(this.#config.database);
   }
 
   createDriver(): Driver {
@@ -47,10 +51,21 @@ export class BalsaDialect implements Dialect {
   }
 }
 
+/** As on SQLite, migrations run without a transaction, in which `PRAGMA foreign_keys` would have no effect. */
 class BalsaAdapter extends SqliteAdapter {
-  /** Migrations run in one transaction. It makes other writes wait, so two instances of an app cannot migrate at once. */
-  override get supportsTransactionalDdl(): boolean {
-    return true;
+  readonly #lock: MigrationLock;
+
+  constructor(database: Database) {
+    super();
+    this.#lock = new MigrationLock(database);
+  }
+
+  override acquireMigrationLock(_db: unknown, options: MigrationLockOptions): Promise<void> {
+    return this.#lock.acquire(options);
+  }
+
+  override releaseMigrationLock(_db: unknown, options: MigrationLockOptions): Promise<void> {
+    return this.#lock.release(options);
   }
 }
 
@@ -60,6 +75,8 @@ const send = (sql: string) => async (connection: DatabaseConnection) => {
 
 class BalsaDriver implements Driver {
   readonly #database: Database;
+  /** On SQLite, an instance of Kysely is one connection. */
+  readonly #tracker = new ConnectionTracker();
   readonly beginTransaction = send("begin");
   readonly commitTransaction = send("commit");
   readonly rollbackTransaction = send("rollback");
@@ -72,7 +89,7 @@ class BalsaDriver implements Driver {
 
   /** Each has its own transaction, and all share the client's connections to the nodes. */
   async acquireConnection(): Promise<DatabaseConnection> {
-    return new Connection(this.#database);
+    return new Connection(this.#database, this.#tracker);
   }
 
   savepoint(connection: DatabaseConnection, name: string): Promise<void> {
@@ -99,12 +116,19 @@ class BalsaDriver implements Driver {
 class Connection implements DatabaseConnection {
   readonly #connection: SqlConnection;
 
-  constructor(database: Database) {
-    this.#connection = new SqlConnection(database);
+  constructor(database: Database, tracker: ConnectionTracker) {
+    this.#connection = new SqlConnection(database, { tracker });
   }
 
-  release(): Promise<void> {
-    return this.#connection.release();
+  /** @throws BalsaError REFUSED if a BEGIN or SAVEPOINT in plain SQL has left a transaction open */
+  async release(): Promise<void> {
+    const wasOpen = this.#connection.isOpen;
+    await this.#connection.release();
+    if (!wasOpen) return;
+    const message =
+      "a transaction that was begun in plain SQL was rolled back, because the next query would not be part of it: " +
+      "use db.transaction(), or begin and end it within one db.connection()";
+    throw new BalsaError("REFUSED", message);
   }
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {

@@ -13,7 +13,7 @@ import type { HttpRequest } from "../rpc/http/http-handler.ts";
 import { BalsaError, SqlError, toFailure } from "../sql/errors.ts";
 import { includesRole } from "../sql/users.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
-import { OpenStreams } from "./open-streams.ts";
+import { OpenStreams, stateOf } from "./open-streams.ts";
 import { type Keep, PendingResults } from "./pending-results.ts";
 import {
   ANSWER_LENGTH_MAX,
@@ -81,7 +81,8 @@ export class LibsqlService {
     try {
       const request = parseObject(body);
       const client = this.#clientFor(caller.delegation);
-      const stream = this.#streams.take(readBaton(request), caller) ?? this.#open(client, caller);
+      const baton = readBaton(request);
+      const stream = this.#streams.take(baton, caller) ?? this.#open(client, caller, baton);
       try {
         const text = await this.#results.during((keep) => {
           const type = path.slice(path.lastIndexOf("/") + 1);
@@ -116,7 +117,9 @@ export class LibsqlService {
   ): Promise<string> {
     const results: string[] = [];
     let length = 0;
-    for (const request of readRequests(body)) {
+    const requests = readRequests(body);
+    stream.isClosing = requests.some((request) => request["type"] === "close");
+    for (const request of requests) {
       const result = await this.#respond(stream, request, ANSWER_LENGTH_MAX - length, keep);
       length += result.length;
       results.push(result);
@@ -181,9 +184,9 @@ export class LibsqlService {
     return client;
   }
 
-  #open(client: Client, { role }: Caller): SqlStream {
+  #open(client: Client, { role }: Caller, baton: string | null): SqlStream {
     const options = { ...this.#call, raw: true, integers: "bigint" } as const;
     const db = new Database(client, options);
-    return new SqlStream({ db, canWrite: includesRole(role, "write") });
+    return new SqlStream({ db, canWrite: includesRole(role, "write"), state: stateOf(baton) });
   }
 }

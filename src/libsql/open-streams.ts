@@ -2,6 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import type { Caller } from "../rpc/access/access.ts";
+import { CONNECTION_KEYS, type ConnectionState } from "../sql/connection.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
@@ -9,10 +10,23 @@ import type { SqlStream } from "./sql-stream.ts";
 const STREAMS_MAX = 1_000;
 /** Above the idle time of a transaction (5 s), so that its client learns why it has ended. */
 const IDLE_MS_MAX = 10_000;
-/** Begins the baton of a stream that has no state, so any node can go on with a new one. */
+/** Begins the baton of a stream whose whole state is in the baton, so any node can go on with a new one. */
 const FRESH = "new.";
 /** Begins the baton of a stream that has only stored texts. */
 const TEXTS = "sql.";
+
+/** The state in the baton of a fresh stream; undefined for any other baton. */
+export function stateOf(baton: string | null): ConnectionState | undefined {
+  const [, rowid, changes, name] =
+    /^new\.(-?\d{1,19})?\.(\d{1,15})?\.(\w+)\./.exec(baton ?? "") ?? [];
+  const keys = CONNECTION_KEYS.find((one) => one === name);
+  if (keys === undefined) return undefined;
+  return {
+    rowid: rowid === undefined ? null : BigInt.asIntN(64, BigInt(rowid)),
+    changes: changes === undefined ? null : Number(changes),
+    keys,
+  };
+}
 
 interface Waiting {
   readonly stream: SqlStream;
@@ -50,7 +64,8 @@ export class OpenStreams {
   /** Returns the baton for the next request. */
   keep(stream: SqlStream, caller: Caller): string {
     const random = randomBytes(18).toString("base64url");
-    if (stream.isFresh) return FRESH + random;
+    const { rowid, changes, keys } = stream.state;
+    if (stream.isFresh) return `${FRESH}${rowid ?? ""}.${changes ?? ""}.${keys}.${random}`;
     const secret = (stream.hasOnlyTexts ? TEXTS : "") + random;
     if (this.#shares.isExceeded(caller.user, 1)) {
       // Only the next request fails: an error now would hide the results of this one, and its writes would be repeated.

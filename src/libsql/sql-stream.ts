@@ -1,8 +1,13 @@
 /** One stream of the libSQL protocol: behaves like a connection to SQLite, and executes through Balsa's client. */
 
+import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
+import { trackedBy } from "../client/options.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { routeOf } from "../client/sql-text.ts";
+import { opensSavepoint } from "../client/transaction/savepoints.ts";
+import type { ConnectionState } from "../sql/connection.ts";
+import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { splitStatements } from "../sql/tokenizer.ts";
 import type { Args } from "../sql/value.ts";
@@ -31,11 +36,17 @@ const TEXTS_MAX = 5_000;
 
 const NOTHING: Result = { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
 
+/** Most clients open a stream for each statement, so nothing is known of what their caller has sent before. */
+const NEW_STREAM: ConnectionState = { rowid: null, changes: null, keys: "unknown" };
+const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
+
 export interface SqlStreamParts {
   /** Its rows are lists, and its integers bigint. */
   readonly db: Database;
   /** False: its transactions only read, because the user has no role to write. */
   readonly canWrite: boolean;
+  /** Of the stream that it continues. */
+  readonly state?: ConnectionState | undefined;
 }
 
 interface StepResult {
@@ -53,20 +64,27 @@ export class SqlStream {
   readonly #texts = new Map<number, string>();
   #storedLength = 0;
   isClosed = false;
+  /** The current HTTP request will close it. */
+  isClosing = false;
 
   constructor(parts: SqlStreamParts) {
     this.#parts = parts;
-    this.#connection = new SqlConnection(parts.db, { readOnly: !parts.canWrite });
+    const tracker = new ConnectionTracker(parts.state ?? NEW_STREAM);
+    this.#connection = new SqlConnection(parts.db, { readOnly: !parts.canWrite, tracker });
   }
 
-  /** Whether a new stream would do as well for what follows. */
+  get state(): ConnectionState {
+    return this.#connection.state;
+  }
+
+  /** Whether a new stream with its `state` would do as well for what follows. */
   get isFresh(): boolean {
     return this.hasOnlyTexts && this.#texts.size === 0;
   }
 
-  /** Whether it has no state besides the texts that were stored. */
+  /** Whether it has nothing besides its `state` and the texts that were stored. */
   get hasOnlyTexts(): boolean {
-    return !this.#connection.isInTransaction && this.#connection.hasForeignKeys;
+    return !this.#connection.isInTransaction && !this.#connection.defersNext;
   }
 
   get isInTransaction(): boolean {
@@ -94,10 +112,7 @@ export class SqlStream {
       case "batch":
         return `,"result":${await this.#runBatch(request.steps, keep)}`;
       case "sequence":
-        // Each statement takes effect by itself, unless the text has BEGIN and COMMIT.
-        for (const { text } of splitStatements(request.sql)) {
-          await this.#query({ sql: text, args: [] });
-        }
+        await this.#runScript(request.sql);
         return "";
       case "describe": {
         const query = (sql: string) => this.#query({ sql, args: [] });
@@ -145,8 +160,44 @@ export class SqlStream {
     this.#texts.delete(id);
   }
 
-  #query({ sql, args }: Pick<StatementRequest, "sql" | "args">): Promise<Result> {
+  async #runScript(script: string): Promise<void> {
+    const texts = splitStatements(script).map(({ text }) => text);
+    const needsOneRequest =
+      texts.some((text) => CREATE_TEMP.test(text)) && !this.#connection.isInTransaction;
+    // A temporary table exists for one request.
+    if (needsOneRequest) {
+      const isKeys = (text = "") => controlOf(text).kind === "keys";
+      const before = isKeys(texts[0]) ? texts.splice(0, 1) : [];
+      const after = isKeys(texts.at(-1)) ? texts.splice(-1) : [];
+      for (const sql of before) await this.#query({ sql, args: [] });
+      await this.#connection.db.exec(texts.join("\n;"));
+      for (const sql of after) await this.#query({ sql, args: [] });
+      return;
+    }
+    // Each statement takes effect by itself, unless the text has BEGIN and COMMIT.
+    for (const sql of texts) await this.#query({ sql, args: [] });
+  }
+
+  /** `isRestored`: a later statement of the same request will set `PRAGMA foreign_keys` again. */
+  async #query(
+    { sql, args }: Pick<StatementRequest, "sql" | "args">,
+    isRestored = false,
+  ): Promise<Result> {
+    if (!this.#connection.isInTransaction) {
+      if (this.isClosing && opensSavepoint(sql)) throw lostSavepoint();
+      if (!isRestored && controlOf(sql).kind === "keys") await this.#announceKeys(sql);
+    }
     return this.#connection.queryRaw(sql, args);
+  }
+
+  /** The client may continue on another stream, so the cluster remembers the pragma (docs/decisions/connections.md). */
+  async #announceKeys(pragma: string): Promise<void> {
+    const { db, canWrite } = this.#parts;
+    if (canWrite)
+      await db
+        .with(trackedBy(new ConnectionTracker(NEW_STREAM)))
+        .prepare(pragma)
+        .run();
   }
 
   async #runBatch(steps: readonly Step[], keep: Keep): Promise<string> {
@@ -205,9 +256,13 @@ export class SqlStream {
     const { sql, wantsRows } = next.statement;
     // Some clients end each batch in this way, to learn whether a transaction is open.
     if (sql === "SELECT 1" && !wantsRows) return [DONE];
-    const whole = isAutocommit ? wholeTransaction(steps, outcomes.length, outcomes) : null;
+    const mayCombine = isAutocommit && !this.#connection.defersNext;
+    const whole = mayCombine ? wholeTransaction(steps, outcomes.length, outcomes) : null;
     if (whole !== null) return this.#runWhole(whole);
-    return this.#query(next.statement).then(
+    const last = steps.at(-1) as Step;
+    const isRestored =
+      last !== next && last.condition === null && controlOf(last.statement.sql).kind === "keys";
+    return this.#query(next.statement, isRestored).then(
       (result) => [{ result, error: null }],
       (error: unknown) => [{ result: null, error }],
     );
@@ -238,8 +293,15 @@ export class SqlStream {
     // A write must reach the read-only transaction, which refuses it.
     const isOneRead = statements.length === 1 && only !== undefined && routeOf(only.sql) === "read";
     if (isOneRead) return [await this.#query(only)];
-    const { db } = this.#parts;
+    const { db } = this.#connection;
     const results = await db.transaction((tx) => tx.batch(statements), { readOnly: true });
     return results as object as Result[];
   }
+}
+
+/** Some clients do not know that a SAVEPOINT begins a transaction: their later writes would commit at once, on new streams. */
+function lostSavepoint(): BalsaError {
+  const message =
+    "SAVEPOINT would begin a transaction, but this request closes its stream, which would end it: send BEGIN first";
+  return new BalsaError("REFUSED", message);
 }

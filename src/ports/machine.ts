@@ -13,7 +13,13 @@ export interface ExecuteJob extends WriteContext {
 
 export type ExecuteOutcome =
   /** Executed in the open transaction; `payload` (an encoded Command) must now be proposed. */
-  | { readonly kind: "proposal"; readonly payload: Uint8Array; readonly result: Uint8Array }
+  | {
+      readonly kind: "proposal";
+      readonly payload: Uint8Array;
+      readonly result: Uint8Array;
+      /** For the log of the node. */
+      readonly warning?: string;
+    }
   /** Nothing to log: it only read the open transaction, or repeats a write and gets its first result. */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }
   /** Result of an optimistic transaction that has not ended: it may change, so it does not wait for Raft. */

@@ -3,6 +3,7 @@
 import { statSync } from "node:fs";
 import Database from "better-sqlite3";
 import { loadExtensions } from "../machine/extension/extension-files.ts";
+import { ConnectionFunctions } from "../machine/query/connection-functions.ts";
 import { SchemaWatch } from "../machine/statement/prepared-statement.ts";
 import {
   type ReadingText,
@@ -172,6 +173,7 @@ export class LocalFile {
       throw new BalsaError("UNAVAILABLE", "this node has no database yet: await node.barrier()");
     }
     const database = new Database(this.#path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+    new ConnectionFunctions(database);
     loadExtensions(database, this.#extensions);
     database.exec(SHOWN_SCHEMA);
     database.pragma("query_only = ON");

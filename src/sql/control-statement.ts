@@ -6,6 +6,8 @@ export type Control =
   | { readonly kind: "begin"; readonly isReadOnly: boolean; readonly isImmediate: boolean }
   | { readonly kind: "commit" | "rollback" }
   | { readonly kind: "keys"; readonly isOff: boolean }
+  /** PRAGMA defer_foreign_keys */
+  | { readonly kind: "defer"; readonly isOff: boolean }
   /** Any other statement. */
   | { readonly kind: "none" };
 
@@ -39,9 +41,11 @@ export function controlOf(sql: string): Control {
   }
 }
 
-/** PRAGMA foreign_keys = off | PRAGMA foreign_keys(off) */
-function keysOf([, name, sign, value = ""]: readonly string[]): Control {
-  if (name !== "foreign_keys" || (sign !== "=" && sign !== "(")) return NONE;
-  if (/^(?:off|0|no|false)$/.test(value)) return { kind: "keys", isOff: true };
-  return /^(?:on|1|yes|true)$/.test(value) ? { kind: "keys", isOff: false } : NONE;
+/** PRAGMA [main.]foreign_keys = off | PRAGMA foreign_keys(off) */
+function keysOf(words: readonly string[]): Control {
+  const [name, sign, value = ""] = words.slice(words[1] === "main" && words[2] === "." ? 3 : 1);
+  const kind = name === "foreign_keys" ? "keys" : name === "defer_foreign_keys" ? "defer" : null;
+  if (kind === null || (sign !== "=" && sign !== "(")) return NONE;
+  if (/^(?:off|0|no|false)$/.test(value)) return { kind, isOff: true };
+  return /^(?:on|1|yes|true)$/.test(value) ? { kind, isOff: false } : NONE;
 }

@@ -87,10 +87,18 @@ export class SqlError extends Error {
   /** Which statement of the request failed, from 0. */
   readonly statementIndex: number;
 
-  constructor(code: string, message: string, statementIndex = 0) {
+  readonly #facts: Facts;
+
+  constructor(code: string, message: string, statementIndex = 0, facts: Facts = {}) {
     super(message);
+    this.#facts = facts;
     this.code = code;
     this.statementIndex = statementIndex;
+  }
+
+  /** On a connection: `lastInsertRowid` and `changes` after the failure, if the request has set them. */
+  get facts(): Facts {
+    return this.#facts;
   }
 }
 
@@ -122,7 +130,7 @@ export function toError(failure: Failure): BalsaError | SqlError {
     const { outcome, facts, statementIndex } = failure;
     return new BalsaError(failure.code, failure.message, { outcome, facts, statementIndex });
   }
-  return new SqlError(failure.code, failure.message, failure.statementIndex);
+  return new SqlError(failure.code, failure.message, failure.statementIndex, failure.facts);
 }
 
 /** Converts any error; one that is neither class is a bug, and becomes INTERNAL. */
@@ -132,9 +140,9 @@ export function toFailure(reason: unknown): Failure {
     return { code, message, outcome, statementIndex, facts };
   }
   if (reason instanceof SqlError) {
-    const { message, statementIndex } = reason;
+    const { message, statementIndex, facts } = reason;
     const code = reason.code as `SQLITE_${string}`;
-    return { code, message, outcome: "not-applied", statementIndex, facts: {} };
+    return { code, message, outcome: "not-applied", statementIndex, facts };
   }
   const message = reason instanceof Error ? reason.message : String(reason);
   return failure("INTERNAL", message, "unknown");

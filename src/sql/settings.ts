@@ -10,6 +10,8 @@ export interface ClusterSettings {
   /** The machine version whose nodes may lead; empty: none was set yet, and all may. */
   readonly machineVersion: string;
   readonly users: Users;
+  /** Users whose last `PRAGMA foreign_keys` through libSQL was OFF (docs/decisions/connections.md). */
+  readonly libsqlKeysOff?: readonly string[];
 }
 
 /** The defaults of better-sqlite3. */
@@ -40,6 +42,9 @@ export type SwitchName = keyof typeof SWITCHES;
 
 export const MACHINE_VERSION = "machine_version";
 
+/** Followed by the name of a user, which is empty in a cluster without users. */
+export const LIBSQL_KEYS = "libsql_foreign_keys.";
+
 /** The switches that differ from the defaults: "foreign_keys off". */
 export function changedSwitches(settings: ClusterSettings): string[] {
   return (Object.keys(SWITCHES) as SwitchName[]).flatMap((name) => {
@@ -63,6 +68,13 @@ export function withSetting(
   }
   if (name === MACHINE_VERSION) {
     return value === "" ? "an empty machine version" : { ...settings, machineVersion: value };
+  }
+  if (name.startsWith(LIBSQL_KEYS)) {
+    const { libsqlKeysOff = [], ...rest } = settings;
+    const user = name.slice(LIBSQL_KEYS.length);
+    const users = libsqlKeysOff.filter((other) => other !== user);
+    if (value === "off") users.push(user);
+    return users.length === 0 ? rest : { ...rest, libsqlKeysOff: users.sort() };
   }
   if (!isSwitch(name)) {
     const names = Object.keys(SWITCHES).join(", ");

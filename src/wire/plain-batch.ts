@@ -15,6 +15,8 @@ export class PlainBatchReader {
   sql = "";
   /** Values of that batch, as SQLite binds them; the same array each time. A blob is a view. */
   readonly values: SqliteValue[] = [];
+  /** That batch has the state of a connection, which is not decoded. */
+  hasConnection = false;
 
   /** @returns false for another kind of batch, and for a malformed one */
   read(batch: Uint8Array): boolean {
@@ -39,6 +41,10 @@ export class PlainBatchReader {
     }
     if (this.values.length > count) this.values.length = count;
     reader.leave(outer);
+    this.hasConnection = !reader.done;
+    if (!this.hasConnection) return true;
+    if (reader.tag() !== BATCH.connection) return false;
+    reader.skip(BATCH.connection);
     return reader.done;
   }
 }

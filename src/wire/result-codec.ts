@@ -67,10 +67,10 @@ export class BatchResultWriter {
     writeRow(this.#writer, STATEMENT_RESULT.rows, values);
   }
 
-  endResult(changes: number | bigint, lastInsertRowid: number | bigint): void {
-    if (changes !== 0 && changes !== 0n)
-      this.#writer.uint32(STATEMENT_RESULT.changes).int64(changes);
-    if (lastInsertRowid !== 0 && lastInsertRowid !== 0n) {
+  /** Null: the statement does not set changes(); the request has not set last_insert_rowid(). */
+  endResult(changes: number | bigint | null, lastInsertRowid: Rowid | null): void {
+    if (changes !== null) this.#writer.uint32(STATEMENT_RESULT.changes).int64(changes);
+    if (lastInsertRowid !== null) {
       this.#writer.uint32(STATEMENT_RESULT.lastInsertRowid).int64(lastInsertRowid);
     }
     this.#writer.endMessage(this.#result);
@@ -96,15 +96,14 @@ let plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
 let plainBegin = 0;
 
 /** Encodes the result of a single statement without rows, as BatchResultWriter does. */
-export function encodePlainResult(changes: number, rowid: number | bigint): Buffer {
+export function encodePlainResult(changes: number, rowid: Rowid | null): Buffer {
   if (plainBuffer.length - plainBegin < PLAIN_BYTES_MAX) {
     plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
     plainBegin = 0;
   }
   const begin = plainBegin;
-  let end = begin + 2;
-  if (changes !== 0) end = putPlain(STATEMENT_RESULT.changes, changes, end);
-  if (rowid !== 0 && rowid !== 0n) {
+  let end = putPlain(STATEMENT_RESULT.changes, changes, begin + 2);
+  if (rowid !== null) {
     const tag = STATEMENT_RESULT.lastInsertRowid;
     end = typeof rowid === "number" ? putPlain(tag, rowid, end) : putExact(tag, rowid, end);
   }
@@ -180,17 +179,19 @@ export interface DecodedResult extends StatementResult {
   readonly failure?: Failure;
 }
 
+/** `rowidBefore`: `lastInsertRowid` until the request has inserted a row. */
 export function decodeBatchResult(
   bytes: Uint8Array,
   integers: IntegerMode,
   raw = false,
+  rowidBefore: Rowid = 0,
 ): DecodedResult[] {
   const reader = new MessageReader(bytes);
   const results: DecodedResult[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === BATCH_RESULT.results) {
       const outer = reader.enter();
-      results.push(readStatementResult(reader, integers, raw));
+      results.push(readStatementResult(reader, integers, raw, rowidBefore));
       reader.leave(outer);
     } else reader.skip(tag);
   }
@@ -201,21 +202,21 @@ function readStatementResult(
   reader: MessageReader,
   integers: IntegerMode,
   raw: boolean,
+  rowidBefore: Rowid,
 ): DecodedResult {
   const columns: string[] = [];
   const types: (string | null)[] = [];
   const rows: Value[][] = [];
   let changes: number | bigint = 0;
   let failure: Failure | null = null;
-  let lastInsertRowid: number | bigint = integers === "bigint" ? 0n : 0;
+  let rowid = rowidBefore;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === STATEMENT_RESULT.columns) columns.push(reader.string());
     else if (tag === STATEMENT_RESULT.types) types.push(reader.knownString(names) || null);
     else if (tag === STATEMENT_RESULT.rows) rows.push(readRow(reader, integers));
     else if (tag === STATEMENT_RESULT.changes) changes = reader.int64();
-    else if (tag === STATEMENT_RESULT.lastInsertRowid) {
-      lastInsertRowid = toInteger(reader.int64(), integers);
-    } else if (tag === STATEMENT_RESULT.failure) failure = decodeFailure(reader.bytes());
+    else if (tag === STATEMENT_RESULT.lastInsertRowid) rowid = reader.int64();
+    else if (tag === STATEMENT_RESULT.failure) failure = decodeFailure(reader.bytes());
     else reader.skip(tag);
   }
   while (types.length < columns.length) types.push(null);
@@ -224,7 +225,7 @@ function readStatementResult(
     types,
     rows: toRows(columns, rows, raw),
     changes: Number(changes),
-    lastInsertRowid,
+    lastInsertRowid: toInteger(rowid, integers),
   };
   return failure === null ? result : { ...result, failure };
 }
@@ -305,6 +306,27 @@ function defineCell(row: Row, column: string, value: Value): void {
 
 /** A bigint only where a number is not exact. */
 export type Rowid = number | bigint;
+
+/** last_insert_rowid() and changes() after an encoded BatchResult. Null: its request has not set that one. */
+export function lastValuesOf(result: Uint8Array): { rowid: Rowid | null; changes: number | null } {
+  const reader = new MessageReader(result);
+  let rowid: Rowid | null = null;
+  let changes: number | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag !== BATCH_RESULT.results) {
+      reader.skip(tag);
+      continue;
+    }
+    const outer = reader.enter();
+    for (let field = reader.tag(); field !== 0; field = reader.tag()) {
+      if (field === STATEMENT_RESULT.lastInsertRowid) rowid = reader.int64();
+      else if (field === STATEMENT_RESULT.changes) changes = Number(reader.int64());
+      else reader.skip(field);
+    }
+    reader.leave(outer);
+  }
+  return { rowid, changes };
+}
 
 /** Separates the values of last_insert_rowid() from the rest of an encoded BatchResult. */
 export function splitRowids(result: Uint8Array): {

@@ -3,12 +3,19 @@
  * nodes forward the bytes.
  */
 
+import { CONNECTION_KEYS, type ConnectionState } from "../sql/connection.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { checkStatementText, DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
 import type { OnError, Statement } from "../sql/statement.ts";
 import type { Args, BindValue } from "../sql/value.ts";
 import { unknownValue } from "./codec.ts";
-import { BATCH, ON_ERROR_VALUES, STATEMENT, STATEMENT_NAMED_ENTRY } from "./generated/tags.ts";
+import {
+  BATCH,
+  CONNECTION_STATE,
+  ON_ERROR_VALUES,
+  STATEMENT,
+  STATEMENT_NAMED_ENTRY,
+} from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 import { TextCache } from "./text-cache.ts";
@@ -22,6 +29,7 @@ export type BoundArgs =
 export interface BoundStatement {
   readonly sql: string;
   readonly args: BoundArgs;
+  readonly connection?: ConnectionState;
 }
 
 export interface BoundBatch {
@@ -29,6 +37,7 @@ export interface BoundBatch {
   /** The one statement is a script of several, without parameters. */
   readonly script: boolean;
   readonly onError: OnError;
+  readonly connection?: ConnectionState | undefined;
 }
 
 const writer = new MessageWriter();
@@ -76,6 +85,36 @@ export function encodeScript(sql: string, limits: Limits = DEFAULT_LIMITS): Buff
   return writer.finish();
 }
 
+/** Adds the state of its connection to an encoded statement or batch. */
+export function withConnection(
+  bytes: Uint8Array,
+  kind: "statement" | "batch",
+  { rowid, changes, keys }: ConnectionState,
+): Buffer {
+  writer.start();
+  const begin = writer.beginMessage((kind === "batch" ? BATCH : STATEMENT).connection);
+  if (rowid !== null) writer.uint32(CONNECTION_STATE.lastInsertRowid).int64(rowid);
+  if (changes !== null) writer.uint32(CONNECTION_STATE.changes).int64(changes);
+  if (keys !== "default")
+    writer.uint32(CONNECTION_STATE.keys).uint32(CONNECTION_KEYS.indexOf(keys));
+  writer.endMessage(begin);
+  return Buffer.concat([bytes, writer.finish()]);
+}
+
+function readConnection(reader: MessageReader): ConnectionState {
+  let rowid: bigint | null = null;
+  let changes: number | null = null;
+  let keys: ConnectionState["keys"] = "default";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag === CONNECTION_STATE.lastInsertRowid) rowid = BigInt(reader.int64());
+    else if (tag === CONNECTION_STATE.changes) changes = Number(reader.int64());
+    else if (tag === CONNECTION_STATE.keys) {
+      keys = CONNECTION_KEYS[reader.uint64()] ?? unknownValue("Keys");
+    } else reader.skip(tag);
+  }
+  return { rowid, changes, keys };
+}
+
 export function decodeStatement(bytes: Uint8Array): BoundStatement {
   return readStatement(new MessageReader(bytes));
 }
@@ -85,17 +124,20 @@ export function decodeBatch(bytes: Uint8Array): BoundBatch {
   const statements: BoundStatement[] = [];
   let script = false;
   let onError: OnError = "stop";
+  let connection: ConnectionState | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === BATCH.statements) {
       const outer = reader.enter();
       statements.push(readStatement(reader));
       reader.leave(outer);
     } else if (tag === BATCH.script) script = reader.bool();
+    else if (tag === BATCH.connection) connection = reader.inside(readConnection);
     else if (tag === BATCH.onError) {
       onError = ON_ERROR_VALUES[reader.uint64()] ?? unknownValue("OnError");
     } else reader.skip(tag);
   }
-  return { statements, script, onError };
+  if (connection === undefined) return { statements, script, onError };
+  return { statements, script, onError, connection };
 }
 
 /** The text of an encoded statement. */
@@ -198,20 +240,23 @@ function readStatement(reader: MessageReader): BoundStatement {
   let sql = "";
   const positional: SqliteValue[] = [];
   let named: { [name: string]: SqliteValue } | null = null;
+  let connection: ConnectionState | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === STATEMENT.sql) sql = reader.knownString(texts);
     else if (tag === STATEMENT.args) positional.push(readSqliteValue(reader));
+    else if (tag === STATEMENT.connection) connection = reader.inside(readConnection);
     else if (tag === STATEMENT.named) {
       // No prototype: a parameter may be called "constructor".
       named ??= Object.create(null) as { [name: string]: SqliteValue };
       readNamed(reader, named);
     } else reader.skip(tag);
   }
-  if (named === null) return { sql, args: { kind: "positional", values: positional } };
-  if (positional.length > 0) {
+  if (named !== null && positional.length > 0) {
     throw new BalsaError("INVALID_ARGUMENT", "parameters both by position and by name");
   }
-  return { sql, args: { kind: "named", values: named } };
+  const args: BoundArgs =
+    named === null ? { kind: "positional", values: positional } : { kind: "named", values: named };
+  return connection === undefined ? { sql, args } : { sql, args, connection };
 }
 
 function readNamed(reader: MessageReader, named: { [name: string]: SqliteValue }): void {

@@ -7,6 +7,7 @@ import { DeterministicFunctions } from "../../src/machine/execution/deterministi
 import { RequestExecutor } from "../../src/machine/execution/request-executor.ts";
 import { openWriterConnection } from "../../src/machine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
+import { DEFAULT_SETTINGS } from "../../src/sql/settings.ts";
 import { decodeBatch, encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
 
@@ -74,7 +75,7 @@ test.each([
     flush: () => {},
     preparedStatements: 10,
     undeclared: null,
-    violationsBefore: () => null,
+    settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
   });
   database.exec("BEGIN");
   for (const sql of requests) {
@@ -84,7 +85,10 @@ test.each([
     const bounds = { limits: DEFAULT_LIMITS, resultBytesMax: 1_000_000 };
     const outcome = executor.run(decodeBatch(bytes), bytes.length, bounds);
     if (outcome.kind !== "done") throw new Error(JSON.stringify(outcome));
-    expect(outcome.digest).toBe(digestOf(outcome.result, totalOf(database) - before, 1));
+    // Balsa changes one row of its own to find out whether such a statement inserts a row.
+    const own = database.prepare("DELETE FROM temp.balsa_scratch").run().changes;
+    const changes = totalOf(database) - before - 2n * BigInt(own);
+    expect(outcome.digest).toBe(digestOf(outcome.result, changes, 1));
   }
   database.close();
 });

@@ -7,7 +7,13 @@ import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import type { Statement } from "../../src/sql/statement.ts";
-import { freshPath, openCore, resultsOf, TestLeader } from "./support/machine-harness.ts";
+import {
+  freshPath,
+  NEW_CONNECTION,
+  openCore,
+  resultsOf,
+  TestLeader,
+} from "./support/machine-harness.ts";
 
 /** Followers with other commits have the same content. */
 function expectSameEverywhere(leader: TestLeader): void {
@@ -177,10 +183,12 @@ describe("deferred foreign keys", () => {
 });
 
 describe("state of the connection", () => {
-  test("last_insert_rowid() and changes() are reset for each request", () => {
+  test("last_insert_rowid() and changes() never come from an earlier request", () => {
     const leader = leaderWith("CREATE TABLE t (id INTEGER PRIMARY KEY, a)");
     leader.run("INSERT INTO t VALUES (41, 'x'), (42, 'y')");
     const functions = "SELECT last_insert_rowid() AS id, changes() AS n";
+    expect(leader.fail(functions).code).toBe("REFUSED");
+    leader.connection = NEW_CONNECTION;
     expect(leader.all(functions)).toStrictEqual([{ id: 0, n: 0 }]);
     leader.run("INSERT INTO t(a) SELECT last_insert_rowid() || '/' || changes()");
     expect(leader.all("SELECT a FROM t WHERE id = 43")).toStrictEqual([{ a: "0/0" }]);
@@ -196,13 +204,15 @@ describe("state of the connection", () => {
     expectSameEverywhere(leader);
   });
 
-  test("last_insert_rowid() and changes() are reset for triggers and defaults that use them", () => {
+  test("last_insert_rowid() and changes() are those of the connection in triggers and defaults", () => {
     const leader = leaderWith(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, seen DEFAULT (last_insert_rowid()));
       CREATE TABLE log (id, n);
       CREATE TRIGGER tr AFTER DELETE ON t BEGIN
         INSERT INTO log VALUES (last_insert_rowid(), changes());
       END`);
+    expect(leader.fail("INSERT INTO t(id) VALUES (9)").code).toBe("REFUSED");
+    leader.connection = NEW_CONNECTION;
     leader.run("INSERT INTO t(id) VALUES (9), (10)");
     leader.run("INSERT INTO t(id) VALUES (11)");
     leader.run("DELETE FROM t WHERE id = 9");

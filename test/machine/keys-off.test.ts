@@ -4,7 +4,12 @@ import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import { decodeCommand } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
-import { failureOf, TestLeader } from "./support/machine-harness.ts";
+import {
+  expectSameOnFollowers,
+  failureOf,
+  NEW_CONNECTION,
+  TestLeader,
+} from "./support/machine-harness.ts";
 
 const REBUILD = `
   CREATE TABLE new_box (id INTEGER PRIMARY KEY, kind TEXT DEFAULT 'b');
@@ -32,6 +37,7 @@ describe("a script that rebuilds a table keeps its child rows", () => {
     ["a script of Prisma's", PRISMA],
     ["a dump", DUMP],
     ["with deferred keys alone", DEFERRED],
+    ["without a pragma", REBUILD],
   ])("%s", (_whose, script) => {
     const leader = boxes();
     leader.exec(script);
@@ -91,12 +97,103 @@ describe("deferred foreign keys without dropped tables", () => {
     leader.commit();
   });
 
-  test("rows cannot be updated beside a dropped table, because ON UPDATE would not act", () => {
+  test("ON UPDATE also acts in a request that drops a table", () => {
     const leader = new TestLeader();
     leader.exec(`${PARENTS}; CREATE TABLE old (a)`);
-    const both = `PRAGMA defer_foreign_keys = ON; ${SWAP}; DROP TABLE old`;
-    expect(failureOf(leader.script(both)).code).toBe("REFUSED");
+    leader.exec(`PRAGMA defer_foreign_keys = ON; ${SWAP}; DROP TABLE old`);
+    expect(leader.all("SELECT id FROM c ORDER BY parent")).toEqual([{ id: 2 }, { id: 1 }]);
   });
+
+  test.each(["commit", "rollback"] as const)(
+    "a transaction defers keys until its %s, and no longer",
+    (end) => {
+      const leader = boxes();
+      leader.transact("begin");
+      for (const sql of [
+        "PRAGMA defer_foreign_keys = ON",
+        ORPHAN,
+        "INSERT INTO box (id) VALUES (99)",
+      ]) {
+        expect(leader.step(sql).kind).toBe("answer");
+      }
+      leader.transact(end);
+      expect(leader.fail("INSERT INTO note (box) VALUES (98)").code).toBe(
+        "SQLITE_CONSTRAINT_FOREIGNKEY",
+      );
+      expectSameOnFollowers(leader);
+    },
+  );
+});
+
+describe("DROP TABLE with foreign keys on", () => {
+  const schema = (leader: TestLeader) =>
+    leader.all("SELECT name, sql FROM sqlite_schema WHERE name <> 'box'");
+
+  test.each(["box", "IF EXISTS main.[BOX];", "'box'"])(
+    "DROP TABLE %s changes neither rows nor keys of other tables",
+    (name) => {
+      const leader = boxes();
+      leader.exec(`
+      CREATE TABLE pin (a REFERENCES"Box" ON DELETE RESTRICT, b REFERENCES box ON DELETE SET NULL);
+      CREATE VIRTUAL TABLE words USING fts5(word); INSERT INTO pin VALUES (1, 2)`);
+      const before = schema(leader);
+      const outcome = leader.batch([{ sql: `DROP TABLE ${name}` }]);
+      expect(outcome).toMatchObject({
+        warning: expect.stringContaining("2 rows of note without a parent in box"),
+      });
+      expect(schema(leader)).toEqual(before);
+      expect([notes(leader), leader.all("SELECT * FROM pin")]).toEqual([2, [{ a: 1, b: 2 }]]);
+      expectSameOnFollowers(leader);
+    },
+  );
+
+  test("the keys act again after a request that dropped their parent has failed", () => {
+    const leader = boxes();
+    expect(leader.script("DROP TABLE box; SELECT * FROM missing").kind).toBe("failure");
+    leader.run("DELETE FROM box WHERE id = 1");
+    expect(notes(leader)).toBe(1);
+    expectSameOnFollowers(leader);
+  });
+
+  test("a rebuild is reported only if it has lost parents", () => {
+    const leader = boxes();
+    expect(leader.script(REBUILD)).not.toHaveProperty("warning");
+    const lossy = leader.script(REBUILD.replace("FROM box", "FROM box WHERE id = 1"));
+    expect(lossy).toMatchObject({
+      warning: "DROP TABLE has left 1 row of note without a parent in box",
+    });
+  });
+});
+
+test("a connection with foreign keys off needs a transaction of its own only where the keys would matter", () => {
+  const leader = boxes();
+  leader.connection = { ...NEW_CONNECTION, keys: "off" };
+  const isApart = (sql: string) => {
+    leader.run(sql);
+    return decodeCommand(leader.log.at(-1)!.payload).writeOptions?.foreignKeys === false;
+  };
+  expect(isApart("INSERT INTO box (id) VALUES (3)")).toBe(false);
+  expect(isApart("INSERT INTO note (box) VALUES (1)")).toBe(false);
+  expect(isApart("DELETE FROM box WHERE id = 3")).toBe(false);
+  expect(isApart(ORPHAN)).toBe(true);
+  expect(isApart("DELETE FROM box")).toBe(true);
+  expect(notes(leader)).toBe(4);
+  expectSameOnFollowers(leader);
+});
+
+test("a libSQL stream's foreign_keys = OFF outlasts the writer, and stops actions until ON", () => {
+  const leader = boxes();
+  leader.connection = { rowid: null, changes: null, keys: "unknown" };
+  expect(leader.batch([{ sql: OFF }]).kind).toBe("proposal");
+  leader.commit();
+  leader.reopen();
+  expect(leader.fail("DELETE FROM box").code).toBe("REFUSED");
+  expect(leader.fail(ORPHAN).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+  expect(leader.batch([{ sql: ON }]).kind).toBe("proposal");
+  expect(leader.batch([{ sql: ON }]).kind).toBe("answer");
+  leader.run("DELETE FROM box");
+  expect(notes(leader)).toBe(0);
+  expectSameOnFollowers(leader);
 });
 
 const OFF = "PRAGMA foreign_keys = OFF";
@@ -190,24 +287,15 @@ test("a duplicate of a request without foreign keys takes effect once", () => {
   expect(leader.all("SELECT count(*) AS n FROM box")).toEqual([{ n: 3 }]);
 });
 
-test.each([
-  [
-    "alone",
-    (leader: TestLeader) => leader.batch([{ sql: OFF }]),
-    /one script or batch.*balsa setting|balsa setting.*one script or batch/,
-  ],
-  ["in a transaction", (leader: TestLeader) => leader.step(OFF), /use exec\(\) or batch\(\)/],
-])(
-  "%s, foreign_keys = OFF is refused with the way out, and turns nothing off",
-  (where, send, way) => {
-    const leader = boxes();
-    if (where !== "alone") leader.transact("begin");
-    const failure = failureOf(send(leader));
-    expect(failure).toMatchObject({ code: "REFUSED", message: expect.stringMatching(way) });
-    if (where !== "alone") leader.transact("commit");
-    expect(leader.fail(ORPHAN).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
-  },
-);
+test("foreign_keys = OFF is refused as the only statement, and has no effect in a transaction", () => {
+  const leader = boxes();
+  const message = expect.stringMatching(/balsa setting.*one script or batch/);
+  expect(leader.fail(OFF)).toMatchObject({ code: "REFUSED", message });
+  leader.transact("begin");
+  expect(leader.step(OFF).kind).toBe("answer");
+  expect(failureOf(leader.step(ORPHAN)).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+  leader.transact("commit");
+});
 
 test("a PRAGMA that changes nothing is accepted everywhere", () => {
   const leader = boxes();

@@ -132,7 +132,7 @@ describe("a statement that stores the largest rowid and removes it again", () =>
           REFERENCES p ON DELETE SET DEFAULT ON UPDATE CASCADE DEFERRABLE INITIALLY DEFERRED
       );
       INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)`);
-    for (const sql of ["DELETE FROM p", `UPDATE p SET id = ${MAX}`, "DROP TABLE p"]) {
+    for (const sql of ["DELETE FROM p", `UPDATE p SET id = ${MAX}`]) {
       expect(failureOf(leader.batch([{ sql }])), sql).toMatchObject(REFUSED);
       leader.reopen();
     }

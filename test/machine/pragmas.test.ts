@@ -9,6 +9,7 @@ import { RequestExecutor } from "../../src/machine/execution/request-executor.ts
 import { StatementCache } from "../../src/machine/statement/prepared-statement.ts";
 import { readingText } from "../../src/machine/statement/read-only-statement.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
+import { DEFAULT_SETTINGS } from "../../src/sql/settings.ts";
 import { tokenize } from "../../src/sql/tokenizer.ts";
 import { cases } from "../support/cases.ts";
 import { leaderWithSchema, openReader, readAll } from "./support/machine-harness.ts";
@@ -110,7 +111,7 @@ test.each([false, true])(
       functions: new DeterministicFunctions(),
       flush() {},
       preparedStatements: 10,
-      violationsBefore: () => null,
+      settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
       undeclared: null,
     });
     database.exec("BEGIN");

@@ -7,7 +7,7 @@
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
-import { freshPath, openCore, TestLeader } from "./support/machine-harness.ts";
+import { freshPath, NEW_CONNECTION, openCore, TestLeader } from "./support/machine-harness.ts";
 
 function leaderWith(schema: string): TestLeader {
   const leader = new TestLeader();
@@ -257,6 +257,7 @@ describe("time, random values and connection state are the same on all nodes", (
   ])("%s", (_where, schema, sql) => {
     const leader = leaderWith(ROWS);
     if (schema !== "SELECT 1") leader.exec(schema);
+    leader.connection = NEW_CONNECTION;
     leader.timeMs += 86_400_123;
     leader.run(sql);
     leader.timeMs += 5;

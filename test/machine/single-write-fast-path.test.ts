@@ -11,6 +11,7 @@ import { RequestExecutor } from "../../src/machine/execution/request-executor.ts
 import { digestOfEffects } from "../../src/machine/execution/request-outcome.ts";
 import { openWriterConnection } from "../../src/machine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
+import { DEFAULT_SETTINGS } from "../../src/sql/settings.ts";
 import type { Statement } from "../../src/sql/statement.ts";
 import {
   BatchResultWriter,
@@ -70,7 +71,7 @@ class Executor {
       flush: () => undefined,
       preparedStatements,
       undeclared: null,
-      violationsBefore: () => null,
+      settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
     });
     this.database.exec("BEGIN");
     for (const sql of SCHEMA) this.run(encodeBatch([{ sql }]), true);

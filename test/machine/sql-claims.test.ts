@@ -9,6 +9,7 @@ import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 import { ALONE, ANYWHERE, examplesOf, PAGE, REFUSED, WORKS } from "../support/sql-page.ts";
 import {
   failureOf,
+  NEW_CONNECTION,
   openReader,
   readAll,
   resultsOf,
@@ -55,7 +56,7 @@ test("a reader accepts all statements that the page allows in reads", () => {
     "SELECT file FROM pragma_database_list",
     "SELECT name FROM pragma_table_info('a')",
     "SELECT count(*) AS n FROM dbstat",
-    "SELECT sqlite_version(), sqlite_source_id(), sqlite_compileoption_get(0), total_changes()",
+    "SELECT sqlite_version(), sqlite_source_id(), sqlite_compileoption_get(0)",
     "SELECT random(), date('now', 'localtime')",
   ];
   const leader = leaderWithAll();
@@ -140,7 +141,7 @@ describe("time, random values and the request's own changes", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("last_insert_rowid() and changes() are 0 at the start of a request, and then as in SQLite", () => {
+  test("last_insert_rowid() and changes() are 0 on a new connection, and then as in SQLite", () => {
     const leader = new TestLeader();
     leader.exec(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, v);
@@ -148,6 +149,7 @@ describe("time, random values and the request's own changes", () => {
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN
         INSERT INTO seen VALUES (new.id, last_insert_rowid(), changes());
       END`);
+    leader.connection = NEW_CONNECTION;
     leader.run("INSERT INTO t VALUES (5, 'a')");
     leader.commit();
     leader.run("INSERT INTO t SELECT 6, last_insert_rowid() || changes()");

@@ -108,12 +108,12 @@ describe("a transaction", () => {
     expectAgreement(leader);
   });
 
-  test("last_insert_rowid() and changes() are 0 at the start of a transaction", () => {
+  test("last_insert_rowid() and changes() have no value until a transaction has set them", () => {
     const leader = leaderWith();
     leader.run("INSERT INTO a(k) VALUES (1), (2), (3)");
     leader.transact("begin");
     const state = "SELECT last_insert_rowid() AS l, changes() AS c";
-    expect(onlyResult(leader.step(state)).rows).toEqual([{ l: 0, c: 0 }]);
+    expect(failureOf(leader.step(state)).code).toBe("REFUSED");
     leader.step("INSERT INTO a(k) VALUES (4), (5)");
     leader.step("SELECT 1; ");
     expect(onlyResult(leader.step(state)).rows).toEqual([{ l: 5, c: 2 }]);
@@ -122,7 +122,7 @@ describe("a transaction", () => {
     expect(failureOf(leader.step("INSERT INTO n(c) VALUES (?)")).code).toBe("INVALID_ARGUMENT");
     leader.step("INSERT INTO n(c) SELECT last_insert_rowid() * 10 + changes()");
     leader.transact("commit");
-    expect(leader.all("SELECT c FROM n")).toEqual([{ c: 50 }, { c: 10 }]);
+    expect(leader.all("SELECT c FROM n")).toEqual([{ c: 60 }, { c: 11 }]);
     expectAgreement(leader);
   });
 

@@ -4,6 +4,7 @@ import { appendFileSync, closeSync, openSync } from "node:fs";
 import { BalsaError, type Database } from "../../client/index.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
 import { routeOf } from "../../client/sql-text.ts";
+import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { controlOf } from "../../sql/control-statement.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import { placedStatements, tokenize } from "../../sql/tokenizer.ts";
@@ -28,15 +29,15 @@ export class Shell implements ShellState {
   consistency: Consistency = "linearizable";
   /** Lines of a statement that is not complete. */
   #pending = "";
-  /** For BEGIN and everything up to its COMMIT, and for writes without foreign keys. */
+  /** For BEGIN and everything up to its COMMIT, and for the state that statements leave. */
   readonly #connection: SqlConnection;
   #running: AbortController | null = null;
   /** Receives the results instead of `output`. */
   #file: { readonly fd: number; readonly isOnce: boolean } | null = null;
 
   constructor(db: Database, output: Output, isInteractive: boolean) {
-    this.#db = db;
     this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS });
+    this.#db = this.#connection.db;
     this.output = {
       out: (text) => (this.#file === null ? output.out(text) : appendFileSync(this.#file.fd, text)),
       err: output.err,
@@ -161,11 +162,9 @@ export class Shell implements ShellState {
 
   async #execute(sql: string): Promise<void> {
     const printer = new RowPrinter(this.mode, this.output, this.hasTitles);
-    const isControl = controlOf(sql).kind !== "none";
+    const isControl = controlOf(sql).kind !== "none" || opensSavepoint(sql);
     const route = routeOf(sql);
-    // Foreign keys are off only for writes on this connection.
-    const isWithoutForeignKeys = route !== "read" && !this.#connection.hasForeignKeys;
-    if (this.#connection.isInTransaction || isControl || isWithoutForeignKeys) {
+    if (this.#connection.isInTransaction || isControl) {
       const { columns, rows, changes } = await this.#connection.queryRaw(sql);
       printer.all(columns, rows);
       if (columns.length === 0 && !isControl) this.#report(changes);

@@ -68,7 +68,10 @@ export class HeldTransaction {
 
   /** If it fails, the transaction is rolled back, but its client must still send ROLLBACK. */
   async commit(): Promise<void> {
-    if (this.#failure !== null) throw this.#over();
+    if (this.#failure !== null) {
+      await this.rollback();
+      throw this.#over();
+    }
     this.#finish("commit");
     try {
       await this.#outcome;

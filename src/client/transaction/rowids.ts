@@ -16,6 +16,11 @@ export class Rowids {
     return this.#isRead ? this.#values : [];
   }
 
+  /** After the step's last statement. Reading it here does not fix it. */
+  get last(): Rowid {
+    return this.#values.at(-1) ?? 0;
+  }
+
   /** @returns false if the function has read other values */
   update(values: readonly Rowid[]): boolean {
     if (this.#isRead) return values.every((value, at) => value === this.#values[at]);
@@ -31,9 +36,11 @@ export class Rowids {
   /** Replaces `lastInsertRowid` of each result by a getter that notes when it is read. Call it before the caller has them. */
   watch(results: readonly StatementResult[], integers: IntegerMode): void {
     for (const [at, result] of results.entries()) {
+      // Before the transaction's first insert the value is 0, and the result has the rowid of the connection.
+      const unset = this.#values[at] === 0 ? result.lastInsertRowid : 0;
       const get = (): number | bigint => {
         this.#isRead = true;
-        return toInteger(this.#values[at] ?? 0, integers);
+        return toInteger(this.#values[at] || unset, integers);
       };
       Object.defineProperties(result, {
         lastInsertRowid: { get, enumerable: true },

@@ -33,9 +33,23 @@ export async function runTransaction<T>(
   checkFunction(run);
   if (options.readOnly) warnInside(client, options.call.consistency);
   else refuseInside(client, "a transaction");
+  const { tracker } = options.call;
+  if (tracker === undefined) return runAttempts(client, run, options);
+  const foreignKeys = options.foreignKeys && tracker.keys !== "off";
+  return tracker.track(!options.readOnly, (tracked) =>
+    runAttempts(client, run, { ...options, foreignKeys, tracked }),
+  );
+}
+
+async function runAttempts<T>(
+  client: Client,
+  run: Run<T>,
+  options: ResolvedTransactionOptions,
+): Promise<T> {
   let conflicts = options.readOnly || !options.foreignKeys ? CONFLICTS_MAX : 0;
   for (let left = options.call.retries; ; left -= 1) {
     const isOptimistic = left > 0 && conflicts < CONFLICTS_MAX;
+    options.tracked?.restart();
     try {
       return await (isOptimistic ? runOptimistic : runHeld)(client, run, options);
     } catch (error) {

@@ -8,6 +8,11 @@ type Nested = Exclude<InnerStepKind, "run">;
 const STATEMENT =
   /^\s*(savepoint|release(?:\s+savepoint)?|rollback(?:\s+transaction)?\s+to(?:\s+savepoint)?)\s*(?:\s([\w$\u0080-\uffff]+)|(["'`[])([^"'`\]]+)["'`\]])[\s;]*$/i;
 
+/** Whether the text is `SAVEPOINT name`. */
+export function opensSavepoint(sql: string): boolean {
+  return /^\s*savepoint/i.test(sql) && STATEMENT.test(sql);
+}
+
 export class Savepoints {
   readonly #step: (kind: Nested) => Promise<unknown>;
   /** Of those that are open, outermost first. */
@@ -15,6 +20,10 @@ export class Savepoints {
 
   constructor(step: (kind: Nested) => Promise<unknown>) {
     this.#step = step;
+  }
+
+  get isEmpty(): boolean {
+    return this.#names.length === 0;
   }
 
   /** Executes SAVEPOINT, RELEASE or ROLLBACK TO. Null for any other text: nothing is done. */

@@ -157,13 +157,16 @@ export class Transaction {
 
   async #run(batch: Uint8Array, raw = this.#shared.options.call.raw): Promise<StatementResult[]> {
     this.#check();
-    const { result, rowids } = await this.#step("run", batch).catch(async (error: unknown) => {
-      if (!isKeyWithoutTables(error)) throw error;
-      await this.#step("run", encodeScript(BLOB_TABLES, this.#shared.client.requestLimits));
-      return this.#step("run", batch);
-    });
-    const { integers } = this.#shared.options.call;
-    const results = decodeBatchResult(result, integers, raw);
+    const send = (bytes: Uint8Array) =>
+      this.#step("run", bytes).catch(async (error: unknown) => {
+        if (!isKeyWithoutTables(error)) throw error;
+        await this.#step("run", encodeScript(BLOB_TABLES, this.#shared.client.requestLimits));
+        return this.#step("run", bytes);
+      });
+    const { tracked, call } = this.#shared.options;
+    const { result, rowids } = await (tracked?.send(batch, send) ?? send(batch));
+    const { integers } = call;
+    const results = decodeBatchResult(result, integers, raw, tracked?.rowidBefore);
     rowids?.watch(results, integers);
     return results;
   }

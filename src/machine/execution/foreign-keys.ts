@@ -1,17 +1,18 @@
 /**
- * Foreign keys of a request: turns them off where it asks for that, and checks them at its end.
+ * Foreign keys of a request or transaction: turns them off or defers them where it asks for that, and checks them at its end.
  *
- * Migration tools turn foreign keys off around a script that rebuilds a table. `PRAGMA foreign_keys = OFF` therefore applies to
- * its own request only. `balsa setting` changes it for the whole cluster.
+ * `PRAGMA foreign_keys = OFF` in a script or batch applies to that request only, which must leave no new orphans. A connection
+ * that has them off sends that with each request, and nothing is checked. See docs/decisions/connections.md.
  */
 
 import type { Database, Statement } from "better-sqlite3";
+import type { ConnectionState } from "../../sql/connection.ts";
 import { BalsaError, SqlError } from "../../sql/errors.ts";
-import type { Setting } from "../../sql/settings.ts";
+import type { ClusterSettings, Setting } from "../../sql/settings.ts";
 
 const FOR_A_REQUEST =
   "send it in one script or batch with the statements that need it: it applies to that request, and the keys are " +
-  "checked at its end";
+  "checked at its end; DROP TABLE does not need it, because it keeps the rows that refer to the table";
 
 /**
  * SQLite counts violated deferred keys, but does not expose the count. When a table with a deferred key is dropped while the
@@ -32,82 +33,105 @@ interface RequestedSwitch extends Setting {
   readonly statementIndex: number;
 }
 
-export class ForeignKeys {
-  readonly #database: Database;
-  readonly #violationsBefore: () => Violations | null;
-  readonly #totalChanges: Statement<unknown[], bigint>;
-  /** The current request defers all keys. */
-  #isDeferring = false;
+/** The settings of the writer's connection. */
+export interface KeySettings {
+  readonly current: ClusterSettings;
+  /** The current request runs in a transaction of its own, with foreign keys off. */
+  readonly areKeysSuspended: boolean;
+  /** Changes with each pragma after which SQLite compiles statements differently. */
+  readonly epoch: number;
+}
 
-  /** `violationsBefore`: of the current request if it runs with foreign keys off; null otherwise. */
-  constructor(database: Database, violationsBefore: () => Violations | null) {
+export class ForeignKeys {
+  /** The user of the request that the leader executes; null on a follower, which relies on the leader's decisions. */
+  user: string | null = null;
+  readonly #database: Database;
+  readonly #settings: KeySettings;
+  readonly #totalChanges: Statement<unknown[], bigint>;
+  #isDeferring = false;
+  #deferrals = 0;
+  /** A key may be violated until COMMIT, even if it is not deferred any more. */
+  #wasDeferrable = false;
+  /** Null: orphans are not counted at the end. */
+  #violationsBefore: Violations | null = null;
+
+  constructor(database: Database, settings: KeySettings) {
     this.#database = database;
-    this.#violationsBefore = violationsBefore;
+    this.#settings = settings;
     this.#totalChanges = database.prepare<unknown[], bigint>("SELECT total_changes()").pluck(true);
   }
 
-  /** The current request runs in a transaction of its own, with foreign keys off. */
-  get areSuspended(): boolean {
-    return this.#violationsBefore() !== null;
+  /** SQLite enforces them at the moment. */
+  get areOn(): boolean {
+    return this.#settings.current.foreignKeys && !this.#settings.areKeysSuspended;
+  }
+
+  get isDeferring(): boolean {
+    return this.#isDeferring;
+  }
+
+  /** Changes whenever SQLite may compile a statement differently for the same schema. */
+  get epoch(): number {
+    return this.#settings.epoch + this.#deferrals;
+  }
+
+  /** At the beginning of a request or transaction. `check` and `defer(false)` follow at its end. */
+  begin(): void {
+    this.#wasDeferrable = false;
+    this.#violationsBefore = null;
+  }
+
+  /** Before a request, and before each step of a transaction. */
+  beginStep(connection: ConnectionState | undefined): void {
+    const { areKeysSuspended, current } = this.#settings;
+    if (!areKeysSuspended || !current.foreignKeys || connection?.keys === "off") return;
+    this.#violationsBefore ??= countViolations(this.#database);
+  }
+
+  /** The schema has deferrable keys. */
+  noteDeferrable(): void {
+    this.#wasDeferrable = true;
+  }
+
+  /** `PRAGMA defer_foreign_keys`. OFF also resets SQLite's count of violations, so call it before a rollback, which restores that. */
+  defer(isOn: boolean): void {
+    if (isOn === this.#isDeferring) return;
+    this.#isDeferring = isOn;
+    this.#wasDeferrable = true;
+    this.#deferrals += 1;
+    this.#database.exec(`PRAGMA defer_foreign_keys = ${isOn ? "ON" : "OFF"}`);
+  }
+
+  /** Whether SQLite's keys are on, but no ON DELETE or ON UPDATE may change a row, because those of the connection may be off. */
+  forbidsActions(connection: ConnectionState | undefined): boolean {
+    if (connection === undefined || this.user === null || !this.areOn) return false;
+    if (connection.keys !== "unknown") return connection.keys === "off";
+    return this.#settings.current.libsqlKeysOff?.includes(this.user) === true;
   }
 
   /**
    * Whether the request must be executed again with foreign keys off. `where`: the pragmas are its only statement, some of
-   * several, or in a transaction. `verbs`: of all its statements.
+   * several, or in a transaction.
    *
-   * With `defer_foreign_keys` alone, keys stay on, so ON UPDATE and ON DELETE act. But a request that drops tables runs with
-   * keys off: migration tools rebuild a table in this way, and DROP TABLE would delete its child rows.
-   *
-   * @throws BalsaError REFUSED, with an alternative.
+   * @throws BalsaError REFUSED, with an alternative, for a pragma that cannot take effect
    */
   mustSuspend(
     switches: readonly RequestedSwitch[],
     where: "alone" | "request" | "transaction",
-    verbs: ReadonlySet<string>,
   ): boolean {
-    this.#isDeferring = false;
-    if (switches.length === 0 || this.areSuspended) return false;
-    let off: RequestedSwitch | null = null;
-    let deferred: RequestedSwitch | null = null;
+    let isOff = false;
     for (const requested of switches) {
       const { name, value } = requested;
-      if (name === "defer_foreign_keys") {
-        // It applies until the end of the transaction, which is the end of a statement that is alone.
-        if (value === "on" && where !== "alone") deferred ??= requested;
-      } else if (
-        name === "foreign_keys" &&
-        where !== "alone" &&
-        (value === "off" || off !== null || deferred !== null)
-      ) {
-        if (value === "off") off ??= requested;
-      } else if (value !== this.#current(name)) throw clusterWide(requested);
+      if (name === "defer_foreign_keys") continue;
+      if (name === "foreign_keys") {
+        // In a transaction it has no effect, as in SQLite.
+        if (where === "transaction" || this.#settings.areKeysSuspended) continue;
+        isOff ||= where === "request" && value === "off";
+        if (isOff) continue;
+      }
+      if (value !== this.#current(name)) throw clusterWide(requested);
     }
-    const found = off ?? deferred;
-    if (found === null || this.#current("foreign_keys") === "off") return false;
-    if (where === "transaction") {
-      const message =
-        "foreign keys cannot be turned off inside a transaction: begin it with { foreignKeys: false }, " +
-        `or use exec() or batch(), and ${FOR_A_REQUEST}`;
-      throw new BalsaError("REFUSED", message, { statementIndex: found.statementIndex });
-    }
-    if (off !== null) return true;
-    this.#isDeferring = !verbs.has("drop");
-    if (this.#isDeferring) return false;
-    if (!verbs.has("update") && !verbs.has("delete")) return true;
-    const message =
-      "with PRAGMA defer_foreign_keys, a request that drops a table cannot also update or delete rows, because ON UPDATE " +
-      "and ON DELETE would not act: send those statements before, or use PRAGMA foreign_keys = OFF if they need not act";
-    throw new BalsaError("REFUSED", message, { statementIndex: found.statementIndex });
-  }
-
-  /** At the beginning of a request. @returns whether it defers all keys to its end, where `check` follows */
-  beginDeferring(): boolean {
-    if (this.#isDeferring) this.#database.pragma("defer_foreign_keys = ON");
-    return this.#isDeferring;
-  }
-
-  endDeferring(): void {
-    if (this.#isDeferring) this.#database.pragma("defer_foreign_keys = OFF");
+    return isOff && this.areOn;
   }
 
   #current(name: string): string {
@@ -121,8 +145,8 @@ export class ForeignKeys {
    */
   check(deferrable: boolean): void {
     // Only where needed: the probe changes the schema, which is slow.
-    if (deferrable) this.#checkDeferred();
-    const before = this.#violationsBefore();
+    if (deferrable || this.#wasDeferrable) this.#checkDeferred();
+    const before = this.#violationsBefore;
     if (before !== null) demandNoMore(before, countViolations(this.#database));
   }
 
@@ -138,13 +162,10 @@ export class ForeignKeys {
 }
 
 /** Rows without a parent, by table. */
-export type Violations = ReadonlyMap<string, number>;
-
-/** Where foreign keys are off in the whole cluster. */
-export const ANY_VIOLATIONS: Violations = new Map([["", Number.POSITIVE_INFINITY]]);
+type Violations = ReadonlyMap<string, number>;
 
 /** A table whose key does not fit its parent's columns counts as one row: SQLite cannot check it. */
-export function countViolations(database: Database): Violations {
+function countViolations(database: Database): Violations {
   const tables = database
     .prepare<unknown[], string>(
       "SELECT DISTINCT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table'",
@@ -183,4 +204,13 @@ function clusterWide({ name, value, statementIndex }: RequestedSwitch): BalsaErr
     `PRAGMA ${name} = ${value.toUpperCase()} would apply to the whole cluster: ` +
     `use balsa setting ${name} ${value}${advice}`;
   return new BalsaError("REFUSED", message, { statementIndex });
+}
+
+/** For a statement whose foreign key actions have changed rows, where `forbidsActions`. */
+export function actionForbidden(): BalsaError {
+  const message =
+    "ON DELETE or ON UPDATE would change rows, but a libSQL client of this user has sent PRAGMA foreign_keys = OFF on another " +
+    "stream, and it is not known whether that was meant for this statement: send PRAGMA foreign_keys = ON first, or send " +
+    "the pragma together with the statement, as executeMultiple() and migrate() do";
+  return new BalsaError("REFUSED", message);
 }

@@ -6,7 +6,7 @@
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
-import { BalsaError, failure } from "../../sql/errors.ts";
+import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { quoteName, scriptStatements } from "../../sql/tokenizer.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
@@ -24,10 +24,16 @@ import {
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkCount, checkParameters, checkRequest } from "../statement/request-limits.ts";
-import { SchemaReader } from "../statement/schema-facts.ts";
+import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
 import { transactionMarks, withoutTemporary } from "../statement/script.ts";
-import { givesOneRow, isShort } from "../statement/statement-program.ts";
 import {
+  type ConnectionUse,
+  connectionUseOf,
+  givesOneRow,
+  isShort,
+} from "../statement/statement-program.ts";
+import {
+  countsChanges,
   isRead,
   isWithoutEffect,
   onlyDefines,
@@ -41,18 +47,25 @@ import {
 } from "../statement/statement-rules.ts";
 import { shapeOf } from "../statement/statement-shape.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
+import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
-import { ForeignKeys, type Violations } from "./foreign-keys.ts";
+import { DroppedTables, droppedTable } from "./drop-table.ts";
+import { actionForbidden, ForeignKeys, type KeySettings } from "./foreign-keys.ts";
 import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
 import {
+  type Broken,
+  type Done,
   digestOfEffects,
   explain,
+  type Failed,
+  isSqlite,
   type Progress,
   type RequestBounds,
   type RequestOutcome,
   readsNodeState,
   resultTooLarge,
   type TransactionProgress,
+  withValues,
 } from "./request-outcome.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
 import { refuseStoredCurrentTime, StoredDateGuard } from "./stored-dates.ts";
@@ -66,7 +79,6 @@ interface Step {
   readonly isCleanup?: true;
 }
 
-const NO_VERBS: ReadonlySet<string> = new Set();
 const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
 /** SQLite discards its schema when a schema change is rolled back, and reads it again. */
 const RELOAD_SCHEMA = `
@@ -76,11 +88,20 @@ const RELOAD_SCHEMA = `
   RELEASE balsa_reload;
 `;
 /** The caller executes the request again, between transactions. */
-const NEEDS_OWN_TRANSACTION: RequestOutcome = {
+const NEEDS_OWN_TRANSACTION: Failed = {
   kind: "failure",
   failure: failure("REFUSED", "it needs a transaction of its own"),
   guarded: false,
   needsOwnTransaction: true,
+};
+
+const NOTHING_DONE: Done = {
+  kind: "done",
+  result: Buffer.alloc(0),
+  digest: 0,
+  wrote: false,
+  inspected: false,
+  guarded: false,
 };
 
 /** A write on the fast path must be undone: its transaction must run again without the fast path. */
@@ -91,8 +112,7 @@ export interface ExecutorParts {
   /** Writes the sessions that are only in memory into the transaction. */
   readonly flush: () => void;
   readonly preparedStatements: number;
-  /** The current request runs with foreign keys off: they are checked at its end. */
-  readonly violationsBefore: () => Violations | null;
+  readonly settings: KeySettings;
   readonly undeclared: UndeclaredNames | null;
 }
 
@@ -100,26 +120,23 @@ export interface ExecutorParts {
 const ROWIDS_AT_END = 2n ** 32n;
 
 export class RequestExecutor {
+  readonly keys: ForeignKeys;
+  readonly dropped: DroppedTables;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
   readonly #flush: () => void;
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
-  readonly #keys: ForeignKeys;
+  readonly #values: ConnectionValues;
+  readonly #uses = new WeakMap<PreparedStatement, ConnectionUse & { readonly epoch: number }>();
   readonly #writer = new BatchResultWriter();
   readonly #savepoint: Statement;
   readonly #release: Statement;
   readonly #rollbackTo: Statement;
-  readonly #totalChanges: Statement<unknown[], number>;
-  readonly #state: Statement<unknown[], [changes: bigint, rowid: bigint]>;
-  readonly #setRowid: Statement;
-  readonly #resetChanges: Statement;
   readonly #maxRowid: MaxRowidGuard;
   readonly #storedDates: StoredDateGuard;
   readonly #fastPath: SingleWriteFastPath;
   #isOpen = false;
-  /** A statement of the transaction had a schema with deferrable keys, which may be gone while one is still violated. */
-  #hadDeferrable = false;
   /** The statement of the request that is being checked. */
   #current = 0;
 
@@ -127,7 +144,8 @@ export class RequestExecutor {
     this.#database = database;
     this.#functions = parts.functions;
     this.#flush = parts.flush;
-    database.exec(`CREATE TEMP TABLE balsa_scratch(value); ${SHOWN_SCHEMA}`);
+    this.#values = new ConnectionValues(database);
+    database.exec(SHOWN_SCHEMA);
     this.#cache = new StatementCache(database, "write", {
       size: parts.preparedStatements,
       undeclared: parts.undeclared,
@@ -138,21 +156,11 @@ export class RequestExecutor {
     this.#storedDates = new StoredDateGuard(database, parts.functions.dates);
     this.#schema = new SchemaReader(database);
     this.#maxRowid = new MaxRowidGuard(database, this.#schema.facts);
-    this.#keys = new ForeignKeys(database, parts.violationsBefore);
+    this.keys = new ForeignKeys(database, parts.settings);
+    this.dropped = new DroppedTables(database);
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
-    this.#totalChanges = database
-      .prepare<unknown[], number>("SELECT total_changes()")
-      .pluck(true)
-      .safeIntegers(false);
-    this.#state = database
-      .prepare<unknown[], [bigint, bigint]>("SELECT changes(), last_insert_rowid()")
-      .raw(true);
-    this.#setRowid = database.prepare(
-      "INSERT OR REPLACE INTO temp.balsa_scratch(rowid, value) VALUES (?, NULL)",
-    );
-    this.#resetChanges = database.prepare("DELETE FROM temp.balsa_scratch WHERE 0");
     this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.#maxRowid);
   }
 
@@ -195,10 +203,10 @@ export class RequestExecutor {
       const isWritten = error instanceof BalsaError && outcome.kind === "failure";
       if (isWritten && transaction !== null) throw new NeedsSavepoint();
       if (isWritten) return { ...outcome, kind: "broken", exhausted: false };
-      if (outcome.kind === "failure" && transaction !== null) {
-        this.beginConnectionState(transaction.rowid);
-      }
-      return outcome;
+      if (transaction !== null) transaction.changes = 0;
+      return this.#fastPath.hasConnection
+        ? withValues(outcome, { rowid: null, changes: 0 })
+        : outcome;
     }
   }
 
@@ -220,7 +228,9 @@ export class RequestExecutor {
     try {
       checkRequest(batch, batchBytes, bounds.limits);
       steps = this.#classify(batch, bounds.limits);
-      if (this.#needsOwnTransaction(steps, transaction)) return NEEDS_OWN_TRANSACTION;
+      const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
+      if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
+      if (this.#needsOwnTransaction(batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, this.#current), guarded: false };
     }
@@ -230,44 +240,37 @@ export class RequestExecutor {
         return NEEDS_OWN_TRANSACTION;
       }
       this.#normalizeSchema();
-      if (transaction !== null) {
-        transaction.changedSchema = true;
-        this.beginConnectionState(transaction.rowid);
-      }
+      if (transaction !== null) transaction.changedSchema = true;
     }
     const { facts } = this.#schema;
-    const native =
-      transaction !== null ||
-      facts.usesConnectionState ||
-      steps.some(({ classified }) => usesConnectionState(classified));
+    const { connection } = batch;
     const progress: Progress = {
       index: 0,
       transaction,
       wrote: false,
       inspected: false,
       changedSchema: false,
-      rowid: transaction?.rowid ?? 0n,
-      native,
+      rowid: transaction?.rowid ?? null,
+      changes: transaction?.changes ?? null,
+      connection,
       resultBytes: bounds.limits.resultBytes,
     };
     // SQLite does not undo every statement that fails: see isAtomic in statement-program.ts.
-    const guarded = facts.needsSavepoint || !steps.every(({ classified }) => isRead(classified));
+    const guarded =
+      facts.needsSavepoint ||
+      !steps.every(({ classified }) => isRead(classified) && deferralOf(classified) === null);
     // At a savepoint, virtual tables write the changes that they buffer, which count as changes.
     if (guarded) this.#savepoint.run();
-    if (transaction === null) {
-      this.#hadDeferrable = this.#keys.beginDeferring();
-      if (progress.native) this.beginConnectionState(0n);
-    }
+    if (transaction === null) this.keys.begin();
+    this.keys.beginStep(connection);
+    this.#values.invalidate();
     const outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
-    if (transaction === null) this.#keys.endDeferring();
-    if (transaction !== null) this.#endStep(transaction, steps.length, progress, outcome);
-    return outcome;
-  }
-
-  /** Sets last_insert_rowid() to `rowid` and changes() to 0. */
-  beginConnectionState(rowid: bigint): void {
-    this.#setRowid.run(rowid);
-    this.#resetChanges.run();
+    if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
+    if (outcome.kind === "done" || connection === undefined) return outcome;
+    // A request whose keys are off first runs with them on, together with others. Mostly that makes no difference.
+    const isTrial = connection.keys === "off" && this.keys.areOn && outcome.kind === "failure";
+    if (isTrial && mayBeDueToKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
+    return isSqlite(outcome.failure) ? withValues(outcome, progress) : outcome;
   }
 
   /** Has the effect of a request that changed nothing, but ran in a savepoint. */
@@ -283,27 +286,9 @@ export class RequestExecutor {
     this.#database.exec(RELOAD_SCHEMA);
   }
 
-  /** At the beginning of a transaction; `checkKeys` follows at its end. */
-  beginKeys(): void {
-    this.#hadDeferrable = false;
-  }
-
   /** @throws SqlError if a foreign key is violated that SQLite has not checked yet. */
   checkKeys(): void {
-    this.#keys.check(this.#hadDeferrable || this.#schema.facts.deferrable);
-  }
-
-  #endStep(
-    transaction: TransactionProgress,
-    statements: number,
-    progress: Progress,
-    outcome: RequestOutcome,
-  ): void {
-    transaction.statement += statements;
-    if (outcome.kind === "done") {
-      transaction.rowid = progress.rowid;
-      transaction.changedSchema ||= progress.changedSchema;
-    } else if (outcome.kind === "failure") this.beginConnectionState(transaction.rowid);
+    this.keys.check(this.#schema.facts.deferrable);
   }
 
   /** Checks all statements before the first one is executed, so that a refusal needs no rollback. */
@@ -334,20 +319,27 @@ export class RequestExecutor {
     return steps;
   }
 
-  #needsOwnTransaction(steps: readonly Step[], transaction: TransactionProgress | null): boolean {
-    if (!steps.some(({ classified }) => classified.policy === "switch")) {
-      return this.#keys.mustSuspend([], "request", NO_VERBS);
+  #needsOwnTransaction(
+    { connection }: BoundBatch,
+    steps: readonly Step[],
+    transaction: TransactionProgress | null,
+  ): boolean {
+    if (connection?.keys === "off" && this.keys.areOn) {
+      const showsKeys = steps.some(
+        ({ classified }) => classified.shape.pragma?.name === "foreign_keys",
+      );
+      if (transaction !== null || showsKeys) return true;
     }
+    if (!steps.some(({ classified }) => classified.policy === "switch")) return false;
     const switches = steps.flatMap(({ classified: { policy, shape } }, statementIndex) => {
       if (policy !== "switch" || shape.pragma === null) return [];
       return [{ ...settingOf(shape.pragma), statementIndex }];
     });
     // The errors below have an index of their own.
     this.#current = 0;
-    const isAlone = steps.length === 1;
-    const where = transaction !== null ? "transaction" : isAlone ? "alone" : "request";
-    const verbs = new Set(steps.map(({ classified }) => classified.shape.verb));
-    return this.#keys.mustSuspend(switches, where, verbs);
+    if (transaction !== null && !transaction.isBatch)
+      return this.keys.mustSuspend(switches, "transaction");
+    return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request");
   }
 
   /**
@@ -365,7 +357,8 @@ export class RequestExecutor {
     guarded: boolean,
     resultBytesMax: number,
   ): RequestOutcome {
-    const before = this.#totalChanges.get() ?? 0;
+    const before = this.#values.totalChanges;
+    const wasDeferring = this.keys.isDeferring;
     this.#isOpen = false;
     this.#writer.start();
     try {
@@ -374,7 +367,7 @@ export class RequestExecutor {
         // If the cleanup fails, the error names the last statement of the script.
         if (!isCleanup) progress.index = at;
         const { length } = this.#writer;
-        if (isWithoutEffect(step.classified)) this.#skipStep(progress);
+        if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
         else this.#runStep(step, progress);
         if (!this.#database.inTransaction) {
           throw new BalsaError("REFUSED", "the statement ended the transaction that it ran in");
@@ -383,10 +376,12 @@ export class RequestExecutor {
       }
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
+      this.keys.defer(wasDeferring);
       return this.#undo(error, progress, guarded);
     }
+    if (progress.transaction === null) this.keys.defer(false);
     // Before the savepoint ends: then FTS5 may write its buffer, depending on when SQLite last committed.
-    const changes = (this.#totalChanges.get() ?? 0) - before;
+    const changes = this.#values.totalChanges - before;
     if (guarded) this.#release.run();
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
     this.#maxRowid.update(this.#schema.facts);
@@ -405,16 +400,32 @@ export class RequestExecutor {
     this.#maxRowid.update(this.#schema.facts);
     if (progress.inspected) throw readsNodeState();
     if (this.#writer.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
-    if (progress.transaction === null) this.checkKeys();
+    if (progress.transaction !== null) return;
+    // In SQLite, changes() is 0 after a statement that a deferred key has failed.
+    if (progress.changes !== null) progress.changes = 0;
+    this.checkKeys();
   }
 
-  /** Writes the result of a statement that has no effect. */
-  #skipStep(progress: Progress): void {
+  /** A statement that SQLite does not compile. */
+  #skipStep({ classified }: Step, progress: Progress): void {
+    const isDeferring = deferralOf(classified);
+    if (isDeferring !== null) {
+      this.keys.defer(isDeferring);
+      // Followers need it for the steps that follow.
+      if (progress.transaction !== null) progress.wrote = true;
+    }
     this.#writer.beginResult();
-    this.#writer.endResult(0, progress.rowid);
+    this.#writer.endResult(null, progress.rowid);
   }
 
   #runStep(step: Step, progress: Progress): void {
+    const table = droppedTable(step.classified.shape);
+    if (table === null) return this.#runStatement(step, progress);
+    progress.changedSchema = true;
+    this.dropped.drop(table, this.keys.areOn, () => this.#runStatement(step, progress));
+  }
+
+  #runStatement(step: Step, progress: Progress): void {
     const number = (progress.transaction?.statement ?? 0) + progress.index;
     if (number > 0) this.#functions.beginStatement(number);
     this.#maxRowid.restoreTriggers();
@@ -422,7 +433,7 @@ export class RequestExecutor {
     const args = bindArguments(prepared, step.args);
     const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;
     const facts = onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
-    if (facts.deferrable) this.#hadDeferrable = true;
+    if (facts.deferrable) this.keys.noteDeferrable();
     if (!onlyDefines(prepared)) {
       refuseOverShadowTable(facts);
       refuseStoredCurrentTime(facts);
@@ -434,80 +445,114 @@ export class RequestExecutor {
     if (inspects) progress.inspected = true;
     if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
     if (prepared.class === "replicated") progress.wrote = true;
-    const rowid = progress.native ? "native" : rowidRule(prepared, facts);
-    if (rowid === "ask") this.#setRowid.run(progress.rowid);
-    this.#storedDates.begin();
-    let changes: number;
-    try {
-      changes =
-        prepared.columns === null
-          ? this.#runSilent(prepared, args, progress, rowid)
-          : this.#runRows(prepared, prepared.columns, args, progress, rowid);
-    } catch (error) {
-      // SQLite would have stopped before it reached the constraint.
-      if (isViolation(error) && this.#database.inTransaction)
-        this.#storedDates.check(prepared, facts);
-      throw error;
-    }
-    this.#storedDates.check(prepared, facts);
-    if (prepared.class === "replicated" && !changesSchema) {
-      this.#fastPath.learn(prepared, facts);
-      this.#maxRowid.check(prepared.shape, changes, progress.rowid, facts);
-    }
+    const forbidsActions =
+      !facts.plain && countsChanges(prepared) && this.keys.forbidsActions(progress.connection);
+    const before = forbidsActions ? this.#values.totalChanges : 0;
+    const changes = this.#execute(prepared, args, progress, facts);
+    // Triggers change further rows too, so this may refuse more than it must.
+    const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
+    if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
+    if (prepared.class === "replicated" && !changesSchema) this.#fastPath.learn(prepared, facts);
     if (changesSchema) {
+      this.dropped.schemaChanged();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
       if (!onlyDefines(prepared)) refuseOverFts5Index(this.#schema.facts);
     }
   }
 
-  #runSilent(
+  /** Executes a statement, and writes its result. @returns the number of rows that it changed itself */
+  #execute(
     prepared: PreparedStatement,
     args: readonly unknown[],
     progress: Progress,
-    rowid: RowidRule,
+    facts: SchemaFacts,
   ): number {
-    const info = prepared.statement.run(...args);
-    // If a statement inserts nothing, SQLite still returns the rowid of an earlier request.
-    const inserted = rowid === "inserts" ? info.changes > 0 : rowid !== "keeps";
-    if (inserted) progress.rowid = this.#rowidOf(info);
+    const rule = rowidRule(prepared, facts);
+    const isSet = this.#setValues(prepared, progress, facts, rule);
+    const counts = countsChanges(prepared);
+    if (counts) progress.changes = 0;
+    let info: { readonly changes: number; readonly lastInsertRowid?: number | bigint };
+    this.#storedDates.begin();
+    try {
+      info =
+        prepared.columns === null
+          ? this.#runSilent(prepared, args)
+          : this.#runRows(prepared, args, progress);
+    } catch (error) {
+      // As in SQLite, the rowid of a row that was undone stays.
+      if (isSet && rule !== "keeps") progress.rowid = this.#values.readRowid();
+      // SQLite would have stopped before it reached the constraint.
+      if (isViolation(error) && this.#database.inTransaction)
+        this.#storedDates.check(prepared, facts);
+      throw error;
+    }
+    this.#storedDates.check(prepared, facts);
+    const { changes } = info;
+    // Unless it was set, SQLite returns the rowid of an earlier request for a statement that inserts nothing.
+    const hasRowid = rule !== "keeps" && (isSet || changes > 0);
+    const rowid = hasRowid ? this.#values.readRowid(info.lastInsertRowid) : 0n;
+    if (hasRowid) progress.rowid = rowid;
+    else this.#values.invalidate();
+    if (counts) {
+      progress.changes = changes;
+      this.#maxRowid.check(prepared.shape, changes, rowid ?? ROWID_MAX, facts);
+    }
+    this.#writer.endResult(counts ? changes : null, progress.rowid);
+    return changes;
+  }
+
+  /** Sets last_insert_rowid() and changes() as far as the statement needs. @returns whether it has set the former */
+  #setValues(
+    prepared: PreparedStatement,
+    { rowid, changes, connection, transaction }: Progress,
+    facts: SchemaFacts,
+    rule: RowidRule,
+  ): boolean {
+    if (facts.usesConnectionState || usesConnectionState(prepared)) {
+      // Else virtual tables could write their buffers when the statement begins, which sets changes().
+      if (facts.needsSavepoint) this.touchSavepoint();
+      const values = {
+        rowid: rowid ?? connection?.rowid ?? null,
+        changes: changes ?? connection?.changes ?? null,
+      };
+      this.#values.set(values, this.#useOf(prepared));
+      return true;
+    }
+    // Only a caller that can continue after a failure needs the rowid of a failed insert.
+    const canContinue = connection !== undefined || transaction !== null;
+    if (rule === "keeps" || (rule === "inserts" && !canContinue)) return false;
+    this.#values.setRowid(rowid);
+    return true;
+  }
+
+  #useOf(prepared: PreparedStatement): ConnectionUse {
+    const { epoch } = this.keys;
+    const known = this.#uses.get(prepared);
+    if (known?.epoch === epoch) return known;
+    const use = { ...connectionUseOf(this.#database, prepared), epoch };
+    this.#uses.set(prepared, use);
+    return use;
+  }
+
+  #runSilent({ statement }: PreparedStatement, args: readonly unknown[]): RunResult {
     this.#writer.beginResult();
-    this.#writer.endResult(info.changes, progress.rowid);
-    return info.changes;
-  }
-
-  #rowidOf({ lastInsertRowid }: RunResult): bigint {
-    return Number.isSafeInteger(lastInsertRowid) ? BigInt(lastInsertRowid) : this.#lastRowid();
-  }
-
-  #lastRowid(): bigint {
-    return this.#state.get()?.[1] ?? 0n;
+    return statement.run(...args);
   }
 
   #runRows(
     prepared: PreparedStatement,
-    columns: readonly string[],
     args: readonly unknown[],
-    progress: Progress,
-    rowid: RowidRule,
-  ): number {
-    const { resultBytes } = progress;
-    const before = this.#totalChanges.get();
+    { resultBytes }: Progress,
+  ): { readonly changes: number } {
+    const columns = prepared.columns ?? [];
     this.#writer.beginResult(prepared.header);
     for (const row of this.#rowsOf(prepared, args)) {
       if (prepared.givesRowids) checkWrittenRowid(row.pop());
       if (columns.length > 0) this.#writer.row(row);
       if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
     }
-    let changes = 0n;
-    if (prepared.class === "replicated") {
-      const [found, lastRowid] = this.#state.get() ?? [0n, 0n];
-      if (this.#totalChanges.get() !== before) changes = found;
-      const inserted = rowid === "inserts" ? changes > 0n : rowid !== "keeps";
-      if (inserted) progress.rowid = lastRowid;
-    }
-    this.#writer.endResult(changes, progress.rowid);
-    return Number(changes);
+    return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
   }
 
   /** A list is faster than an iterator, and small if it has at most one row. */
@@ -543,7 +588,7 @@ export class RequestExecutor {
     error: unknown,
     { index, changedSchema }: Pick<Progress, "index" | "changedSchema">,
     guarded: boolean,
-  ): RequestOutcome {
+  ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
     if (exhaustion?.code === "NO_SPACE" && this.#hasSequenceAtEnd()) {
       const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
@@ -560,4 +605,37 @@ export class RequestExecutor {
     if (changedSchema) this.schemaUndone();
     return { kind: "failure", failure, guarded };
   }
+}
+
+function endStep(
+  transaction: TransactionProgress,
+  statements: number,
+  progress: Progress,
+  outcome: RequestOutcome,
+): void {
+  transaction.statement += statements;
+  if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
+  // Followers do not execute a step that Balsa refused.
+  else if (!isSqlite(outcome.failure)) return;
+  transaction.rowid = progress.rowid;
+  transaction.changes = progress.changes;
+}
+
+/** The value of `PRAGMA defer_foreign_keys = …`; null for any other statement. */
+function deferralOf({ policy, shape: { pragma } }: ClassifiedStatement): boolean | null {
+  if (policy !== "switch" || pragma?.name !== "defer_foreign_keys") return null;
+  return settingOf(pragma).value === "on";
+}
+
+/** The value of `PRAGMA foreign_keys = …`, if that is the only statement of a libSQL stream's request; else null. */
+function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): string | null {
+  if (connection?.keys !== "unknown" || steps.length !== 1) return null;
+  const { policy, shape } = (steps[0] as Step).classified;
+  if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
+  return settingOf(shape.pragma).value;
+}
+
+/** Whether a request might succeed with foreign keys off. Duplicate keys are left out, because they are frequent. */
+function mayBeDueToKeys({ code }: Failure): boolean {
+  return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
 }

@@ -1,10 +1,12 @@
 /** The progress and the outcome of a request, and the errors of its limits. */
 
+import type { ConnectionState } from "../../sql/connection.ts";
 import { BalsaError, type Failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { checksum } from "../../std/crc.ts";
 import type { FailedStatement } from "../../wire/generated/messages.ts";
 import { limitExceeded } from "../statement/request-limits.ts";
+import type { LastValues } from "./connection-values.ts";
 import { ROWID_REFUSED } from "./max-rowid.ts";
 
 export type RequestOutcome = Done | Failed | Broken;
@@ -26,6 +28,8 @@ export interface Done {
   readonly guarded: boolean;
   /** Statements that failed, of a batch that continues after an error. */
   readonly failed?: readonly FailedStatement[];
+  /** It was the `PRAGMA foreign_keys` of a libSQL stream: the cluster must remember this value. */
+  readonly libsqlKeys?: string;
 }
 
 /** Its changes were undone. */
@@ -52,19 +56,19 @@ export interface RequestBounds {
 }
 
 /** State that one step of a transaction passes to the next. */
-export interface TransactionProgress {
+export interface TransactionProgress extends LastValues {
   /** Number of the next step's first statement; selects its random numbers. */
   statement: number;
-  /** As Progress.rowid. */
-  rowid: bigint;
   /** After a rollback of a schema change, the connection's state differs from that of a new connection. */
   changedSchema: boolean;
   /** It is optimistic, and rolled back after each step: ANALYZE and REINDEX must not store the sessions in it. */
   readonly isRepeated: boolean;
+  /** It is a batch that continues after an error. */
+  readonly isBatch: boolean;
 }
 
 /** State of the request that is executing. */
-export interface Progress {
+export interface Progress extends LastValues {
   /** The current statement, from 0. */
   index: number;
   /** The transaction that the request is a step of. */
@@ -73,10 +77,8 @@ export interface Progress {
   inspected: boolean;
   /** CREATE, DROP, ALTER, ANALYZE, REINDEX or a full-text command has started. */
   changedSchema: boolean;
-  /** What last_insert_rowid() would return if the connection had been opened for this request. */
-  rowid: bigint;
-  /** The connection's own last_insert_rowid() and changes() were reset for this request. */
-  readonly native: boolean;
+  /** Undefined: the caller has no connection. */
+  readonly connection: ConnectionState | undefined;
   /** Bound of the rows of one statement, bytes. */
   readonly resultBytes: number;
 }
@@ -98,6 +100,21 @@ export function digestOfEffects(result: Uint8Array, changes: number, statements:
 
 export function describe(failure: Failure): string {
   return `${failure.code}: ${failure.message}`;
+}
+
+/** Adds the values that a failed request leaves on its connection: as in SQLite, a rollback does not restore them. */
+export function withValues(
+  outcome: Failed | Broken,
+  { rowid, changes }: LastValues,
+): RequestOutcome {
+  const facts = { ...outcome.failure.facts };
+  if (rowid !== null) facts["lastInsertRowid"] = String(rowid);
+  if (changes !== null) facts["changes"] = String(changes);
+  return { ...outcome, failure: { ...outcome.failure, facts } };
+}
+
+export function isSqlite(failure: Failure): boolean {
+  return failure.code.startsWith("SQLITE_");
 }
 
 export function resultTooLarge(bytesMax: number): BalsaError {

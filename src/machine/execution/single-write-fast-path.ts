@@ -42,6 +42,11 @@ export class SingleWriteFastPath {
     prepared.plain = { facts, isPlain, inserts, isAtomic: null };
   }
 
+  /** The batch that was read last has the state of a connection. */
+  get hasConnection(): boolean {
+    return this.#batch.hasConnection;
+  }
+
   /** The only statement of an encoded batch, if it is in the cache. */
   known(bytes: Uint8Array): PreparedStatement | null {
     return this.#batch.read(bytes) ? this.#cache.known(this.#batch.sql) : null;
@@ -82,15 +87,15 @@ export class SingleWriteFastPath {
     const inserted = plain?.inserts === true && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
-    let rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
-    if (transaction !== null) {
-      if (inserted) transaction.rowid = BigInt(rowid);
-      else rowid = transaction.rowid;
-    }
+    const rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
     if (changes > 1 || found >= ROWID_SUSPECT || shape.verb === "update") {
       this.#maxRowid.check(shape, changes, BigInt(rowid), facts);
     }
-    const result = encodePlainResult(changes, rowid);
+    if (transaction !== null) {
+      if (inserted) transaction.rowid = BigInt(rowid);
+      transaction.changes = changes;
+    }
+    const result = encodePlainResult(changes, inserted ? rowid : (transaction?.rowid ?? null));
     const digest = digestOfEffects(result, changes, 1);
     return { kind: "done", result, digest, wrote: true, inspected: false, guarded: false };
   }

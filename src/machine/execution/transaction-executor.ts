@@ -22,7 +22,7 @@ import type {
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
-import { type BoundBatch, type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
+import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { MachineFault, toStatementFailure } from "../machine-fault.ts";
 import { limitExceeded } from "../statement/request-limits.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
@@ -33,6 +33,7 @@ import {
   type Done,
   describe,
   type Failed,
+  isSqlite,
   type RequestBounds,
   type RequestOutcome,
   readsNodeState,
@@ -243,7 +244,9 @@ export class TransactionExecutor {
       outcome = this.#step(bound, batch.length, bounds);
     }
     if (outcome.kind === "broken") return { kind: "broken", failure: outcome.failure };
-    if (outcome.kind === "failure" && !isSqlite(outcome.failure)) this.#reset(!outcome.guarded);
+    // Followers do not execute a step that Balsa refused, but open a savepoint in its place.
+    const isRefused = outcome.kind === "failure" && !isSqlite(outcome.failure);
+    if (isRefused && !outcome.guarded) this.#requests.touchSavepoint();
     const isRead = outcome.kind === "done" && !outcome.wrote;
     const step = { kind: "run", batch: isRead ? EMPTY : batch, statement, failed: "" } as const;
     this.#note(open, step, outcome);
@@ -279,7 +282,7 @@ export class TransactionExecutor {
     // It may see rows with the time of a later write. If the function has seen the earlier time, that is a conflict.
     const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
     this.#parts.functions.beginRequest(timeMs, seed);
-    this.#begin(true);
+    this.#begin("optimistic");
     const results = new ReplayResults(replay.end === "open", limits);
     for (const [at, step] of replay.steps.entries()) {
       const outcome = step.kind === "run" ? this.#run(step.batch) : this.#control(step.kind);
@@ -336,8 +339,7 @@ export class TransactionExecutor {
     }
     open.statement = step.statement;
     if (step.batch.length === 0) {
-      if (step.failed === "") this.#requests.touchSavepoint();
-      else this.#reset(true);
+      this.#requests.touchSavepoint();
       this.#keep(open, step, 0);
       return null;
     }
@@ -363,7 +365,7 @@ export class TransactionExecutor {
     bounds: RequestBounds,
     expected: readonly FailedStatement[] | null,
   ): RequestOutcome {
-    this.#begin();
+    this.#begin("batch");
     const open = this.#current();
     const { resultBytesMax } = bounds;
     const failed: FailedStatement[] = [];
@@ -372,7 +374,12 @@ export class TransactionExecutor {
     for (const [index, statement] of batch.statements.entries()) {
       const known = expected?.find((each) => each.index === index) ?? null;
       open.statement = index;
-      const outcome = this.#runOne(statement, batchBytes, bounds, known);
+      const outcome = this.#runOne(
+        { ...batch, statements: [statement] },
+        batchBytes,
+        bounds,
+        known,
+      );
       if (outcome.kind === "broken") {
         if (expected !== null) refuseExhausted(outcome);
         const failure = { ...outcome.failure, statementIndex: index };
@@ -407,20 +414,17 @@ export class TransactionExecutor {
 
   /** Statements that Balsa refused are not tried again on followers: the refusal may depend on the leader's limits. */
   #runOne(
-    statement: BoundStatement,
+    batch: BoundBatch,
     batchBytes: number,
     bounds: RequestBounds,
     known: FailedStatement | null,
   ): RequestOutcome {
     if (known !== null && !known.code.startsWith("SQLITE_")) {
-      this.#reset(known.savepoint);
+      if (known.savepoint) this.#requests.touchSavepoint();
       const refused = failure(known.code as Failure["code"], known.message);
       return { kind: "failure", failure: refused, guarded: known.savepoint };
     }
-    const batch = { statements: [statement], script: false, onError: "stop" } as const;
-    const outcome = this.#step(batch, batchBytes, bounds);
-    if (outcome.kind === "failure" && !isSqlite(outcome.failure)) this.#reset(false);
-    return outcome;
+    return this.#step({ ...batch, script: false }, batchBytes, bounds);
   }
 
   /** Null: nothing was done. */
@@ -447,16 +451,17 @@ export class TransactionExecutor {
     }
   }
 
-  #begin(isRepeated = false): void {
+  #begin(kind: "held" | "optimistic" | "batch" = "held"): void {
     invariant(this.#open === null, "one transaction at a time");
     this.#savepoint.run();
-    this.#requests.beginConnectionState(0n);
-    this.#requests.beginKeys();
+    this.#requests.keys.begin();
     this.#open = {
       statement: 0,
-      rowid: 0n,
+      rowid: null,
+      changes: null,
       changedSchema: false,
-      isRepeated,
+      isRepeated: kind === "optimistic",
+      isBatch: kind === "batch",
       wrote: false,
       inspected: false,
       digest: 0,
@@ -509,6 +514,7 @@ export class TransactionExecutor {
     } catch (error) {
       return this.#abandon(error);
     }
+    this.#requests.keys.defer(false);
     this.#release.run();
     this.#open = null;
     const { wrote, inspected, digest } = open;
@@ -518,6 +524,7 @@ export class TransactionExecutor {
   #rollback(): void {
     const { levels } = this.#current();
     this.#open = null;
+    this.#requests.keys.defer(false);
     this.#rollbackTo.run();
     this.#release.run();
     if (levels.includes(true)) this.#requests.schemaUndone();
@@ -531,12 +538,6 @@ export class TransactionExecutor {
     return isBroken
       ? { kind: "broken", failure, exhausted: false }
       : { kind: "failure", failure, guarded: true };
-  }
-
-  /** Restores the connection's state after a step that Balsa refused, before or while it was executed. */
-  #reset(savepoint: boolean): void {
-    if (savepoint) this.#requests.touchSavepoint();
-    this.#requests.beginConnectionState(this.#current().rowid);
   }
 
   #failedResult(code: Failure["code"], message: string): Buffer {
@@ -588,10 +589,6 @@ function tooLarge({ requestBytes }: Limits): Failure {
 function differing(expected: string, outcome: RequestOutcome): string {
   const found = outcome.kind === "done" ? "it succeeded" : describe(outcome.failure);
   return expected === "" ? found : `${found}; the leader's failed with ${expected}`;
-}
-
-function isSqlite(failure: Failure): boolean {
-  return failure.code.startsWith("SQLITE_");
 }
 
 /** On a follower, a lack of space or memory says nothing about the entry. @throws MachineFault */

@@ -262,6 +262,7 @@ const OUTCOME = {
   needsOwnTransaction: 4,
   provisional: 5,
   needsCommit: 6,
+  warning: 15,
 } as const;
 
 const proposalHead = new Uint8Array(5);
@@ -269,11 +270,18 @@ const answerHead = new Uint8Array(9);
 
 /**
  * Parts of an `executed` frame, whose first is valid until the next call. A proposal: kind, u32 length of the payload,
- * payload, result.
+ * payload, result. A warning comes before it: kind, u32 length, text.
  */
 export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
   switch (outcome.kind) {
     case "proposal":
+      if (outcome.warning !== undefined) {
+        const { warning, ...proposal } = outcome;
+        const text = Buffer.from(warning);
+        const head = Uint8Array.of(OUTCOME.warning, 0, 0, 0, 0);
+        putU32(head, 1, text.length);
+        return [head, text, ...encodeOutcome(proposal)];
+      }
       proposalHead[0] = OUTCOME.proposal;
       putU32(proposalHead, 1, outcome.payload.length);
       return [proposalHead, outcome.payload, outcome.result];
@@ -299,6 +307,11 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
   if (kind === OUTCOME.proposal) {
     const end = 5 + getU32(bytes, 1);
     return { kind: "proposal", payload: bytes.subarray(5, end), result: bytes.subarray(end) };
+  }
+  if (kind === OUTCOME.warning) {
+    const end = 5 + getU32(bytes, 1);
+    const warning = Buffer.from(bytes.subarray(5, end)).toString();
+    return Object.assign(decodeOutcome(bytes.subarray(end)), { warning });
   }
   if (kind === OUTCOME.answer) {
     return { kind: "answer", index: getF64(bytes, 1), result: bytes.subarray(9) };

@@ -24,6 +24,7 @@ import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkStatement, limitExceeded } from "../statement/request-limits.ts";
 import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
 import { givesOneRow } from "../statement/statement-program.ts";
+import { ConnectionFunctions } from "./connection-functions.ts";
 import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
 
 export interface ReadExecutorOptions {
@@ -49,6 +50,7 @@ export class ReadExecutor {
   readonly #database: Database.Database;
   readonly #cache: StatementCache;
   readonly #schema: SchemaWatch;
+  readonly #functions: ConnectionFunctions;
   readonly #limits: Limits;
   readonly #chunkBytes: number;
   readonly #writer = new RowChunkWriter();
@@ -68,6 +70,7 @@ export class ReadExecutor {
     this.#database = new Database(options.path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
     loadExtensions(this.#database, options.extensions ?? []);
     this.#database.defaultSafeIntegers(true);
+    this.#functions = new ConnectionFunctions(this.#database);
     this.#database.exec(SHOWN_SCHEMA);
     this.#database.pragma("query_only = ON");
     this.#cache = new StatementCache(this.#database, "read");
@@ -83,6 +86,7 @@ export class ReadExecutor {
       if (statement.length === 0) return this.#openSnapshot();
       this.#renewStatements();
       const bound = decodeStatement(statement);
+      this.#functions.state = bound.connection;
       const prepared = this.#prepare(bound, statement.length);
       const args = bindArguments(prepared, bound.args);
       const isSingle = this.#isHeld && givesOneRow(this.#database, prepared);
@@ -168,7 +172,7 @@ export class ReadExecutor {
     if (isOwn) this.#begin.run();
     // SQLite takes the snapshot at the first query, which is in here.
     this.#renewStatements();
-    this.#snapshot = new ReadSnapshot(this.#cache, this.#limits, isOwn);
+    this.#snapshot = new ReadSnapshot(this.#cache, this.#functions, this.#limits, isOwn);
     return { bytes: Buffer.alloc(0), done: false };
   }
 

@@ -20,17 +20,25 @@ import {
   limitExceeded,
 } from "../statement/request-limits.ts";
 import { DoesNotRead } from "../statement/statement-policy.ts";
+import type { ConnectionFunctions } from "./connection-functions.ts";
 
 export class ReadSnapshot {
   /** The connection's transaction was opened for it, and ends with it. */
   readonly isOwn: boolean;
   readonly #cache: StatementCache;
+  readonly #functions: ConnectionFunctions;
   readonly #limits: Limits;
   readonly #writer = new BatchResultWriter();
   #index = 0;
 
-  constructor(cache: StatementCache, limits: Limits, isOwn: boolean) {
+  constructor(
+    cache: StatementCache,
+    functions: ConnectionFunctions,
+    limits: Limits,
+    isOwn: boolean,
+  ) {
     this.#cache = cache;
+    this.#functions = functions;
     this.#limits = limits;
     this.isOwn = isOwn;
   }
@@ -54,6 +62,7 @@ export class ReadSnapshot {
 
   #read(bytes: Uint8Array): Buffer {
     const batch = decodeBatch(bytes);
+    this.#functions.state = batch.connection;
     checkRequest(batch, bytes.length, this.#limits);
     const statements = batch.script
       ? scriptStatements(batch.statements[0]?.sql ?? "").map(({ text }) => withoutArgs(text))
@@ -90,7 +99,7 @@ export class ReadSnapshot {
         throw limitExceeded("resultBytes", this.#limits.resultBytes, "the rows have", advice);
       }
     }
-    this.#writer.endResult(0, 0);
+    this.#writer.endResult(null, null);
   }
 }
 

@@ -19,7 +19,6 @@ import {
   withSetting,
 } from "../../sql/settings.ts";
 import { invariant } from "../../std/invariant.ts";
-import { ANY_VIOLATIONS, countViolations, type Violations } from "../execution/foreign-keys.ts";
 import { MachineFault, toStatementFailure } from "../machine-fault.ts";
 
 /** Raise it if an older program would apply the same entry with another result, or could not decode it. */
@@ -40,34 +39,35 @@ export class ActiveSettings {
   readonly #database: Database;
   #stored: ClusterSettings = DEFAULT_SETTINGS;
   #current: ClusterSettings = DEFAULT_SETTINGS;
-  #violationsBefore: Violations | null = null;
+  #isSuspended = false;
+  #epoch = 0;
 
   constructor(database: Database) {
     this.#database = database;
   }
 
-  /** The option `foreignKeys` in effect: false while they are off for the current request, whatever the cluster's setting. */
-  get foreignKeys(): boolean {
-    return this.#violationsBefore === null;
+  /** Foreign keys are off for the current request, whatever the cluster's setting. */
+  get areKeysSuspended(): boolean {
+    return this.#isSuspended;
   }
 
-  /** Violated foreign keys before a request that runs with them off; null for other requests. */
-  get violationsBefore(): Violations | null {
-    return this.#violationsBefore;
+  /** Changes with each pragma after which SQLite compiles statements differently. */
+  get epoch(): number {
+    return this.#epoch;
   }
 
   /** Turns foreign keys off for the next transaction. Call `resumeKeys` after it. */
   suspendKeys(): void {
     invariant(!this.#database.inTransaction, "foreign keys are turned off between transactions");
-    const { foreignKeys } = this.#current;
-    this.#violationsBefore = foreignKeys ? countViolations(this.#database) : ANY_VIOLATIONS;
+    this.#isSuspended = true;
+    this.#epoch += 1;
     this.#database.pragma("foreign_keys = OFF");
   }
 
   /** After each transaction. */
   resumeKeys(): void {
-    if (this.#violationsBefore === null) return;
-    this.#violationsBefore = null;
+    if (!this.#isSuspended) return;
+    this.#isSuspended = false;
     this.#applyPragma("foreign_keys");
   }
 
@@ -101,10 +101,8 @@ export class ActiveSettings {
     for (const name of Object.keys(SWITCHES) as SwitchName[]) this.#applyPragma(name);
   }
 
-  /** Changes a setting between transactions; the next one must store it. @returns why that is not possible; null: it is done */
+  /** Changes a setting; the next COMMIT must store it. @returns why that is not possible; null: it is done */
   set(setting: Setting): string | null {
-    // Inside a transaction, SQLite ignores `PRAGMA foreign_keys` without an error.
-    invariant(!this.#database.inTransaction, "a setting changes between transactions");
     const next = withSetting(this.#current, setting);
     if (typeof next === "string") return next;
     this.#current = next;
@@ -122,6 +120,9 @@ export class ActiveSettings {
   }
 
   #applyPragma(name: SwitchName): void {
+    // Inside a transaction, SQLite ignores `PRAGMA foreign_keys` without an error.
+    invariant(!this.#database.inTransaction, "a switch changes between transactions");
+    this.#epoch += 1;
     const isOn = this.#current[SWITCHES[name]];
     this.#database.pragma(`${name} = ${isOn ? "ON" : "OFF"}`);
     const found = this.#database.pragma(name, { simple: true });

@@ -16,7 +16,7 @@ import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
-import type { AutoVacuum, Setting } from "../../sql/settings.ts";
+import { type AutoVacuum, LIBSQL_KEYS, type Setting } from "../../sql/settings.ts";
 import { includesRole, permissionDenied, roleOf, userOfToken } from "../../sql/users.ts";
 import { type StepAction, withoutForeignKeys } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
@@ -142,6 +142,7 @@ export class StateMachine {
     if (refusal !== null) return { kind: "failure", failure: refusal };
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && job.writeOptions?.foreignKeys === false) this.#on.settings.suspendKeys();
+    if (isFirst) this.#on.requests.keys.user = job.user;
     const isEarly = this.#leading;
     this.#begin();
     this.#leading = true;
@@ -191,7 +192,10 @@ export class StateMachine {
       if (outcome.needsOwnTransaction) return { kind: "needsOwnTransaction" };
       return { kind: "failure", failure: outcome.failure };
     }
-    const { result, digest, wrote, failed = NONE_FAILED } = outcome;
+    const { result, digest, wrote, failed = NONE_FAILED, libsqlKeys } = outcome;
+    if (libsqlKeys !== undefined) {
+      return this.#set(context, { name: LIBSQL_KEYS + context.user, value: libsqlKeys });
+    }
     if (!wrote) return { kind: "answer", result, index: 0 };
     const action: LoggedAction = { kind: "batch", batch, failed };
     return this.#propose(this.#executedCommand(context, digest, action), result);
@@ -200,13 +204,13 @@ export class StateMachine {
   /** The log entry for SQL that was just executed. */
   #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
     const seed = this.#on.functions.logRequest(context.timeMs);
-    if (this.#on.settings.foreignKeys) return commandOf(context, digest, action, seed);
+    if (!this.#on.settings.areKeysSuspended) return commandOf(context, digest, action, seed);
     // The entry must record that foreign keys were off even if an earlier request turned them off.
     const writeOptions = withoutForeignKeys(context.writeOptions);
     return commandOf({ ...context, writeOptions }, digest, action, seed);
   }
 
-  /** Changes a setting between transactions; the next one begins with it. */
+  /** Changes a setting. A switch changes between transactions, and the next one begins with it. */
   #set(context: WriteContext, setting: Setting): ExecuteOutcome {
     if (this.#on.settings.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
     const problem = this.#on.settings.set(setting);
@@ -220,7 +224,10 @@ export class StateMachine {
   #propose(command: Command, result: Uint8Array): ExecuteOutcome {
     this.#timeMs = command.timeMs;
     if (command.session !== 0) this.#on.sessions.remember(command, result, 0);
-    return { kind: "proposal", payload: encodeCommand(command), result };
+    const payload = encodeCommand(command);
+    const warning = this.#on.requests.dropped.takeWarning();
+    if (warning === null) return { kind: "proposal", payload, result };
+    return { kind: "proposal", payload, result, warning };
   }
 
   /** The answer to a duplicate, or to a write that its session does not allow; null if the write must be executed. */
@@ -266,6 +273,7 @@ export class StateMachine {
   /** Follower: executes entries and commits them as one transaction; those under a verdict one by one. */
   apply(entries: readonly Entry[]): Applied {
     invariant(!this.#leading, "no leader's transaction is open");
+    this.#on.requests.keys.user = null;
     const { from, to } = this.#verdicts.rangeIn(entries);
     let applied: Applied = { last: this.#applied, mismatch: null };
     if (from > 0) applied = this.#applyTogether(entries.slice(0, from));

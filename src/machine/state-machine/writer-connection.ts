@@ -65,7 +65,7 @@ export class WriterConnection {
     this.requests = new RequestExecutor(this.database, {
       functions: this.functions,
       flush,
-      violationsBefore: () => this.settings.violationsBefore,
+      settings: this.settings,
       preparedStatements: options.preparedStatements ?? PREPARED_STATEMENTS,
       undeclared: undeclaredNames(options.extensions ?? []),
     });

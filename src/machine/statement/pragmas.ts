@@ -178,7 +178,8 @@ export function readerPragmaText(pragma: Pragma): string {
   if (!isSwitch(name)) return pragmaText(pragma);
   const field = SWITCHES[name];
   const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
-  return `SELECT coalesce(settings ->> '${field}', ${otherwise}) AS ${name} FROM main.balsa_meta`;
+  const own = name === "foreign_keys" ? " AND NOT balsa_keys_off()" : "";
+  return `SELECT coalesce(settings ->> '${field}', ${otherwise})${own} AS ${name} FROM main.balsa_meta`;
 }
 
 const TABLE_PREFIX = "pragma_";

@@ -149,3 +149,56 @@ export function isAtomic(database: Database, prepared: PreparedStatement): boole
   if (seeks.some(({ p4 }) => Number(p4) > KEY_COLUMNS_MAX)) return false;
   return seeks.length === 0 || database.prepare(PARTIAL_INDEX).get() === undefined;
 }
+
+// --- state of the connection ------------------------------------------------------------------------------------------
+
+/** What a statement needs from its connection, with its triggers. In doubt a field is true. */
+export interface ConnectionUse {
+  /** It may call last_insert_rowid() before it has inserted a row. */
+  readonly rowid: boolean;
+  /** It may call changes() before a statement of a trigger has set that. */
+  readonly changes: boolean;
+  /** It contains an ON DELETE or ON UPDATE action of a foreign key. */
+  readonly keyActions: boolean;
+}
+
+/** Flag of an Insert that sets last_insert_rowid(). */
+const LAST_ROWID = 0x20n;
+
+export function connectionUseOf(database: Database, prepared: PreparedStatement): ConnectionUse {
+  const programs: Instruction[][] = [];
+  if (prepared.shape.pragma === null && !prepared.shape.explain) {
+    // EXPLAIN lists triggers and actions after the statement, in the order in which it meets them.
+    for (const instruction of programOf(database, prepared)) {
+      if (instruction.addr === 0n) programs.push([]);
+      programs.at(-1)?.push(instruction);
+    }
+  }
+  const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
+    opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
+  return {
+    rowid: callsBefore(programs, "last_insert_rowid(0)", setsRowid),
+    changes: callsBefore(programs, "changes(0)", ({ opcode }) => opcode === "ResetCount"),
+    // The first instruction of a trigger has its name.
+    keyActions: programs.slice(1).some(([first]) => !first?.p4),
+  };
+}
+
+/** Whether a function may be called before an instruction that sets its value. `programs`: the statement's, then its triggers'. */
+function callsBefore(
+  programs: readonly (readonly Instruction[])[],
+  name: string,
+  sets: (instruction: Instruction) => boolean,
+): boolean {
+  const heads = programs.map((program) => {
+    const end = program.findIndex(sets);
+    return end < 0 ? program : program.slice(0, end);
+  });
+  const triggersIn = (head: readonly Instruction[] = []) =>
+    head.filter(({ opcode }) => opcode === "Program").length;
+  const direct = heads.slice(0, 1 + triggersIn(heads[0]));
+  const isNested = direct.slice(1).some((head) => triggersIn(head) > 0);
+  return (isNested ? heads : direct)
+    .flat()
+    .some(({ opcode, p4 }) => opcode === "Function" && p4 === name);
+}

@@ -31,6 +31,11 @@ export function usesConnectionState({ shape }: ClassifiedStatement): boolean {
   return STATE_FUNCTIONS.some((name) => shape.functions.has(name));
 }
 
+/** The statement sets changes(). */
+export function countsChanges({ shape, class: sort }: PreparedStatement): boolean {
+  return sort === "replicated" && (COUNTED_VERBS.has(shape.verb) || shape.verb === "with");
+}
+
 /** The statement is accepted, but not executed. */
 export function isWithoutEffect({ policy }: ClassifiedStatement): boolean {
   return policy === "ignored" || policy === "switch";
@@ -61,9 +66,9 @@ export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): b
 
 /**
  * What a statement does to last_insert_rowid(). `keeps`: nothing. `inserts`: sets it, if the statement changed any row. `ask`:
- * only SQLite knows, after it was given the value before. `native`: SQLite has the right value since the request began.
+ * only SQLite knows, after it was given the value before.
  */
-export type RowidRule = "keeps" | "inserts" | "ask" | "native";
+export type RowidRule = "keeps" | "inserts" | "ask";
 
 export function rowidRule(
   { shape, class: sort }: PreparedStatement,

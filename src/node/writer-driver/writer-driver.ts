@@ -572,6 +572,9 @@ export class WriterDriver {
       const at = proposals.propose(request, outcome.payload, outcome.result);
       if (at === null) return this.#replace("leadership", "a proposal was refused");
       this.#lastProposed = at;
+      if (outcome.warning !== undefined) {
+        this.#parts.logger.warn({ index: at.index }, outcome.warning);
+      }
     } else if (outcome.kind === "needsOwnTransaction") this.#waiting.unshift([request.setApart()]);
     else if (outcome.kind === "needsCommit") {
       if (request.transaction === null) this.#waiting.putBack(request);

@@ -2252,6 +2252,62 @@ function FailedStatement$decode(r,l,e,n){
   return m
 }
 
+export const ConnectionStateCodec: Codec<messages.ConnectionState> = new Codec(ConnectionState$encode, ConnectionState$decode);
+function ConnectionState$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.lastInsertRowid!==undefined)
+    w.uint32(8).int64(m.lastInsertRowid)
+  if(m.changes!==undefined)
+    w.uint32(16).int64(m.changes)
+  if(m.keys!=="default")
+    w.uint32(24).uint32(tags.CONNECTION_STATE_KEYS_VALUES.indexOf(m.keys))
+  return w
+}
+function ConnectionState$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={lastInsertRowid:undefined,changes:undefined,keys:"default"}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.lastInsertRowid=r.int64()
+        break
+      }
+      case 16:{
+        m.changes=r.int64()
+        break
+      }
+      case 24:{
+        m.keys=tags.CONNECTION_STATE_KEYS_VALUES[r.uint64()]??unknownValue("ConnectionStateKeys")
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
 export const WriteOptionsCodec: Codec<messages.WriteOptions> = new Codec(WriteOptions$encode, WriteOptions$decode);
 function WriteOptions$encode(m,w,q){
   if(q===undefined)q=0

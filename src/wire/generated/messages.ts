@@ -8,6 +8,8 @@ export type MemberStepKind = "add" | "promote" | "remove";
 
 export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done";
 
+export type ConnectionStateKeys = "default" | "off" | "unknown";
+
 /** What happens when a statement of a batch fails. */
 export type OnError = "stop" | "continue";
 
@@ -340,6 +342,14 @@ export interface FailedStatement {
   readonly message: string;
   /** it ran in a savepoint, which was rolled back; not set if SQLite refused to prepare it */
   readonly savepoint: boolean;
+}
+
+/** What SQLite keeps for a connection. Nodes keep none of it: a client that offers connections sends it with each request. */
+export interface ConnectionState {
+  /** The values before the request or transaction. A statement that reads one that is not set is refused. */
+  readonly lastInsertRowid?: number | bigint | undefined;
+  readonly changes?: number | bigint | undefined;
+  readonly keys: ConnectionStateKeys;
 }
 
 /** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */

@@ -78,7 +78,7 @@ describe("queries", () => {
   });
 
   it("Knex refuses a raw BEGIN and options that have no effect", async () => {
-    for (const sql of ["BEGIN", "PRAGMA foreign_keys = OFF"]) {
+    for (const sql of ["BEGIN", "SAVEPOINT a"]) {
       await expect(k.raw(sql)).rejects.toMatchObject({ code: "REFUSED" });
     }
     const client = knexClient(cluster.connect());
@@ -184,13 +184,12 @@ describe("schema changes", () => {
     expect(name).toMatchObject({ nullable: true });
   });
 
-  it("Knex refuses to rebuild a table in a transaction that would delete the rows that refer to it", async () => {
+  it("Knex rebuilds a table in a transaction and keeps the rows that refer to it", async () => {
     const change = (trx: Knex) =>
       trx.schema.alterTable("shelf", (table) => {
         table.dropColumn("color");
       });
-    await expect(k.transaction(change)).rejects.toMatchObject({ code: "REFUSED" });
-    await k.transaction(change, { enforceForeignCheck: false });
+    await k.transaction(change);
     expect(await k("shelf").columnInfo()).not.toHaveProperty("color");
     expect(await books()).toEqual(kept);
   });

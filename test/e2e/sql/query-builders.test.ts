@@ -49,10 +49,11 @@ describe("Kysely", () => {
   beforeEach(() => db.exec("DELETE FROM book; DELETE FROM shelf; DELETE FROM sqlite_sequence"));
 
   it("a transaction that SQL has begun and left open is rolled back when Kysely releases its connection", async () => {
-    await kysely.connection().execute(async (connection) => {
+    const leftOpen = kysely.connection().execute(async (connection) => {
       await sql`BEGIN`.execute(connection);
       await connection.insertInto("shelf").values({ name: "forgotten" }).execute();
     });
+    await expect(leftOpen).rejects.toMatchObject({ code: "REFUSED" });
     // It would wait for the open transaction, until that is idle for too long.
     await db.with({ deadlineMs: 3_000 }).prepare("INSERT INTO shelf (name) VALUES ('next')").run();
     expect(await kysely.selectFrom("shelf").select("name").execute()).toEqual([{ name: "next" }]);

@@ -10,6 +10,7 @@ import type { StateMachineOptions } from "../../../src/machine/state-machine/sta
 import { StateMachine } from "../../../src/machine/state-machine/state-machine.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/machine.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
+import type { ConnectionState } from "../../../src/sql/connection.ts";
 import type { Failure } from "../../../src/sql/errors.ts";
 import type { KnownExtension } from "../../../src/sql/extension.ts";
 import type { StatementResult } from "../../../src/sql/result.ts";
@@ -20,7 +21,12 @@ import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts"
 import type { WriteOptions } from "../../../src/wire/generated/messages.ts";
 import { decodeCommand, type LoggedAction } from "../../../src/wire/log-codec.ts";
 import { decodeBatchResult, decodeRowChunk, toRows } from "../../../src/wire/result-codec.ts";
-import { encodeBatch, encodeScript, encodeStatement } from "../../../src/wire/statement-codec.ts";
+import {
+  encodeBatch,
+  encodeScript,
+  encodeStatement,
+  withConnection,
+} from "../../../src/wire/statement-codec.ts";
 import { writeSeed } from "../../support/random.ts";
 
 /** A file system in memory, if there is one, because these tests do not depend on disks. */
@@ -69,6 +75,8 @@ export interface Request {
 
 type PlainAction = Exclude<WriteAction["kind"], "batch" | "run" | "setting">;
 
+export const NEW_CONNECTION: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
+
 export const TIME_MS = Date.UTC(2024, 1, 29, 12, 34, 56, 789);
 
 /** A leader, which executes requests and keeps their log entries. */
@@ -80,6 +88,8 @@ export class TestLeader {
   /** Results of the entries, by index − 1. */
   readonly results: Uint8Array[] = [];
   timeMs = TIME_MS;
+  /** Sent with each batch and step; null: the caller has no connection. */
+  connection: ConnectionState | null = null;
   /** Steps of transactions that had to wait for a commit of the writes before. */
   blockedSteps = 0;
   #id = 0;
@@ -93,7 +103,7 @@ export class TestLeader {
   #job(action: WriteAction, request: Request = {}): ExecuteJob {
     return {
       id: ++this.#id,
-      action,
+      action: this.#onConnection(action),
       session: request.session ?? 0,
       sequence: request.sequence ?? 0,
       acknowledgedThrough: request.acknowledgedThrough ?? 0,
@@ -103,6 +113,12 @@ export class TestLeader {
       timeMs: request.timeMs ?? this.timeMs,
       seed: writeSeed(request.seed ?? this.#id),
     };
+  }
+
+  #onConnection(action: WriteAction): WriteAction {
+    const { connection } = this;
+    if (connection === null || !("batch" in action) || action.batch.length === 0) return action;
+    return { ...action, batch: withConnection(action.batch, "batch", connection) };
   }
 
   execute(batch: Uint8Array, request: Request = {}): ExecuteOutcome {

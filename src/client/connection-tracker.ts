@@ -1,0 +1,139 @@
+/**
+ * Keeps what SQLite keeps for a connection, and sends it with each request: last_insert_rowid(), changes() and
+ * `PRAGMA foreign_keys`. See docs/decisions/connections.md.
+ */
+
+import type { ConnectionKeys, ConnectionState } from "../sql/connection.ts";
+import { BalsaError, SqlError } from "../sql/errors.ts";
+import { lastValuesOf, type Rowid } from "../wire/result-codec.ts";
+import { withConnection } from "../wire/statement-codec.ts";
+import type { Rowids } from "./transaction/rowids.ts";
+
+/** A connection that has just been opened. */
+const OPENED: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
+
+/** The last values, and the calls that may change them. */
+interface History {
+  rowid: Rowid;
+  isRowidKnown: boolean;
+  changes: number | null;
+  /** Numbers of calls. */
+  started: number;
+  running: number;
+  writing: number;
+}
+
+export class ConnectionTracker {
+  keys: ConnectionKeys;
+  #history: History;
+
+  constructor({ rowid, changes, keys }: ConnectionState = OPENED) {
+    this.keys = keys;
+    const exact = rowid ?? 0n;
+    this.#history = {
+      rowid: Number.isSafeInteger(Number(exact)) ? Number(exact) : exact,
+      isRowidKnown: rowid !== null,
+      changes,
+      started: 0,
+      running: 0,
+      writing: 0,
+    };
+  }
+
+  /** A tracker with the same last_insert_rowid() and changes(), now and later, but with `keys` of its own. */
+  fork(): ConnectionTracker {
+    const fork = new ConnectionTracker({ ...OPENED, keys: this.keys });
+    fork.#history = this.#history;
+    return fork;
+  }
+
+  /** For a request that begins now. During a write, the values are not known. */
+  get state(): ConnectionState {
+    const { rowid, isRowidKnown, changes, writing } = this.#history;
+    if (writing > 0) return { rowid: null, changes: null, keys: this.keys };
+    return { rowid: isRowidKnown ? BigInt(rowid) : null, changes, keys: this.keys };
+  }
+
+  /**
+   * Runs a request or a transaction.
+   *
+   * With a synchronous driver, no other caller runs between two statements of one caller. Here one can, so values that were set
+   * while another call was running are not known afterwards: the next statement may be that of either caller.
+   */
+  async track<T>(isWrite: boolean, run: (call: TrackedCall) => Promise<T>): Promise<T> {
+    const history = this.#history;
+    const call = new TrackedCall(this.state, history.rowid);
+    const wasIdle = history.running === 0;
+    const number = ++history.started;
+    history.running += 1;
+    if (isWrite) history.writing += 1;
+    let isCertain = true;
+    try {
+      return await run(call);
+    } catch (error) {
+      isCertain = !(isWrite && error instanceof BalsaError && error.outcome !== "not-applied");
+      throw error;
+    } finally {
+      history.running -= 1;
+      if (isWrite) history.writing -= 1;
+      const isKnown = isCertain && wasIdle && history.started === number;
+      const { rowid, changes } = call;
+      if (rowid !== null) history.rowid = rowid;
+      if (rowid !== null || !isCertain) history.isRowidKnown = isKnown;
+      if (changes !== null || !isCertain) history.changes = isKnown ? changes : null;
+    }
+  }
+}
+
+/** One request, or all steps of a transaction. */
+export class TrackedCall {
+  /** `lastInsertRowid` of results until it has inserted a row. */
+  readonly rowidBefore: Rowid;
+  /** Null: it has not set changes(). */
+  changes: number | null = null;
+  readonly #state: ConnectionState;
+  #rowid: Rowid | Rowids | null = null;
+
+  constructor(state: ConnectionState, rowidBefore: Rowid) {
+    this.#state = state;
+    this.rowidBefore = rowidBefore;
+  }
+
+  /** Null: it has not set last_insert_rowid(). */
+  get rowid(): Rowid | null {
+    const rowid = this.#rowid;
+    return rowid !== null && typeof rowid === "object" ? rowid.last : rowid;
+  }
+
+  /** Adds the state from before the call to an encoded statement or batch. */
+  encode(bytes: Uint8Array, kind: "statement" | "batch"): Uint8Array {
+    return withConnection(bytes, kind, this.#state);
+  }
+
+  /** Notes the values that an encoded batch leaves, also if it fails. `rowids`: they may change until the commit. */
+  async send<R extends { readonly result: Uint8Array; readonly rowids?: Rowids | null }>(
+    batch: Uint8Array,
+    send: (batch: Uint8Array) => Promise<R>,
+  ): Promise<R> {
+    try {
+      const response = await send(this.encode(batch, "batch"));
+      const { rowid, changes } = lastValuesOf(response.result);
+      if (rowid !== null) this.#rowid = response.rowids ?? rowid;
+      this.changes = changes ?? this.changes;
+      return response;
+    } catch (error) {
+      const { lastInsertRowid: rowid, changes } = error instanceof SqlError ? error.facts : {};
+      if (rowid !== undefined) {
+        this.#rowid = Number.isSafeInteger(Number(rowid)) ? Number(rowid) : BigInt(rowid);
+      }
+      if (changes !== undefined) this.changes = Number(changes);
+      throw error;
+    }
+  }
+
+  /** The transaction runs again from its beginning. */
+  restart(): void {
+    this.#rowid = null;
+    this.changes = null;
+  }
+}
