@@ -102,10 +102,13 @@ test.each([
   expect(await askStatus(connectAs("admin"))).toBe(OK);
 
   ana.destroy();
-  const again = connectAs("ana");
   const large = framed(encode("ExecuteRequest", write(LIMIT_BYTES - 256 * KIB)));
   await eventually(async () => {
-    expect(await statusOf(begin(again, "Sql/Execute").end(large))).toBe(OK);
+    // A refused attempt's bytes count until its connection has ended, and would get the next attempt refused.
+    const again = connectAs("ana");
+    const status = await statusOf(begin(again, "Sql/Execute").end(large));
+    again.destroy();
+    expect(status).toBe(OK);
   });
 });
 

@@ -83,10 +83,16 @@ describe("injected faults", () => {
 
   it("the check of transactions finds commits whose results are not compared", async () => {
     cluster = await FaultCluster.start({ fault: "no-comparison" });
-    const bank = new Bank(cluster, 1);
-    await bank.start();
-    await bank.progress(100);
+    // Only the commit is not compared. Most conflicts show at an earlier step, so a round may have none that reaches it.
+    const runRounds = async () => {
+      for (let seed = 1; seed <= 20; seed += 1) {
+        const bank = new Bank(cluster, seed);
+        await bank.start();
+        await bank.progress(100);
+        await bank.finish();
+      }
+    };
     // The fault drops the comparison of both rows and rowids, and the check reports whichever differs first.
-    await expect(bank.finish()).rejects.toThrow(/has read|got the rowid/);
+    await expect(runRounds()).rejects.toThrow(/has read|got the rowid/);
   });
 });

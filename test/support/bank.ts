@@ -21,6 +21,8 @@ const CLIENTS = 9;
 const PACE_MS = 10;
 
 const SCHEMA = `
+  DROP TABLE IF EXISTS account;
+  DROP TABLE IF EXISTS transfer;
   CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL CHECK (balance >= 0));
   CREATE TABLE transfer (id TEXT, source, target, amount);
 `;

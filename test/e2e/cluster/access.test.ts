@@ -410,6 +410,7 @@ describe("the certificate of a removed node", () => {
 
   beforeAll(async () => {
     cluster = await TestCluster.start({ nodes: 4, tls: true, directConnections: true });
+    await cluster.ready();
     await cluster.connect().exec("CREATE TABLE t (v)");
   });
   afterAll(() => cluster.stop());
