@@ -149,7 +149,9 @@ function bindLiterals(text: string, tokens: readonly Token[]) {
       if (sign === "(") depth += 1;
       if (sign === ")") depth -= 1;
     }
-    if (end - start <= shortest || depth !== 1 || !isWholeValue(text, tokens, index)) continue;
+    if (end - start <= shortest) continue;
+    if (!(depth === 1 ? isWholeValue(text, tokens, index) : isCastValue(text, tokens, index)))
+      continue;
     const literal = text.slice(start, end);
     if (kind === "string") args.push(literal.slice(1, -1).replaceAll("''", "'"));
     else if (kind === "blob") args.push(Buffer.from(literal.slice(2, -1), "hex"));
@@ -167,4 +169,11 @@ function isWholeValue(text: string, tokens: readonly Token[], at: number): boole
     signs.some((sign) => isOperator(text, tokens[index], sign));
   const before = is(at - 1, "-", "+") ? at - 2 : at - 1;
   return is(before, "(", ",") && is(at + 1, ")", ",");
+}
+
+/** `CAST(literal AS …)`, which is how a dump writes text with unusual bytes. */
+function isCastValue(text: string, tokens: readonly Token[], at: number): boolean {
+  const is = (token: Token | undefined, word: string) =>
+    token?.kind === "word" && nameOf(text, token) === word;
+  return is(tokens[at - 2], "cast") && is(tokens[at + 1], "as");
 }

@@ -6,6 +6,7 @@ import { join, relative } from "node:path";
 import { BalsaError } from "../sql/errors.ts";
 import { splitStatements } from "../sql/tokenizer.ts";
 import { messageOf } from "../std/error-message.ts";
+import { decodeUtf8 } from "../std/utf8.ts";
 
 export interface Migration {
   /** Name of the file or folder, without `.sql`. */
@@ -58,7 +59,7 @@ export async function readMigrations(folder: string): Promise<Migration[]> {
   return Promise.all(
     migrations.map(async ({ name, entry }) => {
       const path = join(folder, entry);
-      const sql = await readFile(path, "utf8");
+      const sql = decodeUtf8(await readFile(path), path);
       const fileHash = createHash("sha256").update(sql).digest("hex");
       const isOfTool = entry.includes("/") || tags.includes(name);
       const isUnwritten = !isOfTool && splitStatements(sql).length === 0;

@@ -7,6 +7,7 @@ import { createInterface } from "node:readline";
 import type { Command } from "commander";
 import { BalsaError, type Database } from "../../client/index.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
+import { utf8Lines } from "../../std/utf8.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import {
   CliError,
@@ -49,7 +50,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
 }
 
 async function runInput(shell: Shell): Promise<ExitCode> {
-  await shell.lines(createInterface({ input: process.stdin }), "line ");
+  await shell.lines(utf8Lines(process.stdin, "the input"), "line ");
   await shell.close();
   return EXIT.ok;
 }

@@ -1,6 +1,6 @@
 /** `balsa sql`: runs one statement or one script and prints its result. */
 
-import { text as readText } from "node:stream/consumers";
+import { buffer } from "node:stream/consumers";
 import { type Command, Option } from "commander";
 import { connect, type Database, type ExecResult } from "../../client/index.ts";
 import { routeOf } from "../../client/sql-text.ts";
@@ -9,6 +9,7 @@ import type { RunResult } from "../../sql/result.ts";
 import { CONSISTENCIES, type Consistency } from "../../sql/statement.ts";
 import { splitStatements } from "../../sql/tokenizer.ts";
 import type { Value } from "../../sql/value.ts";
+import { decodeUtf8 } from "../../std/utf8.ts";
 import { jsonText } from "../cell.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
 import { DAY_MS, parseWhole } from "../options.ts";
@@ -48,7 +49,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
 
 /** @throws SqlError, BalsaError, CliError */
 async function runSql(argument: string, options: SqlOptions, output: Output): Promise<ExitCode> {
-  const sql = argument === "-" ? await readText(process.stdin) : argument;
+  const sql = argument === "-" ? decodeUtf8(await buffer(process.stdin), "the input") : argument;
   const kind = kindOf(sql);
   // A migration file may hold comments alone.
   if (kind === "nothing" && argument !== "-") {

@@ -5,6 +5,7 @@ import { type Database, SqlError, type StatementInput } from "../../client/index
 import { CONSISTENCIES, type Consistency } from "../../sql/statement.ts";
 import { quoteName } from "../../sql/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { decodeUtf8, utf8Lines } from "../../std/utf8.ts";
 import { formatNodes } from "../commands/status.ts";
 import { parseCsv } from "../csv.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -132,7 +133,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     help: "execute a file",
     run: async (shell, [name = ""]) => {
       const file = await open(needed(name, "a file"));
-      await shell.lines(file.readLines(), `${name}:`);
+      await shell.lines(utf8Lines(file.createReadStream(), name), `${name}:`);
     },
   },
   {
@@ -140,7 +141,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     usage: "?TABLE?",
     help: "print the CREATE statements",
     run: async ({ db, output }, [table = null]) => {
-      const text = `SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite_%'
+      const text = `SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'
         AND (?1 IS NULL OR tbl_name LIKE ?1) ORDER BY tbl_name, type DESC, name`;
       const rows = await db.prepare<{ sql: string }>(text).all(table);
       output.out(rows.map(({ sql }) => `${sql};\n`).join(""));
@@ -186,7 +187,7 @@ async function printNames(
   pattern = "%",
 ): Promise<void> {
   const text = `SELECT name FROM sqlite_schema WHERE type IN ('${types.join("', '")}')
-    AND name NOT LIKE 'sqlite_%' AND ${column} LIKE ? ORDER BY name`;
+    AND name NOT GLOB 'sqlite_*' AND ${column} LIKE ? ORDER BY name`;
   const rows = await db.prepare<{ name: string }>(text).all(pattern);
   output.out(rows.map(({ name }) => `${name}\n`).join(""));
 }
@@ -206,9 +207,11 @@ async function importCsv(shell: ShellState, given: readonly string[]): Promise<v
   const [file = "", table = ""] = given.filter((word, at) => {
     return word !== "--csv" && (skipAt < 0 || (at !== skipAt && at !== skipAt + 1));
   });
-  const text = await readFile(needed(file, "a file"), "utf8");
+  const text = decodeUtf8(await readFile(needed(file, "a file")), file);
   const target = quoteName(needed(table, "a table"));
   const { db, output } = shell;
+  // A syntax error must not leave half of the file imported.
+  for (const _ of readRecords(file, text));
   const records = readRecords(file, text);
   for (let line = 0; line < skipped; line += 1) records.next();
   const countColumns = db.prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");

@@ -1,7 +1,8 @@
 /** Prints a database as SQL, from one snapshot. */
 
+import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
-import { quoteName } from "../../sql/tokenizer.ts";
+import { nameOf, placedStatements, quoteName, tokenize } from "../../sql/tokenizer.ts";
 import type { Value } from "../../sql/value.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 
@@ -11,12 +12,8 @@ interface SchemaObject {
   readonly sql: string;
 }
 
-interface PageRow {
-  /** The rowid, or null. */
-  readonly key: Value;
-  /** Its values, as in an INSERT statement. */
-  readonly row: string;
-}
+/** The rowid or null, and for each column the bytes of a text, or any other value as a literal. */
+type PageRow = [key: Value, ...values: (Buffer | string)[]];
 
 /** Rows that are read at a time. */
 const PAGE_ROWS = 2_000;
@@ -33,11 +30,11 @@ export async function dumpDatabase(db: Database, output: Output, only?: string):
       const tables = objects.filter(({ type }) => type === "table");
       output.out("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
       for (const table of tables) {
-        output.out(`${table.sql};\n`);
+        output.out(terminated(table.sql));
         await dumpRows(tx, table.name, output);
       }
-      if (only === undefined) await dumpSequence(tx, output);
-      for (const { type, sql } of objects) if (type !== "table") output.out(`${sql};\n`);
+      await dumpSequences(tx, tables, output);
+      for (const { type, sql } of objects) if (type !== "table") output.out(terminated(sql));
       output.out("COMMIT;\n");
     },
     { readOnly: true },
@@ -46,19 +43,47 @@ export async function dumpDatabase(db: Database, output: Output, only?: string):
 
 async function readSchema(tx: Transaction, only = ""): Promise<SchemaObject[]> {
   // Tables first, then views, triggers and indexes in the order of their creation.
-  const text = `SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite_%'
-    AND (?1 = '' OR tbl_name = ?1)`;
+  const text = `SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'
+    AND (?1 = '' OR tbl_name = ?1 COLLATE NOCASE)`;
   const objects = await tx.prepare<{ type: string; name: string; sql: string }>(text).all(only);
   if (objects.length > 0 || only === "") return objects;
   throw new CliError(EXIT.failed, `there is no table ${only}`);
 }
 
-/** The highest ids that AUTOINCREMENT has assigned. */
-async function dumpSequence(tx: Transaction, output: Output): Promise<void> {
-  const text = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'";
-  if ((await tx.prepare(text).get()) === undefined) return;
-  output.out("DELETE FROM sqlite_sequence;\n");
-  await dumpRows(tx, "sqlite_sequence", output);
+/** SQLite stores a view or an index with the comment at its end, which would swallow the semicolon. */
+function terminated(sql: string): string {
+  const isComplete = (text: string) => placedStatements(text).next().value?.end != null;
+  return [`${sql};\n`, `${sql}\n;\n`].find(isComplete) ?? `${sql}*/;\n`;
+}
+
+/** The highest ids that AUTOINCREMENT has assigned. Without such a table, the new database has no sqlite_sequence. */
+async function dumpSequences(
+  tx: Transaction,
+  tables: readonly SchemaObject[],
+  output: Output,
+): Promise<void> {
+  const text = `SELECT quote(name) AS name, quote(seq) AS seq FROM sqlite_sequence WHERE name = ?`;
+  for (const { name, sql } of tables) {
+    if (
+      !tokenize(sql).some(
+        (token) => token.kind === "word" && nameOf(sql, token) === "autoincrement",
+      )
+    )
+      continue;
+    const row = await tx.prepare<{ name: string; seq: string }>(text).get(name);
+    if (row === undefined) continue;
+    output.out(`DELETE FROM sqlite_sequence WHERE name = ${row.name};\n`);
+    output.out(`INSERT INTO "sqlite_sequence" VALUES(${row.name},${row.seq});\n`);
+  }
+}
+
+/** quote() would end a text at NUL, and shells change carriage returns and invalid UTF-8. */
+function literalOf(value: Buffer | string): string {
+  if (typeof value === "string") return value;
+  const isPlain = isUtf8(value) && !value.includes(0) && !value.includes("\r");
+  return isPlain
+    ? `'${value.toString().replaceAll("'", "''")}'`
+    : `CAST(X'${value.toString("hex")}' AS TEXT)`;
 }
 
 async function dumpRows(tx: Transaction, table: string, output: Output): Promise<void> {
@@ -66,9 +91,11 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
     .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
     .all(table);
   const names = columns.map(({ name }) => name);
-  const values = names.map((name) => `quote(${quoteName(name)})`).join("||','||");
+  const values = names
+    .map(quoteName)
+    .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
   const key = await rowidOf(tx, table, names);
-  const select = `SELECT ${key ?? "NULL"} AS key, ${values} AS row FROM ${quoteName(table)}`;
+  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)}`;
   const order = key === null ? "" : `ORDER BY ${key}`;
   let last: Value = null;
   let size = PAGE_ROWS;
@@ -76,18 +103,20 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
     // OFFSET reads all rows before it again, so it is only for tables without a rowid.
     const [after, offset]: [string, Value] = last === null ? ["", count] : [`WHERE ${key} > ?2`, 0];
     const text = `${select} ${after} ${order} LIMIT ${size} OFFSET ?1`;
-    const page = tx.prepare<PageRow>(text);
+    const page = tx.prepare(text).raw();
     let rows: PageRow[];
     try {
-      rows = await page.all(offset, ...(last === null ? [] : [last]));
+      rows = (await page.all(offset, ...(last === null ? [] : [last]))) as PageRow[];
     } catch (error) {
       if (!(error instanceof BalsaError && error.code === "LIMIT_EXCEEDED") || size === 1)
         throw error;
       size = Math.ceil(size / 2);
       continue;
     }
-    output.out(rows.map(({ row }) => `INSERT INTO ${quoteName(table)} VALUES(${row});\n`).join(""));
-    last = rows.at(-1)?.key ?? null;
+    const insert = ([, ...row]: PageRow) =>
+      `INSERT INTO ${quoteName(table)} VALUES(${row.map(literalOf).join()});\n`;
+    output.out(rows.map(insert).join(""));
+    last = rows.at(-1)?.[0] ?? null;
     count += rows.length;
     if (rows.length < size) return;
   }

@@ -113,7 +113,8 @@ export class Shell implements ShellState {
 
   /** Executes what the line completes. @throws SqlError, BalsaError, CliError */
   async line(text: string): Promise<void> {
-    if (this.#pending === "" && text.startsWith(".")) return this.#run(() => this.#command(text));
+    if (this.#pending === "" && text.startsWith("."))
+      return this.#run(() => this.#command(text.trimEnd()));
     const whole = `${this.#pending}${text}\n`;
     // Only these can end a statement or comment. Looking at all lines again for each would be slow.
     if (this.#pending !== "" && !/;|\*\//.test(text)) {

@@ -4,6 +4,7 @@ import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { MAIN, RunningCommand } from "../../cli/command.ts";
@@ -17,7 +18,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.stop());
 
-async function shell(input: string) {
+async function shell(input: string | Buffer) {
   const argv = ["shell", "--endpoints", cluster.endpoints.join(",")];
   const command = new RunningCommand(argv, "pipe");
   command.child.stdin?.end(input);
@@ -106,6 +107,36 @@ test("what .dump prints and .import reads makes an equal table", async () => {
   const show = ".headers on\n.mode csv\nSELECT * FROM people;";
   const imported = await shell(`.import ${file} people\n${show}`);
   expect(imported.out).toBe(readFileSync(file, "utf8"));
+});
+
+test("a dump loads into SQLite with the same bytes, whatever the schema and the texts are", async () => {
+  const texts = ["610062", "636166E9", "610D0A62", "610D62", "27", "EFBBBF61"];
+  const made = await shell(`
+    CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone;
+    CREATE TABLE sqlitex (a, twice AS (a || a));
+    INSERT INTO sqlitex VALUES ${texts.map((hex) => `(CAST(x'${hex}' AS TEXT))`).join()};
+    CREATE VIEW commented AS SELECT a FROM sqlitex -- a comment
+    ;`);
+  expect(made.err).toBe("");
+  const { out } = await shell(".dump");
+  const select = "SELECT hex(a) FROM commented WHERE typeof(a) = 'text'";
+  expect(new Sqlite().exec(out).prepare(select).pluck().all()).toEqual(texts);
+  const one = await shell(".dump SQLITEX");
+  const again = await shell(`DROP TABLE sqlitex;\n${one.out}${select};`);
+  expect(again.out).toBe(`${texts.join("\n")}\n`);
+});
+
+test("input that is not UTF-8 is refused, and carriage returns in strings are kept", async () => {
+  const file = join(home, "latin1");
+  const latin1 = Buffer.from("SELECT 'a';\nSELECT 'café';\n", "latin1");
+  writeFileSync(file, latin1);
+  for (const input of [`.import ${file} words`, `.read ${file}`, latin1]) {
+    expect(await shell(input)).toMatchObject({
+      code: 1,
+      err: expect.stringMatching(/line 2 of .* is not UTF-8/),
+    });
+  }
+  expect((await shell(".tables words\r\nSELECT hex('a\r\nb\rc');\r\n")).out).toBe("610D0A620D63\n");
 });
 
 test(".dump contains every row of tables with large values and of those without a rowid", async () => {

@@ -1,0 +1,32 @@
+/** Decodes files and input as UTF-8. Node's own decoding silently replaces invalid bytes with U+FFFD. */
+
+import { isUtf8 } from "node:buffer";
+
+const NEWLINE = 0x0a;
+
+/** `name`: of the source, for the error. @throws Error that names the first invalid line */
+export function decodeUtf8(bytes: Buffer, name: string, firstLine = 1): string {
+  if (isUtf8(bytes)) return bytes.toString();
+  const lines = bytes.toString("latin1").split("\n");
+  const line = firstLine + lines.findIndex((text) => !isUtf8(Buffer.from(text, "latin1")));
+  const advice = "convert it first, for example with iconv -f latin1 -t utf8";
+  throw new Error(`line ${line} of ${name} is not UTF-8: ${advice}`);
+}
+
+/** Lines without their line feed. A carriage return stays, because it may be part of a string. @throws as `decodeUtf8` */
+export async function* utf8Lines(
+  source: AsyncIterable<Buffer>,
+  name: string,
+): AsyncGenerator<string> {
+  let pending: Buffer[] = [];
+  let line = 1;
+  for await (let piece of source) {
+    for (let end = piece.indexOf(NEWLINE); end >= 0; end = piece.indexOf(NEWLINE)) {
+      yield decodeUtf8(Buffer.concat([...pending, piece.subarray(0, end)]), name, line++);
+      pending = [];
+      piece = piece.subarray(end + 1);
+    }
+    if (piece.length > 0) pending.push(piece);
+  }
+  if (pending.length > 0) yield decodeUtf8(Buffer.concat(pending), name, line);
+}
