@@ -2,7 +2,7 @@
  * Follows a guide word for word in a new project outside the repository, with a cluster of three nodes.
  *
  * - A block whose first line is a comment with a file name, such as `// app.ts`, becomes that file.
- * - The commands of a `sh` block are executed, except `npx balsa cluster`, because the test's cluster runs already.
+ * - The commands of a `sh` block are executed. `npx balsa cluster` starts the test's cluster instead, with the same options.
  * - A block after "prints:" is what the command before it prints.
  *
  * In the end, all TypeScript and JavaScript files must pass the type checker with `strict`.
@@ -20,6 +20,7 @@ import { packBalsa } from "./npm-packages.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 const TIMEOUT_MS = 300_000;
+const START = "npx balsa cluster";
 
 interface GuideOptions {
   /** The leader is killed when this command has printed its first line. The command must print more after that. */
@@ -33,14 +34,12 @@ export function testGuide(path: string, { killDuring }: GuideOptions = {}): void
   const title = `a new project that follows ${path} prints what the guide says${killed}`;
   test(title, { timeout: TIMEOUT_MS }, async () => {
     const project = mkdtempSync(join(tmpdir(), "balsa-guide-"));
-    const cluster = await TestCluster.start();
+    const guide = new Guide(project, killDuring);
     try {
-      await cluster.ready();
-      const guide = new Guide(project, cluster, killDuring);
       for (const block of blocks) await guide.follow(block);
       guide.finish();
     } finally {
-      await cluster.stop();
+      await guide.stop();
       removeDirectory(project);
     }
   });
@@ -48,16 +47,15 @@ export function testGuide(path: string, { killDuring }: GuideOptions = {}): void
 
 class Guide {
   readonly #project: string;
-  readonly #cluster: TestCluster;
+  #started: TestCluster | null = null;
   readonly #killDuring: string | undefined;
   readonly #sources: string[] = [];
   /** Of the last command. */
   #printed = "";
   #hasKilled = false;
 
-  constructor(project: string, cluster: TestCluster, killDuring: string | undefined) {
+  constructor(project: string, killDuring: string | undefined) {
     this.#project = project;
-    this.#cluster = cluster;
     this.#killDuring = killDuring;
     writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
   }
@@ -69,8 +67,27 @@ class Guide {
     for (const command of text.trim().split("\n")) {
       const [, packages] = /^npm install (.*)/.exec(command) ?? [];
       if (packages !== undefined) this.#npmInstall(packages.split(" "));
-      else if (!command.startsWith("npx balsa cluster")) await this.#run(command);
+      else if (command.startsWith(START)) await this.#start(command.slice(START.length));
+      else await this.#run(command);
     }
+  }
+
+  get #cluster(): TestCluster {
+    if (this.#started === null) throw new Error(`the guide must first run ${START}`);
+    return this.#started;
+  }
+
+  async #start(options: string): Promise<void> {
+    const words = execFileSync("bash", ["-c", `printf '%s\\n' ${options}`], {
+      cwd: this.#project,
+      encoding: "utf8",
+    });
+    this.#started = await TestCluster.start({ args: words.split("\n").filter(Boolean) });
+    await this.#started.ready();
+  }
+
+  async stop(): Promise<void> {
+    await this.#started?.stop();
   }
 
   /** Compiles the files, and checks that the leader was killed if it should have been. */

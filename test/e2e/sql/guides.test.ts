@@ -7,3 +7,4 @@ testGuide("docs/guides/kysely.md", { killDuring: "npx tsx transfers.ts" });
 testGuide("docs/guides/libsql.md");
 testGuide("docs/guides/knex.md", { killDuring: "node deposits.mjs" });
 testGuide("docs/guides/prisma.md", { killDuring: "npx tsx visits.ts" });
+testGuide("docs/guides/recipes.md");
