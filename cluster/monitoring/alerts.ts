@@ -95,7 +95,7 @@ export const ALERTS: readonly Alert[] = [
   },
   {
     name: "BalsaWriterRestarts",
-    expr: 'sum by (job, instance) (increase(balsa_writer_restarts_total{reason!="leadership"}[10m])) > 3',
+    expr: 'sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~"leadership|long_write"}[10m])) > 3',
     for: "0m",
     severity: "warning",
     summary: "The writer process of {{ $labels.instance }} restarts repeatedly",

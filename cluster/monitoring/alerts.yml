@@ -75,7 +75,7 @@ groups:
           description: "Renew it with `balsa cert` and copy the files to the node. It needs no restart."
 
       - alert: BalsaWriterRestarts
-        expr: "sum by (job, instance) (increase(balsa_writer_restarts_total{reason!=\"leadership\"}[10m])) > 3"
+        expr: "sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~\"leadership|long_write\"}[10m])) > 3"
         for: 0m
         labels: { severity: warning }
         annotations:

@@ -15,8 +15,15 @@ export interface SlowRequest {
   readonly durationMs: number;
 }
 
-/** Why writer processes are replaced, as shown in the metrics. `leadership`: it was lost, and nothing is wrong. */
-const WRITER_RESTARTS = ["leadership", "rollback", "deadline", "memory", "crash"] as const;
+/** Why writer processes are replaced, as shown in the metrics. After `leadership` and `long_write` nothing is wrong. */
+const WRITER_RESTARTS = [
+  "leadership",
+  "long_write",
+  "rollback",
+  "deadline",
+  "memory",
+  "crash",
+] as const;
 export type WriterRestart = (typeof WRITER_RESTARTS)[number];
 
 /** Shorter requests are never reported as slow. */

@@ -150,7 +150,6 @@ export class Node implements NodeService {
       metrics: this.metrics,
       gate: this.#gate,
       readers: machine.readers,
-      driver: this.#driver,
       refuseRead: () => this.#refuseRead(),
     });
     this.#formation = this.#createFormation();

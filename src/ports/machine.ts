@@ -126,8 +126,8 @@ export interface Writer {
 }
 
 export interface QuerySink {
-  /** Encoded balsa.v1.RowChunk. */
-  chunk(bytes: Uint8Array, done: boolean): void;
+  /** Encoded balsa.v1.RowChunk. `index`: the last log entry in the snapshot that the rows come from. */
+  chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void;
   failed(failure: Failure): void;
 }
 
@@ -146,7 +146,7 @@ export interface RunningQuery {
 export type StepAnswer = { readonly result: Uint8Array } | { readonly failure: Failure };
 
 export interface ReaderLimits {
-  /** Execution time without waiting for the client. */
+  /** Execution time of each chunk, without waiting for the client. */
   readonly deadlineMs: number;
   /** Chunks before a fetch; Infinity: no limit. */
   readonly window: number;

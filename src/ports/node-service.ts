@@ -42,7 +42,12 @@ export interface BeginCall extends BeginRequest, Sender {}
 export interface QueryCall extends QueryRequest {
   /** As in `Sender`; absent for the reads of the node itself. */
   readonly user?: string;
+  /** Called if the read would have to wait for a long write. */
+  readonly forward?: ForwardRead;
 }
+
+/** Sends a read to the leader. @returns null if no other node is known to lead */
+export type ForwardRead = (call: QueryCall, sink: QueryCallSink) => RunningQuery | null;
 
 export interface ExecuteSink {
   /** `result`: encoded balsa.v1.BatchResult; for openSession an encoded OpenSessionResponse. */
@@ -71,7 +76,7 @@ export interface RunningTransaction {
 
 export interface Served {
   readonly node: NodeId;
-  /** The node's applied index when the read began. */
+  /** The last log entry in the snapshot that was read. */
   readonly index: number;
   readonly lagMs: number;
 }

@@ -68,6 +68,7 @@ describe("the read gate", () => {
         get readable() {
           return applied;
         },
+        isApplyingLongWrite: false,
         demand: (index) => demanded.push(index),
         demandCommitted: () => {},
         readStale: () => {

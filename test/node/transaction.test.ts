@@ -208,6 +208,24 @@ describe("an interactive transaction", () => {
     expect([next.done, committing]).toEqual([false, [expect.anything(), expect.anything()]]);
   });
 
+  it("a long write starts again after the commit of earlier writes, and a transaction behind it keeps its place", () => {
+    const long = request();
+    driver.submit(request().request);
+    driver.submit(long.request);
+    const [, state] = begin({ batch: Uint8Array.of(1) });
+    answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
+    driver.applicable(2);
+    const first = machine.writer;
+    for (let step = 0; step < 12; step += 1) clock.advance(50);
+    expect(first.ended).toBe("killed");
+    machine.writer.ready(1);
+    machine.writer.events.applied({ index: 2, term: 2 }, null);
+    expect(driver.readable).toBe(2);
+    expect(verbs()).toEqual(["batch", "begin"]);
+    for (let step = 0; step < 20; step += 1) clock.advance(50);
+    expect([machine.writer.ended, long.answer, state.ended]).toEqual([null, null, null]);
+  });
+
   it("a step that may take long waits until SQLite has committed the writes before its transaction", () => {
     driver.submit(request().request);
     const [, state] = begin({ batch: Uint8Array.of(1) });

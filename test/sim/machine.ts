@@ -43,11 +43,14 @@ export interface Content {
   readonly blobs: BlobsContent | null;
 }
 
+/** The model has no index of its own: the machine knows what SQLite has committed. */
+export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedIndex?: number };
+
 /** The database of a node, which survives its processes. */
 export interface Store {
   /** Opens it with this machine version. */
   openWriter(machineVersion: string): WriterEngine;
-  openReader(): ReaderEngine;
+  openReader(): SimReader;
   /** A power cut: returns to the last commit or the last checkpoint. */
   crashed(): void;
   /** A checkpoint is complete: a crash returns at most to here. */
@@ -105,7 +108,7 @@ export class SimMachine implements Machine, ContentReader {
   readonly #environment: SimEnvironment;
   readonly #machineVersion: string;
   #writer: SimWriter | null = null;
-  #reader: ReaderEngine | null = null;
+  #reader: SimReader | null = null;
   #digest: RunningDigest | null = null;
 
   constructor(store: Store, environment: SimEnvironment, random: Prng, machineVersion: string) {
@@ -213,12 +216,14 @@ export class SimMachine implements Machine, ContentReader {
 
   #query(statement: Uint8Array, _limits: ReaderLimits, sink: QuerySink): RunningQuery {
     let cancelled = false;
-    this.#environment.after(this.#random.next() * 2, () => {
+    // A busy reader takes its snapshot long after the node has admitted the read.
+    const delayMs = this.#random.next() * (this.#random.chance(0.1) ? 100 : 2);
+    this.#environment.after(delayMs, () => {
       if (cancelled) return;
       try {
         this.#reader ??= this.#store.openReader();
         for (let chunk = this.#reader.start(statement); ; chunk = this.#reader.next()) {
-          sink.chunk(chunk.bytes, chunk.done);
+          sink.chunk(chunk.bytes, chunk.done, this.#reader.appliedIndex ?? this.appliedIndex);
           if (chunk.done) return;
         }
       } catch (error) {
@@ -233,6 +238,9 @@ export class SimMachine implements Machine, ContentReader {
     };
   }
 }
+
+/** Long enough for the leader to restart the write, and shorter than the clients' deadline. */
+const LONG_WRITE_MS = 700;
 
 class SimWriter implements Writer {
   onSettled: () => void = () => {};
@@ -302,6 +310,9 @@ class SimWriter implements Writer {
   }
 
   execute(job: ExecuteJob): void {
+    if (this.#random.chance(0.001)) {
+      this.#freeAtMs = Math.max(this.#freeAtMs, this.#environment.monotonicMs()) + LONG_WRITE_MS;
+    }
     this.#do((engine) => {
       const outcome = engine.execute(job);
       this.#events.executed(job.id, outcome);

@@ -2,7 +2,7 @@
 
 import { crc32 } from "node:zlib";
 import { conflict, ReplayResults } from "../../src/machine/execution/replay-results.ts";
-import type { Chunk, ReaderEngine, WriterEngine } from "../../src/machine/ipc/process-engines.ts";
+import type { Chunk, WriterEngine } from "../../src/machine/ipc/process-engines.ts";
 import { FileChanged } from "../../src/machine/machine-fault.ts";
 import { NO_WAL, type WalSize } from "../../src/machine/state-machine/wal-state.ts";
 import type {
@@ -34,7 +34,7 @@ import {
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
-import type { Content, SimSnapshot, Store } from "./machine.ts";
+import type { Content, SimReader, SimSnapshot, Store } from "./machine.ts";
 import type { Prng } from "./prng.ts";
 
 interface Session {
@@ -125,7 +125,7 @@ export class ModelStore implements Store {
     return isBegun;
   }
 
-  openReader(): ReaderEngine {
+  openReader(): SimReader {
     return new ModelReader((key) => this.visible.get(key));
   }
 
@@ -470,7 +470,7 @@ export class ModelWriter implements WriterEngine {
 }
 
 /** Reads committed data. */
-export class ModelReader implements ReaderEngine {
+export class ModelReader implements SimReader {
   readonly #value: (key: number) => number | undefined;
   readonly #rows = new RowChunkWriter();
 

@@ -1,4 +1,4 @@
-/** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable reads from any node. */
+/** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable and session reads from any node. */
 
 import type { Statement } from "../../src/sql/statement.ts";
 import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
@@ -6,6 +6,7 @@ import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
+import { demand } from "./checkers/violation.ts";
 import type { ClientHistory } from "./client-history.ts";
 import { RETRY, type SessionParts, SimSession } from "./sim-session.ts";
 import type { Trace } from "./trace.ts";
@@ -32,6 +33,9 @@ export class SimClient extends SimSession {
   readonly #parts: WorkloadParts;
   readonly #keys: number;
   readonly #id: number;
+  /** The highest index that a read has reported, and the highest value that was read of each counter. */
+  #readIndex = 0;
+  readonly #readValues = new Map<number, number>();
 
   constructor(parts: WorkloadParts, id: number, keys: number) {
     super(parts);
@@ -174,23 +178,30 @@ export class SimClient extends SimSession {
   #read(): void {
     const { history, random, trace } = this.#parts;
     const key = random.below(this.#keys);
-    const ticket = history.beginRead(key);
+    const isSession = random.chance(0.4);
+    const ticket = isSession ? null : history.beginRead(key);
+    const before = this.#readValues.get(key) ?? 0;
     const next = (): void => this.later(5, () => this.next());
     this.ask((node, once) => {
       const call = {
         statement: encodeStatement({ sql: "SELECT value FROM counter WHERE id = ?", args: [key] }),
-        consistency: "linearizable" as const,
-        atLeast: 0,
+        consistency: isSession ? ("session" as const) : ("linearizable" as const),
+        atLeast: isSession ? this.#readIndex : 0,
         maxStalenessMs: 0,
         timeoutMs: 1_000,
         window: 0,
       };
       node.query(call, {
-        chunk: (bytes) =>
+        chunk: (bytes, _done, { index }) =>
           once(() => {
             const value = Number(decodeRowChunk(bytes, "number").rows[0]?.[0] ?? 0);
             trace.event("read", this.#id, key, value);
-            history.endRead(ticket, value);
+            if (ticket !== null) history.endRead(ticket, value);
+            demand(value >= before, "session reads never go back", () => {
+              return `client ${this.#id} read ${value} in counter ${key}, and ${before} before`;
+            });
+            this.#readIndex = Math.max(this.#readIndex, index);
+            this.#readValues.set(key, value);
             next();
           }),
         failed: ({ code, message }) =>

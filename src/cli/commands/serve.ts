@@ -39,7 +39,12 @@ const TIMES = {
   writeDeadlineMs: ["execution time limit of a write", 30_000, 1, DAY_MS],
   transactionIdleMs: ["time limit between two requests of a transaction", 30_000, 1, DAY_MS],
   transactionTotalMs: ["time limit of a transaction", 120_000, 1, DAY_MS],
-  snapshotMsMax: ["time limit of a read that streams its rows", 60_000, 100, DAY_MS],
+  snapshotMsMax: [
+    "time for which a streamed read may hold up the WAL or other reads",
+    60_000,
+    100,
+    DAY_MS,
+  ],
   scrubIntervalMs: ["interval of checks of the stored log; 0: never", 3_600_000, 0, DAY_MS],
   archiveIntervalMs: ["longest time until a write is archived", 10_000, 100, DAY_MS],
 } satisfies Tuning;

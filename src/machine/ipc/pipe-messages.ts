@@ -86,6 +86,8 @@ export const FROM_READER = {
   sync: 6,
   fault: 7,
   closed: 8,
+  /** The chunks that follow come from a snapshot with this last log entry. */
+  snapshot: 9,
 } as const;
 
 /** Snapshot process to node: one of these, then it ends. */

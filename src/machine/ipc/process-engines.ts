@@ -41,6 +41,8 @@ export interface Chunk {
 
 /** Executes one query at a time. An error that it throws is the query's failure. */
 export interface ReaderEngine {
+  /** The last log entry in the snapshot of the query that started last. */
+  readonly appliedIndex: number;
   start(statement: Uint8Array): Chunk;
   /** @param step a batch to execute in the snapshot that an empty statement has opened */
   next(step?: Uint8Array): Chunk;

@@ -43,6 +43,8 @@ export interface ReadChunk {
 }
 
 const CHUNK_BYTES = 64 * 1024;
+/** A chunk also ends with the first row after this time, so that the rows of a slow query arrive steadily. */
+const CHUNK_MS = 250;
 const BUSY_TIMEOUT_MS = 1000;
 
 /** Throws BalsaError and SqlError for failed queries. */
@@ -56,6 +58,8 @@ export class ReadExecutor {
   readonly #writer = new RowChunkWriter();
   readonly #begin: Database.Statement;
   readonly #end: Database.Statement;
+  readonly #selectApplied: Database.Statement<[], number>;
+  appliedIndex = 0;
   #rows: Iterator<SqliteValue[]> | null = null;
   #snapshot: ReadSnapshot | null = null;
   /** The transaction of `hold` is open. A field, because asking SQLite takes a tenth of a read. */
@@ -77,6 +81,10 @@ export class ReadExecutor {
     this.#schema = new SchemaWatch(this.#database);
     this.#begin = this.#database.prepare("BEGIN");
     this.#end = this.#database.prepare("COMMIT");
+    this.#selectApplied = this.#database
+      .prepare<[], number>("SELECT applied_index FROM main.balsa_meta")
+      .pluck(true)
+      .safeIntegers(false);
   }
 
   /** Begins a query with a new snapshot. The query before must be done or stopped. */
@@ -100,16 +108,18 @@ export class ReadExecutor {
   #renewStatements(): void {
     if (this.#isCurrent) return;
     if (this.#schema.hasChanged()) this.#cache.clear();
+    this.appliedIndex = this.#selectApplied.get() ?? 0;
     this.#isCurrent = this.#isHeld;
   }
 
   #first(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
+    const dueAtMs = performance.now() + CHUNK_MS;
     const rows = prepared.statement.iterate(...args);
     this.#rows = rows;
     const first = rows.next();
     // Without a held snapshot, the schema may have changed before the first row was read.
     this.#writer.start(this.#isHeld ? prepared.header : encodeHeader(prepared.statement.columns()));
-    return this.#fill(rows, first);
+    return this.#fill(rows, first, dueAtMs);
   }
 
   /** Fast path for queries with at most one row: one call instead of an iterator's four. */
@@ -131,7 +141,8 @@ export class ReadExecutor {
     invariant(rows !== null, "a query is open");
     try {
       this.#writer.start();
-      return this.#fill(rows, rows.next());
+      const dueAtMs = performance.now() + CHUNK_MS;
+      return this.#fill(rows, rows.next(), dueAtMs);
     } catch (error) {
       throw this.#failed(error);
     }
@@ -143,9 +154,10 @@ export class ReadExecutor {
     this.#rows = null;
     if (this.#snapshot?.isOwn === true) this.#end.run();
     this.#snapshot = null;
-    // Some errors end the transaction.
-    this.#isHeld &&= this.#database.inTransaction;
-    this.#isCurrent &&= this.#isHeld;
+    if (!this.#isHeld || this.#database.inTransaction) return;
+    // Some errors end the transaction. The next query takes a new snapshot.
+    this.#isCurrent = false;
+    this.#begin.run();
   }
 
   /** Holds one snapshot for all queries until `release`: taking and releasing one takes as long as three reads by key. */
@@ -189,11 +201,15 @@ export class ReadExecutor {
     return prepared;
   }
 
-  #fill(rows: Iterator<SqliteValue[]>, first: IteratorResult<SqliteValue[]>): ReadChunk {
+  #fill(
+    rows: Iterator<SqliteValue[]>,
+    first: IteratorResult<SqliteValue[]>,
+    dueAtMs: number,
+  ): ReadChunk {
     let { done, value } = first;
     while (done !== true) {
       this.#writer.row(value);
-      if (this.#writer.length >= this.#chunkBytes) {
+      if (this.#writer.length >= this.#chunkBytes || performance.now() >= dueAtMs) {
         this.#checkRow();
         return { bytes: this.#writer.finish(), done: false };
       }

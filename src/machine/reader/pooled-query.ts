@@ -69,12 +69,12 @@ export class PooledQuery implements RunningQuery {
     this.#owner.cancelled(this);
   }
 
-  deliver(bytes: Uint8Array, done: boolean): void {
+  deliver(bytes: Uint8Array, done: boolean, index: number): void {
     if (this.ended) return;
     this.started = true;
     this.credit -= 1;
     if (done) this.ended = true;
-    this.#sink.chunk(bytes, done);
+    this.#sink.chunk(bytes, done, index);
   }
 
   fail(failure: Failure): void {

@@ -9,6 +9,7 @@ import type { ChildProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { POKED } from "../ipc/frames.ts";
 import {
+  decodeEntryId,
   decodeFailure,
   decodeText,
   encodeCount,
@@ -60,7 +61,9 @@ export class ReaderClient {
   /** The first query has delivered a chunk and is not done. */
   isStreaming = false;
   #streamSinceMs = 0;
-  /** Execution time of the first query until `#runningSinceMs`. */
+  /** The last log entry in the snapshot from which the process sends chunks. */
+  #appliedIndex = 0;
+  /** Execution time of the first query until `#runningSinceMs`; of a stream, since its last chunk. */
   #ranMs = 0;
   #runningSinceMs = 0;
   #receivedAtMs = 0;
@@ -252,10 +255,13 @@ export class ReaderClient {
         this.isReady = true;
         this.#idleSinceMs = nowMs;
         return this.#events.ready();
+      case FROM_READER.snapshot:
+        this.#appliedIndex = decodeEntryId(payload).index;
+        return;
       case FROM_READER.chunk:
         return this.#receiveChunk(id, payload, nowMs);
       case FROM_READER.last:
-        this.#end(id, nowMs)?.deliver(payload, true);
+        this.#end(id, nowMs)?.deliver(payload, true, this.#appliedIndex);
         return this.#events.progressed();
       case FROM_READER.failed:
         this.#end(id, nowMs)?.fail(decodeFailure(payload));
@@ -280,14 +286,17 @@ export class ReaderClient {
     // Such a chunk is never held back.
     this.#isFlushed = true;
     first.ahead -= 1;
-    this.#ranMs += nowMs - this.#runningSinceMs;
+    // The statements of a read-only transaction share its deadline. A stream has the whole deadline for each chunk.
+    const isStream = first.query !== null && first.query.statement.length > 0;
+    this.#ranMs = isStream ? 0 : this.#ranMs + nowMs - this.#runningSinceMs;
+    if (isStream) this.isOverdue = false;
     this.#runningSinceMs = nowMs;
     const isFirstChunk = !this.isStreaming;
     if (isFirstChunk) {
       this.isStreaming = true;
       this.#streamSinceMs = nowMs;
     }
-    first.query?.deliver(payload, false);
+    first.query?.deliver(payload, false, this.#appliedIndex);
     // The sink may have cancelled it.
     if (first.query !== null && !first.query.ended) this.#refill(first, first.query);
     if (isFirstChunk) this.#events.redistribute(this);

@@ -12,6 +12,7 @@ import { ChildChannel } from "../ipc/child-channel.ts";
 import {
   decodeCount,
   decodeQuery,
+  encodeEntryId,
   encodeJson,
   FROM_READER,
   TO_READER,
@@ -60,6 +61,8 @@ class ReaderLoop {
   #mayContinue = true;
   /** Queries that will still use the open snapshot. */
   #snapshotUses = 0;
+  /** Last sent to the node. */
+  #appliedIndex = 0;
 
   constructor(channel: ChildChannel, engine: ReaderEngine) {
     this.#channel = channel;
@@ -171,6 +174,14 @@ class ReaderLoop {
     try {
       const chunk =
         verb === "start" ? engine.start(query.statement) : engine.next(query.steps.shift());
+      if (engine.appliedIndex !== this.#appliedIndex) {
+        this.#appliedIndex = engine.appliedIndex;
+        this.#channel.send(
+          FROM_READER.snapshot,
+          0,
+          encodeEntryId({ index: engine.appliedIndex, term: 0 }),
+        );
+      }
       const type = chunk.done ? FROM_READER.last : FROM_READER.chunk;
       query.credit = Math.max(0, query.credit - 1);
       this.#channel.send(type, query.id, chunk.bytes);

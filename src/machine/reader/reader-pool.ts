@@ -5,7 +5,7 @@
  * - A long query has a reader to itself: queries behind it move to another one.
  * - A query that ignores its deadline or its cancellation is stopped by killing its reader.
  * - If queries wait and no reader is free, another process is started, up to `readersMax`.
- *   After that, a stream whose client is slow loses its reader.
+ *   After that, a stream that is old, or whose client is slow, loses its reader.
  * - Users take turns, and a user that occupies more readers than another loses one when the other has to wait.
  */
 
@@ -32,7 +32,7 @@ export interface ReaderPoolOptions {
   readonly readersMax: number;
   /** Queries of one user that may wait for a reader; further ones fail with OVERLOADED. */
   readonly waitingMax: number;
-  /** A stream loses its snapshot after this time. */
+  /** A stream of this age loses its reader if other queries have none. */
   readonly snapshotMsMax: number;
   /** Memory that a reader may use while it executes a query. */
   readonly memoryBytes: number;
@@ -286,11 +286,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       reader.isOverdue = true;
       return;
     }
-    const { snapshotMsMax } = this.#options;
-    if (reader.snapshotMs(nowMs) > snapshotMsMax) {
-      const why = `the stream held it for more than ${snapshotMsMax} ms (option snapshotMsMax)`;
-      this.#endStream(reader, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
-    } else if (ranMs > LONG_MS && !reader.isOccupied && reader.isCertain) {
+    if (ranMs > LONG_MS && !reader.isOccupied && reader.isCertain) {
       reader.isStalled = true;
       this.redistribute(reader);
     }
@@ -394,6 +390,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     const { readersMax } = this.#options;
     if (readers.length >= readersMax) {
       this.#endPausedStream(nowMs);
+      this.#endOldStream(nowMs);
       return this.#reclaimFor(user, nowMs);
     }
     // More readers than processors do not make short queries faster.
@@ -413,6 +410,15 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       `the stream was not read for more than ${PAUSED_MS_MAX} ms while other reads waited for a reader ` +
       "(option readersMax); read faster, in pages by key, or all at once";
     this.#endStream(longest, failure("SNAPSHOT_TOO_OLD", message));
+  }
+
+  #endOldStream(nowMs: number): void {
+    const { snapshotMsMax } = this.#options;
+    const old = [...this.#readers].find((reader) => reader.snapshotMs(nowMs) > snapshotMsMax);
+    if (old === undefined || nowMs - this.#pressedSinceMs < GROW_MS) return;
+    this.#pressedSinceMs = nowMs;
+    const why = `the stream held it for more than ${snapshotMsMax} ms (option snapshotMsMax), and other reads waited for a reader`;
+    this.#endStream(old, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
   }
 
   /** Ends a query of the user that occupies the most readers, if it has at least two more than the waiting `user`. */

@@ -19,6 +19,8 @@ export interface ReadGateParts {
   /** The writer driver. */
   readonly driver: {
     readonly readable: LogIndex;
+    /** This follower's writer is applying a long write. */
+    readonly isApplyingLongWrite: boolean;
     /** Applies this index soon. */
     demand(index: LogIndex): void;
     /** Applies soon all that is committed: a round begins, and its reads will need it. */
@@ -33,6 +35,8 @@ export interface Waiter {
   /** `lagMs`: the data is at most this old; -1: unknown. */
   admit(lagMs: number): void;
   refuse(failure: Failure): void;
+  /** Sends the read to the leader if that is possible, and then sets `cancelled`. */
+  forward?(): void;
   readonly deadlineAtMs: number;
   cancelled: boolean;
 }
@@ -242,6 +246,10 @@ export class ReadGate {
       if (nowMs - round.startedAtMs > ROUND_MS_MAX) this.#retry(round.context);
     }
     for (const group of this.#applying) {
+      // The leader has executed the write already.
+      if (driver.isApplyingLongWrite) {
+        for (const waiter of group.waiters) if (!waiter.cancelled) waiter.forward?.();
+      }
       group.waiters = expire(group.waiters, nowMs, `log index ${group.index} to be applied`);
     }
     this.#applying = this.#applying.filter((group) => group.waiters.length > 0);

@@ -9,7 +9,6 @@ import type {
   BeginSink,
   ExecuteSink,
   RunningTransaction,
-  Served,
   StepCall,
 } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
@@ -24,7 +23,6 @@ export interface ReadTransactionParts {
   readonly user: string;
   readonly environment: Environment;
   readonly readers: Readers;
-  readonly driver: { readonly applied: LogIndex };
   readonly admission: Admission;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
@@ -51,7 +49,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   readonly #parts: ReadTransactionParts;
   #state: "waiting" | "open" | "ended" = "waiting";
   #snapshot: RunningQuery | null = null;
-  #served: Served | null = null;
+  #lagMs = -1;
   #end: Failure | null = null;
   /** Steps without an answer, in order. */
   #steps: Step[] = [];
@@ -73,8 +71,8 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   /** The node is fresh enough. */
   admit(lagMs: number): void {
     if (this.#state === "ended") return;
-    const { id, driver, readers, readDeadlineMs } = this.#parts;
-    this.#served = { node: id, index: driver.applied, lagMs };
+    const { readers, readDeadlineMs } = this.#parts;
+    this.#lagMs = lagMs;
     // An empty statement holds a snapshot.
     this.#snapshot = readers.query(
       EMPTY,
@@ -110,9 +108,9 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   }
 
   /** The first chunk reports that the snapshot is held; each later one answers a step. */
-  chunk(bytes: Uint8Array): void {
+  chunk(bytes: Uint8Array, _done: boolean, index: LogIndex): void {
     if (this.#state === "ended") return;
-    if (this.#state === "waiting") return this.#opened();
+    if (this.#state === "waiting") return this.#opened(index);
     const step = this.#steps.shift();
     if (step === undefined) return;
     const { admission, metrics, readers } = this.#parts;
@@ -120,7 +118,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     if (this.#steps.length === 0) this.#startIdleTimer();
     const answer = readers.readStep?.(bytes) ?? { result: bytes };
     metrics.stepped(step.startedAtMs, "failure" in answer ? answer.failure : null, step.batch);
-    if ("result" in answer) step.sink.done(answer.result, this.#served?.index ?? 0);
+    if ("result" in answer) step.sink.done(answer.result, index);
     else step.sink.failed(answer.failure);
   }
 
@@ -129,12 +127,12 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     this.#abort(why);
   }
 
-  #opened(): void {
+  #opened(index: LogIndex): void {
     this.#state = "open";
     const { environment, totalMs } = this.#parts;
     this.#total = environment.after(totalMs, () => this.#abort(timeout("totalMs", totalMs)));
     this.#startIdleTimer();
-    if (this.#served !== null) this.#sink.opened(this.#served, new Uint8Array(0));
+    this.#sink.opened({ node: this.#parts.id, index, lagMs: this.#lagMs }, EMPTY);
   }
 
   #startIdleTimer(): void {

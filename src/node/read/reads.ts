@@ -18,7 +18,6 @@ export interface ReadsParts {
   readonly metrics: NodeMetrics;
   readonly gate: Pick<ReadGate, "admit">;
   readonly readers: Readers;
-  readonly driver: { readonly applied: LogIndex };
   /** @returns why this node serves no reads now; null: it does */
   refuseRead(): Failure | null;
 }
@@ -59,7 +58,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   #window: number;
   #isHeld = false;
   #running: RunningQuery | null = null;
-  #served: Served | null = null;
+  #lagMs = -1;
   #ended = false;
 
   constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
@@ -94,25 +93,40 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   /** The node is fresh enough. */
   admit(lagMs: number): void {
     if (this.#ended) return;
-    const { id, driver, readers } = this.#parts;
-    this.#served = { node: id, index: driver.applied, lagMs };
+    this.#lagMs = lagMs;
     const limits: ReaderLimits = {
       deadlineMs: this.#deadlineMs,
       window: this.#window,
       isHeld: this.#isHeld,
       user: this.#call.user,
     };
-    this.#running = readers.query(this.#call.statement, limits, this);
+    this.#running = this.#parts.readers.query(this.#call.statement, limits, this);
+  }
+
+  forward(): void {
+    const leftMs = Math.ceil(this.deadlineAtMs - this.#parts.environment.monotonicMs());
+    const window = Number.isFinite(this.#window) ? this.#window : 0;
+    const call = { ...this.#call, window, timeoutMs: Math.max(1, leftMs) };
+    const sink: QueryCallSink = {
+      chunk: (bytes, done, served) => this.#deliver(bytes, done, served),
+      failed: (why) => this.failed(why),
+    };
+    this.#running = call.forward?.(call, sink) ?? null;
+    this.cancelled = this.#running !== null;
   }
 
   refuse(failure: Failure): void {
     this.failed(failure);
   }
 
-  chunk(bytes: Uint8Array, done: boolean): void {
-    if (this.#ended || this.#served === null) return;
+  chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void {
+    this.#deliver(bytes, done, { node: this.#parts.id, index, lagMs: this.#lagMs });
+  }
+
+  #deliver(bytes: Uint8Array, done: boolean, served: Served): void {
+    if (this.#ended) return;
     if (done) this.#end(null);
-    this.#sink.chunk(bytes, done, this.#served);
+    this.#sink.chunk(bytes, done, served);
   }
 
   failed(failure: Failure): void {

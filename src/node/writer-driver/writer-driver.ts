@@ -86,6 +86,8 @@ const DEADLINE_CHECK_MS = 50;
 const RUN_MS_MIN = 250;
 /** A setting waits this long for an open transaction, and twice as long for statements: well within the default deadline. */
 const SETTING_WAIT_MS = 2_000;
+/** Reads do not wait for a write that runs longer than this (docs/decisions/execute-then-replicate.md). */
+const LONG_WRITE_MS = 500;
 
 type Mode = "closed" | "suspended" | "starting" | "following" | "leading";
 
@@ -108,6 +110,7 @@ export class WriterDriver {
   /** Highest index that a read waits for. */
   #demanded: LogIndex = 0;
   #applying = false;
+  #applyingSinceMs = 0;
   readonly #throttle: ApplyThrottle;
 
   /** The first entry of this node's term; null while it does not lead. */
@@ -119,6 +122,8 @@ export class WriterDriver {
   readonly #group = new GroupCommit();
   /** Last index for which a COMMIT was sent or done. */
   #committing: LogIndex = 0;
+  /** The last entry with a request that this leader proposed. Other entries, such as configurations, have no effects. */
+  #lastWritten: LogIndex = 0;
   /** Log time of the last request: it never decreases. */
   #timeMs = 0;
   /** Since when the first request of `#executing` runs. */
@@ -150,11 +155,15 @@ export class WriterDriver {
 
   /** Reads see the effects of all entries up to here. */
   get readable(): LogIndex {
-    const { isHeld, mayCommitBefore } = this.#exclusive;
-    // A transaction that holds the writer delays the COMMIT. Since its beginning only entries without effects were logged, such
-    // as configurations: reads need not wait for them.
-    const isOnlyDelayed = isHeld && !mayCommitBefore && this.#committing === this.#applied;
-    return isOnlyDelayed ? this.#lastProposed.index : this.#applied;
+    // A transaction or a long write delays the COMMIT. Reads need not wait for it if it covers only entries without effects.
+    const isComplete = this.#mode === "leading" && this.#lastWritten <= this.#applied;
+    return isComplete ? Math.max(this.#applied, this.#lastProposed.index) : this.#applied;
+  }
+
+  get isApplyingLongWrite(): boolean {
+    return (
+      this.#applying && this.#environment.monotonicMs() - this.#applyingSinceMs >= LONG_WRITE_MS
+    );
   }
 
   get applicableIndex(): LogIndex {
@@ -213,6 +222,7 @@ export class WriterDriver {
   /** `noop`: the first entry of this node's term. Execution starts once it is applied. */
   lead(noop: EntryId): void {
     this.#leadership = noop;
+    this.#lastWritten = 0;
     this.#lastProposed = noop;
     this.#draining = false;
     this.#pump();
@@ -364,19 +374,21 @@ export class WriterDriver {
   }
 
   /** Kills the writer and starts another one, which executes again what was not proposed. */
-  #replace(cause: WriterRestart, reason: string): void {
+  #replace(cause: WriterRestart, reason: string, keptBegin: WriteRequest | null = null): void {
     const { logger } = this.#parts;
     logger.warn({ reason, applied: this.#applied }, "replacing the writer process");
     this.#events.restarted(cause);
     const old = this.#writer;
-    this.#requeue();
+    this.#requeue(keptBegin);
     this.#open();
     old?.kill();
   }
 
-  #requeue(): void {
+  /** `keptBegin`: its transaction begins again instead of being rolled back. */
+  #requeue(keptBegin: WriteRequest | null = null): void {
     this.#exclusive.lose("its writer process ended");
     const requests = this.#executing.drain().filter((request) => {
+      if (request === keptBegin) return true;
       request.transaction?.lost(aborted("its writer process ended"));
       return request.stage !== "answered" && request.transaction === null;
     });
@@ -441,6 +453,7 @@ export class WriterDriver {
       const count = admit(entries);
       if (count === 0) return;
       this.#applying = true;
+      this.#applyingSinceMs = this.#environment.monotonicMs();
       this.#writer?.apply(count < entries.length ? entries.slice(0, count) : entries);
     } catch (error) {
       return this.#events.broken(error instanceof Error ? error : new Error(String(error)));
@@ -575,6 +588,7 @@ export class WriterDriver {
       if (outcome.warning !== undefined) {
         this.#parts.logger.warn({ index: at.index }, outcome.warning);
       }
+      this.#lastWritten = at.index;
     } else if (outcome.kind === "needsOwnTransaction") this.#waiting.unshift([request.setApart()]);
     else if (outcome.kind === "needsCommit") {
       if (request.transaction === null) this.#waiting.putBack(request);
@@ -613,10 +627,30 @@ export class WriterDriver {
     const { writeDeadlineMs } = this.#parts;
     const ranMs = nowMs - this.#headSinceMs;
     const isOverdue = nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN;
-    if (ranMs < writeDeadlineMs && !isOverdue) return;
+    if (ranMs < writeDeadlineMs && !isOverdue) return this.#restartIfLong(head, ranMs);
     head.fail(stoppedAfter(ranMs, writeDeadlineMs));
     this.#executing.shift();
     this.#replace("deadline", "a write passed its deadline");
+  }
+
+  /**
+   * Reads cannot see the writes before `head` until SQLite commits them, and SQLite cannot while `head` runs.
+   * The next writer applies those writes first, and then executes `head` again.
+   */
+  #restartIfLong(head: WriteRequest, ranMs: number): void {
+    if (ranMs < LONG_WRITE_MS || this.#lastWritten <= this.#committing || head.transaction !== null)
+      return;
+    // A transaction whose begin waits behind `head` has executed nothing, so it can keep its place.
+    const begin = this.#executing
+      .toArray()
+      .filter(({ call }) => call.action.kind === "begin")
+      .at(-1);
+    const isKept = begin?.transaction != null && this.#exclusive.release(begin.transaction);
+    this.#replace(
+      "long_write",
+      "a long write delayed the commit of earlier writes",
+      isKept ? begin : null,
+    );
   }
 
   /** Frees the writer for a setting that has waited too long, so that no user can prevent its own removal. */

@@ -9,6 +9,7 @@ import { Metadata } from "@grpc/grpc-js";
 import type { RunningQuery } from "../../ports/machine.ts";
 import type {
   ExecuteSink,
+  ForwardRead,
   NodeService,
   QueryCall,
   QueryCallSink,
@@ -127,6 +128,7 @@ export class ConnectStream implements QueryOwner {
   readonly #queries = new IdTable<StreamQuery>();
   readonly #transactions: StreamTransactions;
   readonly #inbox: RequestInbox;
+  readonly #forwardRead: ForwardRead;
   /** Size of the messages in `#inbox`. */
   #inboxBytes = 0;
   #writeBytes = 0;
@@ -150,6 +152,7 @@ export class ConnectStream implements QueryOwner {
   constructor(call: ServerDuplexStream<Buffer, Buffer>, parts: ConnectStreamParts) {
     this.#call = call;
     this.#parts = parts;
+    this.#forwardRead = parts.gate.readForwarderOf(parts.caller);
     this.#inbox = new RequestInbox(
       {
         begin: (request) => {
@@ -331,6 +334,7 @@ export class ConnectStream implements QueryOwner {
       timeoutMs: request.timeoutMs,
       window: first,
       user: caller.user,
+      forward: this.#forwardRead,
     };
     query.running = node.query(call, query);
     if (this.#congested) query.running.hold?.(true);

@@ -1,4 +1,7 @@
-/** Forwards writes from a follower to the leader, over one connection for each client's credentials, which the leader checks. */
+/**
+ * Forwards writes from a follower to the leader, and reads while the follower applies a long write.
+ * It has one connection for each client's credentials, which the leader checks.
+ */
 
 import {
   type Carried,
@@ -8,7 +11,12 @@ import {
 } from "../../client/connection/call.ts";
 import { Connection } from "../../client/connection/connection.ts";
 import type { Logger } from "../../ports/environment.ts";
-import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
+import type {
+  ExecuteCall,
+  ExecuteSink,
+  QueryCall,
+  QueryCallSink,
+} from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
@@ -16,6 +24,7 @@ import { UserLimit } from "../../std/user-limit.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { NodeTls } from "../node-tls.ts";
+import { ForwardedRead } from "./forwarded-read.ts";
 
 const NO_BATCH = new Uint8Array(0);
 /** Time limit for the leader to confirm a new connection. */
@@ -82,6 +91,19 @@ export class Forwarder {
     return write;
   }
 
+  /** The node has admitted the read, so it counts towards no limit here. @returns null if the forwarder is closed */
+  forwardRead(
+    leader: string,
+    call: QueryCall,
+    delegation: string | null,
+    sink: QueryCallSink,
+  ): ForwardedRead | null {
+    if (this.#closed) return null;
+    const read = new ForwardedRead(call, sink);
+    this.#connectionTo(leader, delegation).send(read);
+    return read;
+  }
+
   /** Why one more write of so many bytes would be refused; null if it would not. */
   full(bytes: number, user: string): Failure | null {
     const isFull = this.#count.isExceeded(user, 1) || this.#bytes.isExceeded(user, bytes);
@@ -132,8 +154,8 @@ export class Forwarder {
     this.#sweeper = null;
     const nowMs = performance.now();
     for (const connection of this.#connections.values()) {
-      for (const write of connection.requests() as ForwardedWrite[]) {
-        if (write.deadlineAtMs <= nowMs) this.#expire(write);
+      for (const write of connection.requests()) {
+        if (write instanceof ForwardedWrite && write.deadlineAtMs <= nowMs) this.#expire(write);
       }
     }
     if (this.#count.total > 0) this.#sweeper = setTimeout(this.#sweep, SWEEP_MS).unref();

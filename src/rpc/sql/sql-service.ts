@@ -147,12 +147,14 @@ export class SqlService {
       }
       let settled = false;
       const charge = this.#parts.access.chargeOf(call);
+      const caller = this.#parts.access.callerOf(call);
       const running: RunningQuery = this.#parts.node.query(
         {
           ...request,
           timeoutMs,
           window: CHUNKS_AHEAD,
-          user: this.#parts.access.callerOf(call).user,
+          user: caller.user,
+          forward: this.#parts.gate.readForwarderOf(caller),
         },
         {
           chunk: (chunk, done, served) => {

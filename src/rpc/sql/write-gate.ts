@@ -3,7 +3,7 @@
  * is forwarded at most once.
  */
 
-import type { ExecuteSink, NodeService } from "../../ports/node-service.ts";
+import type { ExecuteSink, ForwardRead, NodeService } from "../../ports/node-service.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { batchBytes } from "../../sql/write-action.ts";
@@ -105,6 +105,15 @@ export class WriteGate {
         cancelled = true;
         running.cancel();
       },
+    };
+  }
+
+  /** Forwards this caller's reads when the node asks for that. */
+  readForwarderOf({ delegation }: Caller): ForwardRead {
+    const { node, forwarder } = this.#parts;
+    return (call, sink) => {
+      const leader = node.leaderElsewhere();
+      return leader === "" ? null : forwarder.forwardRead(leader, call, delegation, sink);
     };
   }
 

@@ -452,7 +452,7 @@ export interface QueryResponse {
   readonly done: boolean;
   /** id of the node that served it */
   readonly node: number;
-  /** log index that this node had applied */
+  /** the last log entry that the rows reflect */
   readonly index: number;
   /** greatest possible age of the data */
   readonly lagMs: number;
@@ -501,7 +501,7 @@ export interface BeginRequest {
 
 export interface BeginResponse {
   readonly node: number;
-  /** read only: log index that the node had applied */
+  /** read only: the last log entry that its snapshot reflects */
   readonly index: number;
   readonly lagMs: number;
   /** Encoded balsa.v1.BatchResult: of the first step; absent: it was not executed, or failed. Send it as a step of its own */

@@ -156,14 +156,13 @@ test("a read of a client that receives nothing does not start, and other reads o
   expect(Number((await held.over()).chunks[0])).toBe(before);
 });
 
-test("a stream older than snapshotMsMax fails, and its reader serves other reads", async () => {
+test("a stream older than snapshotMsMax fails when another read needs its reader", async () => {
   const machine = await readyMachine({ readersMax: 1, snapshotMsMax: 120 });
   const before = await pidOfReader(machine);
   const query = ask(machine, STREAM, { window: 1 });
-  await query.over();
-  expect(query.chunks).toHaveLength(1);
-  expect(query.failure).toMatchObject({ code: "SNAPSHOT_TOO_OLD" });
+  await query.until(() => query.chunks.length === 1);
   expect(await pidOfReader(machine)).toBe(before);
+  expect(query.failure).toMatchObject({ code: "SNAPSHOT_TOO_OLD" });
 });
 
 test("a stream whose snapshot keeps the WAL from being reset fails", async () => {

@@ -51,16 +51,34 @@ describe("endless results", () => {
     expect(node).toBeGreaterThan(0);
   });
 
-  it("a read that a client pauses for too long ends with SNAPSHOT_TOO_OLD", async () => {
-    const held = db.prepare(ENDLESS).iterate();
-    const reading = (async () => {
-      for await (const _ of held) await small(db);
-    })();
-    await expect(reading).rejects.toMatchObject({
-      code: "SNAPSHOT_TOO_OLD",
-      facts: { snapshotMsMax: "4000" },
-    });
-    expect(await small(db)).toEqual({ v: "one" });
+  it.for([
+    ["many", ENDLESS],
+    ["few", `SELECT n FROM (${ENDLESS}) WHERE n % 50000 = 0`],
+  ] as const)(
+    "iterate() outlasts the deadline and snapshotMsMax while %s rows are flowing",
+    async ([, sql]) => {
+      const started = performance.now();
+      let rows = 0;
+      for await (const _ of db.prepare(sql).iterate()) {
+        rows += 1;
+        if (performance.now() - started > 4_500) break;
+      }
+      expect(rows).toBeGreaterThan(1);
+    },
+  );
+
+  it("an old stream ends with SNAPSHOT_TOO_OLD if it keeps other reads from a reader", async () => {
+    const read = async (rows: AsyncIterable<unknown>) => {
+      for await (const _ of rows);
+    };
+    const streams = [1, 2].map(() =>
+      db.prepare(`SELECT n FROM (${ENDLESS}) WHERE n % 1000 = 0`).iterate(),
+    );
+    for (const rows of streams) await rows.next();
+    const ended = Promise.race(streams.map(read)).catch((error: unknown) => error);
+    expect(await small(db.with({ deadlineMs: 60_000 }))).toEqual({ v: "one" });
+    expect(await ended).toMatchObject({ code: "SNAPSHOT_TOO_OLD" });
+    for (const rows of streams) await rows.return?.();
   });
 
   it("nodes cancel the reads of a killed client", async () => {
@@ -91,9 +109,9 @@ describe("a paused client", () => {
       const db = connect({ endpoints: ${JSON.stringify(cluster.endpoints)} });
       const all = Array.from({ length: 4 }, () => db.prepare(${JSON.stringify(ENDLESS)}).iterate());
       await all[0].next();
-      for (const rows of all.slice(1)) rows.next().catch(() => {});
+      const reading = Promise.race(all.map(async (rows) => { for await (const row of rows); }));
       console.log("reading");
-      try { for await (const row of all[0]); } catch (error) { console.log(error.code); }
+      await reading.catch((error) => console.log(error.code));
       await db.close();`;
     const child = spawn(process.execPath, ["--input-type=module", "-e", script]);
     let output = "";
@@ -104,14 +122,59 @@ describe("a paused client", () => {
     child.kill("SIGSTOP");
     const all = await Promise.all(Array.from({ length: 20 }, () => small(db)));
     expect(all).toEqual(all.map(() => ({ v: "one" })));
-    // Other clients are served until the snapshot is too old.
-    const stopped = performance.now();
-    while (performance.now() - stopped < 4_500) expect(await small(db)).toEqual({ v: "one" });
     expect(peakOf(pids())).toBeLessThan(before + 60);
     child.kill("SIGCONT");
     await once(child, "exit");
     // The connection may be lost; rows of another snapshot would not fit.
     expect(output).toMatch(/SNAPSHOT_TOO_OLD|UNAVAILABLE/);
+  });
+});
+
+describe("a long write", () => {
+  const counting = (limit: string) =>
+    `INSERT INTO result WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n ${limit}) SELECT count(*) FROM n`;
+  beforeAll(() =>
+    db.exec("CREATE TABLE result (n); CREATE TABLE small (n); INSERT INTO small VALUES (0)"),
+  );
+
+  it("reads see the write before an endless one while that is running", async () => {
+    const cancel = new AbortController();
+    const job = cluster.connect({ deadlineMs: 25_000 });
+    await job.exec("DELETE FROM result");
+    const before = job.exec("UPDATE small SET n = 1");
+    let isRunning = true;
+    const endless = job
+      .with({ signal: cancel.signal })
+      .exec(counting(""))
+      .catch(() => {
+        isRunning = false;
+      });
+    await before;
+    for (const { id } of cluster.nodes) {
+      const read = cluster.connectTo(id).prepare("SELECT n FROM small");
+      await expect.poll(() => read.get()).toEqual({ n: 1 });
+    }
+    expect(isRunning).toBe(true);
+    cancel.abort();
+    await endless;
+  });
+
+  it("a follower whose writer is busy forwards reads to the leader", async () => {
+    const leader = await cluster.leader();
+    const follower = cluster.nodes.find(({ id }) => id !== leader.id) ?? leader;
+    await db.exec("DELETE FROM result");
+    await cluster.caughtUp();
+    const children = childrenOf(follower.pid ?? 0);
+    for (const pid of children) process.kill(pid, "SIGSTOP");
+    try {
+      await db.exec(counting("LIMIT 7"));
+      const one = cluster.connectTo(follower.id);
+      const result = await one.prepare("SELECT n FROM result").query();
+      expect(result).toMatchObject({ node: leader.id, rows: [{ n: 7 }] });
+      expect(await one.prepare(`${ENDLESS} LIMIT 20000`).all()).toHaveLength(20_000);
+    } finally {
+      for (const pid of children) process.kill(pid, "SIGCONT");
+    }
   });
 });
 
@@ -139,6 +202,31 @@ describe("facts of a result", () => {
       return tx.served;
     });
     expect(served).toMatchObject({ node: leader.id });
+  });
+
+  it("the index of a read is that of the last write which its rows reflect", async () => {
+    await db.exec("CREATE TABLE counter (n); INSERT INTO counter VALUES (0)");
+    await cluster.caughtUp();
+    const written: number[] = [];
+    const seen: { index: number; n: unknown }[] = [];
+    const select = "SELECT n FROM counter";
+    const readers = cluster.nodes.map(async ({ id }) => {
+      const session = cluster.connectTo(id).with({ consistency: "session" });
+      while (written.length < 300) {
+        const { index, rows } = await session.prepare(select).query();
+        seen.push({ index, n: rows[0]?.["n"] });
+        await session.transaction(
+          async (tx) =>
+            seen.push({ n: (await tx.prepare(select).get())?.["n"], index: tx.served?.index ?? 0 }),
+          { readOnly: true },
+        );
+      }
+    });
+    while (written.length < 300)
+      written.push((await db.prepare("UPDATE counter SET n = n + 1").run()).index);
+    await Promise.all(readers);
+    const wrong = seen.filter(({ index, n }) => written.filter((at) => at <= index).length !== n);
+    expect(wrong).toEqual([]);
   });
 
   it("a read fails if its node does not reach the token in time", async () => {

@@ -116,6 +116,7 @@ function openReader() {
     return { bytes: Buffer.from(JSON.stringify(taken)), done: false };
   };
   return {
+    appliedIndex: 0,
     start(statement) {
       const text = Buffer.from(statement).toString();
       if (text === "crash") process.abort();

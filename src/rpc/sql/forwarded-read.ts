@@ -1,0 +1,58 @@
+/** A read that a follower has sent to the leader, whose chunks it passes on. */
+
+import {
+  type Carried,
+  type Carrier,
+  type Receipt,
+  unexpected,
+} from "../../client/connection/call.ts";
+import { servedOf } from "../../client/connection/served.ts";
+import type { RunningQuery } from "../../ports/machine.ts";
+import type { QueryCall, QueryCallSink } from "../../ports/node-service.ts";
+import { failure } from "../../sql/errors.ts";
+import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+
+export class ForwardedRead implements Carried, RunningQuery {
+  id = 0;
+  connection: Carrier | null = null;
+  isSent = false;
+  readonly owner: Carried["owner"];
+  readonly #call: QueryCall;
+  readonly #sink: QueryCallSink;
+
+  constructor(call: QueryCall, sink: QueryCallSink) {
+    this.#call = call;
+    this.#sink = sink;
+    this.owner = {
+      answered: () => {},
+      refused: (_read, why) => sink.failed(why),
+      lost: (_read, { message }) => {
+        const why = failure(
+          "UNAVAILABLE",
+          `the read was forwarded to the leader, which cannot be reached: ${message}`,
+        );
+        // Not inside the call that closed the connection.
+        setImmediate(() => sink.failed(why));
+      },
+    };
+  }
+
+  body(): RequestBody {
+    return { ...this.#call, kind: "query" };
+  }
+
+  receive(response: ResponseBody): Receipt {
+    if (response.kind !== "query") throw unexpected(response.kind);
+    const { chunk, done, node, index } = response;
+    this.#sink.chunk(chunk, done, { node, index, lagMs: servedOf(response).lagMs ?? -1 });
+    return done ? "last" : "more";
+  }
+
+  fetch(chunks: number): void {
+    this.connection?.fetch(this, chunks);
+  }
+
+  cancel(): void {
+    this.connection?.drop(this);
+  }
+}
