@@ -40,6 +40,10 @@ const WITHOUT_ROWS = [
   "ALTER TABLE t ADD COLUMN more",
   "DROP TABLE t",
   "ANALYZE",
+  "COMMIT",
+  "SAVEPOINT s",
+  "ROLLBACK TO s",
+  "RELEASE s",
   "PRAGMA user_version = 5",
   "PRAGMA foreign_keys = OFF",
 ];

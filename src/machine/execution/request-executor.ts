@@ -13,6 +13,7 @@ import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toStatementFailure } from "../machine-fault.ts";
+import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { settingOf } from "../statement/pragmas.ts";
@@ -419,10 +420,28 @@ export class RequestExecutor {
   }
 
   #runStep(step: Step, progress: Progress): void {
+    const change = columnChangeOf(step.classified.shape);
+    if (change !== null) return this.#changeColumn(change, progress);
     const table = droppedTable(step.classified.shape);
     if (table === null) return this.#runStatement(step, progress);
     progress.changedSchema = true;
     this.dropped.drop(table, this.keys.areOn, () => this.#runStatement(step, progress));
+  }
+
+  /** To the caller it is one statement, which changes no row. */
+  #changeColumn(change: ColumnChange, progress: Progress): void {
+    const { rowid, changes } = progress;
+    const { length } = this.#writer;
+    try {
+      for (const text of rebuildStatements(this.#database, change)) {
+        this.#runStep({ text, classified: this.#cache.find(text), args: NO_ARGS }, progress);
+      }
+    } finally {
+      Object.assign(progress, { rowid, changes });
+    }
+    this.#writer.truncate(length);
+    this.#writer.beginResult();
+    this.#writer.endResult(null, rowid);
   }
 
   #runStatement(step: Step, progress: Progress): void {

@@ -6,8 +6,10 @@
 
 import type { ColumnDefinition } from "../../sql/result.ts";
 import { onlyStatement, type SplitStatement, wordOf } from "../../sql/tokenizer.ts";
+import { columnChangeOf } from "./alter-column.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
+const CONTROL_VERBS = new Set(["begin", "commit", "end", "rollback", "savepoint", "release"]);
 const FIELDS = ["name", "column", "table", "database", "type"] as const;
 
 /** The statement after the word DESCRIBE; null if the text does not begin with that word. */
@@ -15,6 +17,11 @@ export function describedStatement({ text, tokens }: SplitStatement): SplitState
   const [first, second] = tokens;
   if (second === undefined || wordOf(text, first) !== "describe") return null;
   return onlyStatement(text.slice(second.start));
+}
+
+/** Balsa or its client executes the statement without compiling it. It has no columns. */
+export function isExecutedByBalsa(shape: StatementShape): boolean {
+  return (CONTROL_VERBS.has(shape.verb) && !shape.explain) || columnChangeOf(shape) !== null;
 }
 
 /** A query of constants that returns a row for each column. */

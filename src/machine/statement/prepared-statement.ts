@@ -8,7 +8,7 @@ import { invariant } from "../../std/invariant.ts";
 import { encodeHeader } from "../../wire/result-codec.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { describedStatement, descriptionQuery } from "./describe-statement.ts";
+import { describedStatement, descriptionQuery, isExecutedByBalsa } from "./describe-statement.ts";
 import type { UndeclaredNames } from "./nondeterministic-names.ts";
 import { readerText, writerText } from "./read-only-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
@@ -125,6 +125,7 @@ export class StatementCache {
 
   /** A reader describes writes too. */
   #classifyDescribed(shape: StatementShape): ClassifiedStatement {
+    if (isExecutedByBalsa(shape)) return { shape, policy: "ignored" };
     try {
       return { shape, policy: classify(shape, this.#mode, this.#undeclared) };
     } catch (error) {
