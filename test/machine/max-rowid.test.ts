@@ -138,6 +138,34 @@ describe("a statement that stores the largest rowid and removes it again", () =>
     }
   });
 
+  test.each([
+    "SELECT 1",
+    "DELETE FROM t WHERE u = 1",
+    "UPDATE t SET id = 5 WHERE u = 1",
+    "REPLACE INTO t VALUES (5, 1)",
+  ])(
+    "the largest rowid is refused in a table that a trigger fills row by row, followed by %s",
+    (next) => {
+      const leader = leaderWithSchema(`
+      CREATE TABLE t (id INTEGER PRIMARY KEY, u UNIQUE); CREATE TABLE start (n);
+      CREATE TRIGGER fill AFTER INSERT ON start BEGIN
+        INSERT INTO t VALUES (new.n, 1), (NULL, last_insert_rowid()); ${next};
+      END`);
+      expect(leader.fail(`INSERT INTO start VALUES (${MAX})`).code).toBe("REFUSED");
+    },
+  );
+
+  test("an insert whose rows would not see the rowid of the row before is refused", () => {
+    const leader = leaderWithSchema(`
+      CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p ON UPDATE CASCADE)`);
+    const insert = (rows: string) =>
+      leader.script(`INSERT INTO p DEFAULT VALUES; INSERT INTO c ${rows}`);
+    for (const rows of ["VALUES (1), (last_insert_rowid())", "SELECT last_insert_rowid() FROM p"]) {
+      expect(failureOf(insert(rows)).message).toMatch(/insert one row at a time/);
+    }
+    expect(insert("SELECT last_insert_rowid()").kind).toBe("proposal");
+  });
+
   test("a write that uses the rowid of sqlite_sequence is refused", () => {
     const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, x)");
     for (const sql of [

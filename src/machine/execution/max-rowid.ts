@@ -158,6 +158,7 @@ export class MaxRowidGuard {
   check(shape: StatementShape, changes: number, rowid: bigint, facts: SchemaFacts): void {
     if (this.#isReported) throw new BalsaError("REFUSED", ROWID_REFUSED);
     for (const [table, columns] of facts.deleteGuardedTables) this.#search(table, columns);
+    for (const [table, columns] of facts.rowByRowTables) this.#search(table, columns);
     const { target } = shape;
     if (changes === 0 || target === null || facts.guardedTables.has(target)) return;
     const columns = facts.rowidTables.get(target);
@@ -180,7 +181,11 @@ export class MaxRowidGuard {
   }
 }
 
-function triggersOf({ guardedTables, deleteGuardedTables }: SchemaFacts): GuardTrigger[] {
+function triggersOf({
+  guardedTables,
+  deleteGuardedTables,
+  rowByRowTables,
+}: SchemaFacts): GuardTrigger[] {
   const triggers: GuardTrigger[] = [];
   for (const [table, { rowid, aliases }] of guardedTables) {
     if (rowid === undefined) continue;
@@ -191,6 +196,11 @@ function triggersOf({ guardedTables, deleteGuardedTables }: SchemaFacts): GuardT
   // A row that is not deleted is found after the statement, by `check`.
   for (const table of deleteGuardedTables.keys()) {
     triggers.push(triggerOn(table, "DELETE", "old.rowid"));
+  }
+  for (const [table, { rowid }] of rowByRowTables) {
+    if (rowid === undefined) continue;
+    for (const event of ["UPDATE", "DELETE"])
+      triggers.push(triggerOn(table, event, `old.${rowid}`));
   }
   return triggers;
 }

@@ -25,6 +25,7 @@ import {
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkCount, checkParameters, checkRequest } from "../statement/request-limits.ts";
+import { checksKeysFirst, refuseBufferedRows } from "../statement/row-by-row.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
 import { transactionMarks, withoutTemporary } from "../statement/script.ts";
 import {
@@ -500,7 +501,10 @@ export class RequestExecutor {
           : this.#runRows(prepared, args, progress);
     } catch (error) {
       // As in SQLite, the rowid of a row that was undone stays.
-      if (isSet && rule !== "keeps") progress.rowid = this.#values.readRowid();
+      const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
+      const isInserted =
+        isSet && rule !== "keeps" && !(lacksParent && checksKeysFirst(prepared, facts));
+      if (isInserted) progress.rowid = this.#values.readRowid();
       // SQLite would have stopped before it reached the constraint.
       if (isViolation(error) && this.#database.inTransaction)
         this.#storedDates.check(prepared, facts);
@@ -535,7 +539,9 @@ export class RequestExecutor {
         rowid: rowid ?? connection?.rowid ?? null,
         changes: changes ?? connection?.changes ?? null,
       };
-      this.#values.set(values, this.#useOf(prepared));
+      const use = this.#useOf(prepared);
+      refuseBufferedRows(prepared, facts, use.triggers);
+      this.#values.set(values, use);
       return true;
     }
     // Only a caller that can continue after a failure needs the rowid of a failed insert.

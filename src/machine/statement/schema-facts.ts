@@ -17,6 +17,7 @@ import {
   wordOf,
 } from "../../sql/tokenizer.ts";
 import { rowidName } from "../content/table-reader.ts";
+import { insertTriggerTable, rowByRowTargets } from "./row-by-row.ts";
 import { sendsFtsCommand } from "./statement-shape.ts";
 import {
   type StoredDates,
@@ -43,6 +44,14 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly guardedTables: ReadonlyMap<string, RowidColumns>;
   /** Such tables in which only deletions can be guarded. */
   readonly deleteGuardedTables: ReadonlyMap<string, RowidColumns>;
+  /** Such tables that a trigger fills row by row, so that they cannot get an INSERT trigger: see row-by-row.ts. */
+  readonly rowByRowTables: ReadonlyMap<string, RowidColumns>;
+  /** By the name of a trigger, those of them that it changes. */
+  readonly rowByRowWriters: ReadonlyMap<string, readonly string[]>;
+  /** Tables with an INSERT trigger in the schema. */
+  readonly insertTriggerTables: ReadonlySet<string>;
+  /** Some table or trigger resolves conflicts by REPLACE. */
+  readonly replaces: boolean;
   /** Tables in which virtual tables store their rows. */
   readonly shadowTables: ReadonlySet<string>;
   /**
@@ -201,6 +210,8 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
   );
   const shadows = shadowTables(objects);
   for (const name of shadows) if (/_(docsize|rowid)$/.test(name)) unnamed.add(name);
+  const rowByRow = findRowByRow(objects, rowidTables);
+  for (const table of rowByRow.rowByRowTables.keys()) unnamed.delete(table);
   const storedDates = new Map<string, DatedTable>();
   for (const { table, stored } of objects) {
     if (stored.dates.length === 0) continue;
@@ -213,6 +224,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
   }
   return {
     ...found,
+    ...rowByRow,
     plain: found.plain && storedDates.size === 0,
     storedDates,
     currentTimeIn: objects.find(({ stored }) => stored.currentTimeIn)?.stored.currentTimeIn ?? null,
@@ -225,6 +237,28 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     overShadowTable: findOverShadowTable(objects),
     ...findFts5Indexes(objects),
   };
+}
+
+function findRowByRow(
+  objects: readonly SchemaObject[],
+  rowidTables: SchemaFacts["rowidTables"],
+): Pick<SchemaFacts, "rowByRowTables" | "rowByRowWriters" | "insertTriggerTables" | "replaces"> {
+  const triggers = objects.filter(({ type }) => type === "trigger");
+  const insertTriggerTables = new Set(triggers.flatMap(({ firesOnInsert }) => firesOnInsert ?? []));
+  const filled = triggers.flatMap(({ fillsRowByRow }) => fillsRowByRow);
+  const rowByRowTables = pick(
+    rowidTables,
+    filled.filter((table) => !insertTriggerTables.has(table)),
+  );
+  const tables = [...rowByRowTables.keys()];
+  const rowByRowWriters = new Map(
+    triggers.map(({ name, changedTables }) => [
+      name,
+      tables.filter((table) => changedTables.has(table)),
+    ]),
+  );
+  const replaces = objects.some((object) => object.replaces);
+  return { rowByRowTables, rowByRowWriters, insertTriggerTables, replaces };
 }
 
 /** SQLite recognizes a shadow table by the name of its virtual table before the last underscore. */
@@ -341,6 +375,11 @@ export interface SchemaObject {
   readonly references: boolean;
   /** SQLite changes rows that no statement names: by ON UPDATE CASCADE, SET DEFAULT or ON CONFLICT REPLACE. */
   readonly changesItself: boolean;
+  readonly replaces: boolean;
+  /** The table of an INSERT trigger; else null. */
+  readonly firesOnInsert: string | null;
+  /** Of a trigger: see rowByRowTargets. */
+  readonly fillsRowByRow: readonly string[];
   readonly deferrable: boolean;
   readonly usesConnectionState: boolean;
   /** A trigger that sends a full-text command whose effect may stay in the connection. */
@@ -378,6 +417,11 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     changesItself:
       isPlainTable &&
       (follows("update", "cascade") || follows("set", "default") || follows("conflict", "replace")),
+    replaces:
+      follows("conflict", "replace") || follows("replace", "into") || follows("or", "replace"),
+    firesOnInsert: type === "trigger" ? insertTriggerTable(sql, tokens) : null,
+    fillsRowByRow:
+      type === "trigger" && has("last_insert_rowid") ? rowByRowTargets(sql, tokens) : [],
     deferrable: has("deferrable", "deferred"),
     usesConnectionState: has("last_insert_rowid", "changes"),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),

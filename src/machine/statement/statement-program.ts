@@ -5,6 +5,7 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { foldCase } from "../../sql/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import { bindArguments, type PreparedStatement } from "./prepared-statement.ts";
@@ -160,6 +161,8 @@ export interface ConnectionUse {
   readonly changes: boolean;
   /** It contains an ON DELETE or ON UPDATE action of a foreign key. */
   readonly keyActions: boolean;
+  /** Names of the triggers that it may fire, in lower case. */
+  readonly triggers: readonly string[];
 }
 
 /** Flag of an Insert that sets last_insert_rowid(). */
@@ -176,11 +179,13 @@ export function connectionUseOf(database: Database, prepared: PreparedStatement)
   }
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
     opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
+  // The first instruction of a trigger has its name.
+  const names = programs.slice(1).map(([first]) => first?.p4?.slice("-- TRIGGER ".length) ?? "");
   return {
     rowid: callsBefore(programs, "last_insert_rowid(0)", setsRowid),
     changes: callsBefore(programs, "changes(0)", ({ opcode }) => opcode === "ResetCount"),
-    // The first instruction of a trigger has its name.
-    keyActions: programs.slice(1).some(([first]) => !first?.p4),
+    keyActions: names.includes(""),
+    triggers: names.filter((name) => name !== "").map(foldCase),
   };
 }
 

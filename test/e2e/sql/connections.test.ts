@@ -1,0 +1,331 @@
+/** What SQLite keeps for a connection, through each client that offers one: compared with better-sqlite3. */
+
+import { createClient } from "@libsql/client";
+import Sqlite from "better-sqlite3";
+import { sql as drizzleSql } from "drizzle-orm";
+import knex from "knex";
+import { Kysely, Migrator, sql } from "kysely";
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import { SqlConnection } from "../../../src/client/sql-connection.ts";
+import { drizzle } from "../../../src/drizzle/index.ts";
+import { knexClient } from "../../../src/knex/index.ts";
+import { BalsaDialect } from "../../../src/kysely/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+
+const SCHEMA = `
+  DROP TABLE IF EXISTS item; DROP TABLE IF EXISTS post; DROP TABLE IF EXISTS tag; DROP TABLE IF EXISTS seen;
+  CREATE TABLE post (id INTEGER PRIMARY KEY, title UNIQUE);
+  CREATE TABLE item (id INTEGER PRIMARY KEY, post REFERENCES post ON DELETE CASCADE ON UPDATE CASCADE);
+  CREATE TABLE tag (name PRIMARY KEY) WITHOUT ROWID;
+  CREATE TABLE seen (value);
+  INSERT INTO post VALUES (1, 'a'), (2, 'b'); INSERT INTO item VALUES (1, 1), (2, 2)`;
+const [OFF, ON] = ["PRAGMA foreign_keys = OFF", "PRAGMA foreign_keys = ON"];
+const REBUILD = [
+  "CREATE TABLE new_post (id INTEGER PRIMARY KEY, title DEFAULT 'none')",
+  "INSERT INTO new_post SELECT * FROM post",
+  "DROP TABLE post",
+  "ALTER TABLE new_post RENAME TO post",
+];
+const DELETE = "DELETE FROM post WHERE id = 1";
+const VALUES = "SELECT last_insert_rowid(), changes()";
+const NO_VALUE = /has no value here/;
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  await cluster.ready();
+  db = cluster.connect();
+});
+afterAll(() => cluster.stop());
+beforeEach(() => db.exec(SCHEMA));
+
+const items = async () => (await db.prepare("SELECT id FROM item").all()).length;
+const urlOf = (node: number) => `http://${cluster.endpoints[node]}`;
+const newKysely = () => new Kysely({ dialect: new BalsaDialect({ database: db }) });
+
+/** Executes a statement, and returns its rows as lists. */
+type Run = (text: string) => Promise<unknown[][]>;
+
+/** One libSQL stream, whose requests reach another node each while no transaction is open. */
+function libsqlStream(): Run {
+  let baton: string | null = null;
+  let node = 0;
+  return async (text) => {
+    if (baton?.startsWith("new.")) node = (node + 1) % 3;
+    const body = JSON.stringify({ baton, requests: [{ type: "execute", stmt: { sql: text } }] });
+    const headers = { "content-type": "application/json" };
+    const response = await fetch(`${urlOf(node)}/v2/pipeline`, { method: "POST", headers, body });
+    const answer = JSON.parse(await response.text());
+    baton = answer.baton;
+    const [{ error, response: done }] = answer.results;
+    if (error !== undefined) throw new Error(error.message);
+    return done.result.rows.map((row: { type: string; value: string }[]) =>
+      row.map(({ type, value = null }) => (type === "integer" ? Number(value) : value)),
+    );
+  };
+}
+
+const listsOf = (rows: unknown) =>
+  Array.isArray(rows) ? rows.map((row) => Object.values(row)) : [];
+
+/** `hasTransactions`: it accepts BEGIN as a query. */
+const CLIENTS: { name: string; hasTransactions: boolean; open: () => Run }[] = [
+  {
+    name: "SqlConnection",
+    hasTransactions: true,
+    open: () => {
+      const connection = new SqlConnection(db);
+      return async (text) => [...(await connection.queryRaw(text)).rows];
+    },
+  },
+  { name: "a libSQL stream", hasTransactions: true, open: libsqlStream },
+  {
+    name: "Kysely",
+    hasTransactions: false,
+    open: () => {
+      const kysely = newKysely();
+      return async (text) => listsOf((await sql.raw(text).execute(kysely)).rows);
+    },
+  },
+  {
+    name: "Knex",
+    hasTransactions: false,
+    open: () => {
+      const k = knex({ client: knexClient(db) });
+      return async (text) => listsOf(await k.raw(text));
+    },
+  },
+  {
+    name: "Drizzle",
+    hasTransactions: false,
+    open: () => {
+      const orm = drizzle(db);
+      return async (text) => {
+        const query = drizzleSql.raw(text);
+        if (/^(SELECT|PRAGMA \w+$)/.test(text)) return orm.values(query);
+        await orm.run(query);
+        return [];
+      };
+    },
+  },
+];
+
+const withValues = (...statements: string[]) => statements.flatMap((text) => [text, VALUES]);
+
+const SCENARIOS: { [name: string]: readonly string[] } = {
+  "a rebuild": [OFF, ...REBUILD, ON, "SELECT * FROM item", DELETE],
+  "writes with foreign keys off": [
+    ...[OFF, "PRAGMA foreign_keys", "INSERT INTO item VALUES (3, 2), (4, 9)", DELETE],
+    ...["UPDATE post SET id = 5", "REPLACE INTO post VALUES (6, 'b')", "SELECT * FROM item"],
+    ...[ON, "PRAGMA foreign_keys", "INSERT INTO item VALUES (5, 9)"],
+  ],
+  "inserts of every kind": withValues(
+    "INSERT INTO post VALUES (7, 'c')",
+    "UPDATE post SET title = title || '!'",
+    "INSERT INTO post VALUES (0, 'zero')",
+    "INSERT INTO post VALUES (8, 'zero') ON CONFLICT DO UPDATE SET title = 'null'",
+    "WITH n(id) AS (VALUES (20), (21)) INSERT INTO post(id) SELECT id FROM n",
+    "INSERT INTO tag VALUES ('x')",
+    "INSERT OR IGNORE INTO post VALUES (7, 'd')",
+    "DELETE FROM item",
+    "CREATE INDEX by_value ON seen(value)",
+    "INSERT INTO seen VALUES (last_insert_rowid() || '/' || changes())",
+    "SELECT * FROM seen",
+  ),
+  "statements that fail": withValues(
+    "INSERT INTO post VALUES (7, 'c')",
+    "INSERT INTO missing VALUES (1)",
+    "INSERT INTO post VALUES (8, 'c')",
+    "INSERT INTO post VALUES (9, 'd'), (10, 'c')",
+    "INSERT INTO item VALUES (30, 99)",
+  ),
+  triggers: [
+    `CREATE TRIGGER noted AFTER UPDATE ON post BEGIN
+       INSERT INTO seen VALUES (changes());
+       INSERT INTO seen VALUES (last_insert_rowid()), (last_insert_rowid()), (last_insert_rowid());
+     END`,
+    `CREATE TRIGGER tagged AFTER INSERT ON tag BEGIN
+       INSERT INTO item(id) VALUES (last_insert_rowid() + 1), (last_insert_rowid() + 10);
+     END`,
+    ...withValues(
+      "INSERT INTO post VALUES (7, 'c'), (8, 'd')",
+      "UPDATE post SET title = 'e' WHERE id = 7",
+    ),
+    ...withValues("INSERT INTO tag VALUES ('x')", "SELECT * FROM seen"),
+  ],
+};
+
+const WITH_TRANSACTIONS: { [name: string]: readonly string[] } = {
+  "commits and rollbacks": [
+    ...withValues("INSERT INTO post VALUES (7, 'c')", "BEGIN", "UPDATE post SET title = id"),
+    ...withValues("COMMIT", "BEGIN", "INSERT INTO item(post) VALUES (last_insert_rowid())"),
+    ...withValues("INSERT INTO post VALUES (9, 'd'), (10, 'd')", "ROLLBACK"),
+  ],
+  "a transaction with foreign keys off": [
+    OFF,
+    "BEGIN",
+    DELETE,
+    ON,
+    "PRAGMA foreign_keys",
+    "COMMIT",
+  ],
+  "the pragma in a transaction": ["BEGIN", OFF, DELETE, "COMMIT", "PRAGMA foreign_keys"],
+  "deferred keys": [
+    ...["BEGIN", "PRAGMA defer_foreign_keys = ON", "INSERT INTO item VALUES (3, 9)"],
+    ...["INSERT INTO post VALUES (9, 'c')", "COMMIT", "INSERT INTO item VALUES (4, 8)"],
+    ...["PRAGMA defer_foreign_keys = ON", "BEGIN", "INSERT INTO item VALUES (4, 8)"],
+    ...["COMMIT", "ROLLBACK"],
+  ],
+  "savepoints without BEGIN": [
+    ...["SAVEPOINT a", DELETE, "ROLLBACK TO a", "SAVEPOINT b", "DELETE FROM item WHERE id = 2"],
+    ...["RELEASE b", "RELEASE c", "RELEASE a", "ROLLBACK"],
+  ],
+};
+
+function control(): Run {
+  const database = new Sqlite(":memory:").exec(SCHEMA);
+  return async (text) => {
+    const statement = database.prepare<[], unknown[]>(text);
+    if (statement.reader) return statement.raw().all();
+    statement.run();
+    return [];
+  };
+}
+
+async function transcript(run: Run, statements: readonly string[]): Promise<unknown[]> {
+  const lines: unknown[] = [];
+  for (const text of [...statements, "SELECT * FROM item", ON]) {
+    lines.push([text, await run(text).catch(() => "fails")]);
+  }
+  return lines;
+}
+
+describe.each(CLIENTS)("$name", ({ hasTransactions, open }) => {
+  const scenarios = { ...SCENARIOS, ...(hasTransactions && WITH_TRANSACTIONS) };
+  it.each(Object.entries(scenarios))(
+    "the results of %s are those of SQLite",
+    async (_, statements) => {
+      expect(await transcript(open(), statements)).toEqual(await transcript(control(), statements));
+    },
+  );
+});
+
+describe("a libSQL client that opens a stream for each statement", () => {
+  it("a rebuild keeps the child rows, also in a transaction", async () => {
+    const client = createClient({ url: urlOf(0) });
+    for (const text of [OFF, ...REBUILD, ON]) await client.execute(text);
+    const tx = await client.transaction("write");
+    for (const text of [OFF, ...REBUILD, ON]) await tx.execute(text);
+    await tx.commit();
+    await client.batch([OFF, ...REBUILD, ON], "write");
+    await client.migrate(REBUILD);
+    expect(await items()).toBe(2);
+    await client.execute(DELETE);
+    expect(await items()).toBe(1);
+  });
+
+  it("between OFF and ON, every node refuses a statement whose foreign key actions change rows", async () => {
+    const [one, other] = [createClient({ url: urlOf(0) }), createClient({ url: urlOf(1) })];
+    await one.execute(OFF);
+    for (const text of [
+      DELETE,
+      "REPLACE INTO post VALUES (3, 'a')",
+      "UPDATE post SET id = id + 5",
+    ]) {
+      await expect(other.execute(text)).rejects.toThrow(/send PRAGMA foreign_keys = ON first/);
+      await expect(other.batch([text], "write")).rejects.toThrow(/foreign_keys = ON/);
+    }
+    await other.batch(
+      ["INSERT INTO post VALUES (3, 'c')", "DELETE FROM post WHERE id = 3"],
+      "write",
+    );
+    expect(await items()).toBe(2);
+    // Clients that have a connection, or cannot send the pragma, are not affected.
+    await db.prepare("DELETE FROM post WHERE id = 2").run();
+    await one.execute(ON);
+    await other.execute(DELETE);
+    expect(await items()).toBe(0);
+  });
+
+  it("last_insert_rowid() works within a script, and is refused on a new stream", async () => {
+    const client = createClient({ url: urlOf(0) });
+    await client.executeMultiple(
+      "INSERT INTO post(id) VALUES (7); INSERT INTO seen VALUES (last_insert_rowid())",
+    );
+    expect(await db.prepare("SELECT value FROM seen").raw().all()).toEqual([[7]]);
+    for (const text of [VALUES, "INSERT INTO seen VALUES (changes())"]) {
+      await expect(client.execute(text)).rejects.toThrow(NO_VALUE);
+    }
+  });
+
+  it("a temporary table works within a script, and a SAVEPOINT without BEGIN is refused", async () => {
+    const client = createClient({ url: urlOf(0) });
+    await client.executeMultiple(
+      "CREATE TEMP TABLE t AS SELECT 5 AS n; INSERT INTO seen SELECT n FROM t",
+    );
+    expect(await db.prepare("SELECT value FROM seen").raw().all()).toEqual([[5]]);
+    await expect(client.execute("SAVEPOINT a")).rejects.toThrow(/send BEGIN first/);
+  });
+});
+
+it("without a connection, reads of last_insert_rowid(), changes() and total_changes() are refused", async () => {
+  await expect(db.prepare("SELECT last_insert_rowid()").get()).rejects.toThrow(NO_VALUE);
+  await expect(db.prepare("SELECT changes()").get()).rejects.toThrow(NO_VALUE);
+  await expect(db.prepare("SELECT total_changes()").get()).rejects.toThrow(/use changes\(\)/);
+});
+
+it("the leader logs the orphans that DROP TABLE leaves", async () => {
+  await db.exec("DROP TABLE post");
+  expect(await items()).toBe(2);
+  const warning = "2 rows of item without a parent in post";
+  await vi.waitFor(() => expect(cluster.lastWords(50)).toContain(warning), 20_000);
+});
+
+it("concurrent callers of one Kysely get their own id or an error", async () => {
+  const kysely = newKysely();
+  const insert = async (id: number) => {
+    await sql`INSERT INTO post(id) VALUES (${id})`.execute(kysely);
+    return (await sql<{ id: number }>`SELECT last_insert_rowid() AS id`.execute(kysely)).rows[0]
+      ?.id;
+  };
+  for (const one of await Promise.allSettled([insert(10), insert(11), insert(12)])) {
+    expect(one).toMatchObject({ reason: { message: expect.stringMatching(NO_VALUE) } });
+  }
+  expect(await insert(13)).toBe(13);
+});
+
+it("Kysely's Migrator keeps foreign keys off, and two instances apply a migration once", async () => {
+  const up = vi.fn(async (kysely: Kysely<unknown>) => {
+    for (const text of [OFF, DELETE, ...REBUILD, ON]) await sql.raw(text).execute(kysely);
+  });
+  const provider = { getMigrations: async () => ({ rebuild: { up } }) };
+  const migrate = () => new Migrator({ db: newKysely(), provider }).migrateToLatest();
+  for (const { error } of await Promise.all([migrate(), migrate()])) expect(error).toBeUndefined();
+  expect(up).toHaveBeenCalledOnce();
+  expect(await items()).toBe(2);
+});
+
+it("Kysely refuses a BEGIN whose transaction would end with its query", async () => {
+  await expect(sql`BEGIN`.execute(newKysely())).rejects.toThrow(/use db.transaction\(\)/);
+});
+
+it.each([0, 3])(
+  "Drizzle reports the last rowid after a batch, and after a transaction with %i retries",
+  async (retries) => {
+    const orm = drizzle(db);
+    const update = drizzleSql`UPDATE item SET post = 1`;
+    await orm.batch([orm.run(drizzleSql`INSERT INTO post(id) VALUES (7)`)]);
+    expect((await orm.run(update)).lastInsertRowid).toBe(7);
+    await orm.transaction(
+      async (tx) => {
+        expect((await tx.run(update)).lastInsertRowid).toBe(7);
+        await tx.run(drizzleSql`INSERT INTO post(id) VALUES (last_insert_rowid() + 1)`);
+      },
+      { retries },
+    );
+    expect((await orm.run(update)).lastInsertRowid).toBe(8);
+  },
+);
