@@ -3,11 +3,13 @@
 import { ExactlyOnce } from "./checkers/exactly-once.ts";
 import { LinearizableReads, type ReadTicket } from "./checkers/linearizable-reads.ts";
 import { SerialOrder } from "./checkers/serial-order.ts";
+import { SessionReads } from "./checkers/session-reads.ts";
 
 export class ClientHistory {
   readonly #reads = new LinearizableReads();
   readonly #rows = new ExactlyOnce();
   readonly #order = new SerialOrder();
+  readonly sessionReads = new SessionReads();
   acknowledged = 0;
   reads = 0;
   refused = 0;

@@ -178,7 +178,8 @@ export class SimClient extends SimSession {
   #read(): void {
     const { history, random, trace } = this.#parts;
     const key = random.below(this.#keys);
-    const isSession = random.chance(0.4);
+    // Before its first read, a client has no index at which the table exists.
+    const isSession = random.chance(0.4) && this.#readIndex > 0;
     const ticket = isSession ? null : history.beginRead(key);
     const before = this.#readValues.get(key) ?? 0;
     const next = (): void => this.later(5, () => this.next());
@@ -197,6 +198,7 @@ export class SimClient extends SimSession {
             const value = Number(decodeRowChunk(bytes, "number").rows[0]?.[0] ?? 0);
             trace.event("read", this.#id, key, value);
             if (ticket !== null) history.endRead(ticket, value);
+            history.sessionReads.add({ key, value, index });
             demand(value >= before, "session reads never go back", () => {
               return `client ${this.#id} read ${value} in counter ${key}, and ${before} before`;
             });

@@ -1,0 +1,24 @@
+/** The index of a read covers its rows: of two reads of a counter, the one with the higher index has no lower value. */
+
+import { demand } from "./violation.ts";
+
+export interface IndexedRead {
+  readonly key: number;
+  readonly value: number;
+  readonly index: number;
+}
+
+export class SessionReads {
+  readonly #reads = new Map<number, IndexedRead[]>();
+
+  add(read: IndexedRead): void {
+    const others = this.#reads.get(read.key) ?? [];
+    const goesBack = (from: IndexedRead, to: IndexedRead) =>
+      from.index <= to.index && from.value > to.value;
+    const other = others.find((one) => goesBack(one, read) || goesBack(read, one));
+    demand(other === undefined, "a read's index covers its rows", () => {
+      return `counter ${read.key} was ${read.value} at index ${read.index}, and ${other?.value} at ${other?.index}`;
+    });
+    this.#reads.set(read.key, [...others, read]);
+  }
+}
