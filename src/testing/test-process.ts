@@ -31,7 +31,10 @@ export class TestProcess {
     const runner = isWorker() ? process.ppid : null;
     this.#watch = setInterval(() => {
       // An idle client does not keep the process alive. Pending calls do, because each has a timer.
-      for (const socket of this.#sockets) if (!isHttp1(socket)) socket.unref();
+      for (const socket of this.#sockets) {
+        // Before its first byte, a socket of `fetch` cannot be recognized.
+        if (socket.bytesWritten > 0 && !isHttp1(socket)) socket.unref();
+      }
       // A hanging test would outlive its killed test runner.
       if (runner !== null && process.ppid !== runner) process.kill(process.pid, "SIGKILL");
     }, WATCH_MS).unref();
