@@ -21,7 +21,9 @@ const ENTRIES = [
   "src/migrate/index.ts",
   "src/prisma/index.ts",
   "src/service/index.ts",
+  "src/sqlite3/index.ts",
   "src/testing/index.ts",
+  "src/typeorm/index.ts",
 ];
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
@@ -102,7 +104,7 @@ describe("docs/API.md", () => {
     return [...read(entry).matchAll(/export (?:type )?\{([^}]*)\}/g)]
       .flatMap(([, names = ""]) => names.split(","))
       .map((name) => name.trim().replace(/^type /, ""))
-      .filter((name) => name !== "")
+      .filter((name) => name !== "" && !name.endsWith('"module.exports"'))
       .map((name) => ({ inside: name.split(" as ")[0], name: name.split(" as ").at(-1) ?? "" }));
   });
 

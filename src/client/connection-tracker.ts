@@ -47,6 +47,11 @@ export class ConnectionTracker {
     return fork;
   }
 
+  /** `lastInsertRowid` of a statement that inserts nothing. An open transaction changes it only when it ends. */
+  get rowid(): Rowid {
+    return this.#history.rowid;
+  }
+
   /** For a request that begins now. During a write, the values are not known. */
   get state(): ConnectionState {
     const { rowid, isRowidKnown, changes, writing } = this.#history;

@@ -3,7 +3,7 @@
 import { BalsaError, type SqlError, toError } from "../sql/errors.ts";
 import type { ExecResult, StatementResult } from "../sql/result.ts";
 import type { Statement as StatementInput } from "../sql/statement.ts";
-import type { Row } from "../sql/value.ts";
+import type { IntegerMode, Row } from "../sql/value.ts";
 import { encodeBatch, encodeScript } from "../wire/statement-codec.ts";
 import type { ClusterStatus } from "./admin/status.ts";
 import { BlobStore } from "./blob/blob.ts";
@@ -174,6 +174,11 @@ export class Database {
    */
   get seenIndex(): number {
     return this.#client.seenIndex;
+  }
+
+  /** The option `integers` of this object. */
+  get integers(): IntegerMode {
+    return this.#options.integers;
   }
 
   /** Closes all connections. Pending and later calls fail with CLOSED. */

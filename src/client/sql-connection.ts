@@ -134,7 +134,7 @@ export class SqlConnection {
     const control = this.#control(controlOf(sql), defers) ?? this.#savepoint(sql, defers);
     if (control !== null) {
       await control;
-      return emptyResult();
+      return { ...emptyResult<R>(), lastInsertRowid: this.#tracker.rowid };
     }
     const run = (on: Database | Transaction) => {
       const statement = on.prepare(sql);
@@ -159,7 +159,7 @@ export class SqlConnection {
   }
 
   /** In a transaction, all rows are read before the first is returned. */
-  async *iterate(sql: string, parameters: readonly unknown[] = []): AsyncIterableIterator<Row> {
+  async *iterate(sql: string, parameters: Parameters = []): AsyncIterableIterator<Row> {
     if (this.#transaction() !== null) {
       yield* (await this.query(sql, parameters)).rows;
       return;

@@ -27,6 +27,7 @@ import {
   type SQLiteTransactionConfig,
 } from "drizzle-orm/sqlite-core";
 import { type RemoteCallback, RemotePreparedQuery } from "drizzle-orm/sqlite-proxy";
+import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { checkDatabase } from "../client/check-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type {
@@ -41,6 +42,7 @@ import type {
 import { trackedBy } from "../client/options.ts";
 import { setForeignKeys } from "../client/sql-connection.ts";
 import { controlOf } from "../sql/control-statement.ts";
+import { checkNames } from "../sql/option-names.ts";
 
 type Tables = Record<string, unknown>;
 
@@ -97,12 +99,18 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
   }
 }
 
-/** Drizzle on a client from `connect`. Closing the client ends it. @throws BalsaError INVALID_ARGUMENT without a client */
+/**
+ * Drizzle on a client from `connect`. Closing the client ends it.
+ *
+ * @throws BalsaError INVALID_ARGUMENT without a client, or for an unknown option
+ */
 export function drizzle<T extends Tables = Record<string, never>>(
   db: Database,
-  { schema, logger = false, casing }: DrizzleOptions<T> = {},
+  options: DrizzleOptions<T> = {},
 ): DrizzleDatabase<T> {
   checkDatabase(db, 'drizzle(connect({ endpoints: ["127.0.0.1:4001"] }), { schema })');
+  checkNames("drizzle", options, ["schema", "logger", "casing"]);
+  const { schema, logger = false, casing } = options;
   const { tables, tableNamesMap } = extractTablesRelationalConfig<ExtractTablesWithRelations<T>>(
     schema ?? {},
     createTableRelationsHelpers,
@@ -112,6 +120,7 @@ export function drizzle<T extends Tables = Record<string, never>>(
     schema: schema && { fullSchema: schema, schema: tables, tableNamesMap },
     logger: typeof logger === "object" ? logger : logger ? new DefaultLogger() : new NoopLogger(),
     tracker: new ConnectionTracker(),
+    toRow: db.integers === "bigint" ? (row) => row : withNumbers,
   });
 }
 
@@ -121,6 +130,8 @@ interface Parts<T extends Tables> {
   readonly logger: Logger;
   /** On SQLite, an instance of Drizzle is one connection. */
   readonly tracker: ConnectionTracker;
+  /** Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`. */
+  readonly toRow: <R extends object>(row: R) => R;
 }
 
 /** A query of Drizzle's builders; its types do not show this method. */
@@ -150,8 +161,8 @@ class Session<T extends Tables> extends SQLiteSession<
     ...[query, fields, method, isArrayMode, mapper, metadata, cache]: Parameters<Prepare>
   ) {
     const isMapped = fields !== undefined || mapper !== undefined;
-    return new RemotePreparedQuery(
-      sender(this.#on, this.#parts.tracker, isMapped),
+    return new Query(
+      sender(this.#on, this.#parts, isMapped),
       query,
       this.#parts.logger,
       new NoopCache(),
@@ -182,25 +193,42 @@ class Session<T extends Tables> extends SQLiteSession<
     const client = this.#on as Database;
     const statements = queries.map((query) => query.getQuery());
     for (const { sql, params } of statements) this.#parts.logger.logQuery(sql, params);
-    const args = statements.map(({ sql, params }) => ({ sql, args: params as Value[] }));
+    const args = statements.map(({ sql, params }) => ({ sql, args: params.map(toParameter) }));
     try {
-      const results = await client.batch<Value[]>(args, { raw: true, integers: "auto" });
+      const results = await client
+        .batch<Value[]>(args, { raw: true, integers: "auto" })
+        .catch(throwAsSqliteError);
+      for (const { rows } of results) rows.forEach(this.#parts.toRow);
       return results.map((result, at) => resultOf(queries[at] as PreparedQuery, result));
     } catch (error) {
       const { statementIndex = 0 } = error as { readonly statementIndex?: number };
       const { sql, params } = statements[statementIndex] ?? { sql: "", params: [] };
-      throw new DrizzleQueryError(sql, params, error as Error);
+      return throwWithCode(new DrizzleQueryError(sql, params, error as Error));
     }
   }
+}
+
+/** Drizzle's query for asynchronous drivers, whose errors also have the `code` that they have with better-sqlite3. */
+class Query extends RemotePreparedQuery {
+  /** Every execution passes through this method, which Drizzle's types do not show. */
+  queryWithCache(...args: unknown[]): Promise<unknown> {
+    // @ts-expect-error See above.
+    return super.queryWithCache(...args).catch(throwWithCode);
+  }
+}
+
+function throwWithCode(error: Error): never {
+  throw Object.assign(error, { code: (error.cause as { code?: string } | undefined)?.code });
 }
 
 /** Rows are lists of values where Drizzle maps them, and objects for a query in plain SQL. */
 function sender(
   on: Database | Transaction,
-  tracker: ConnectionTracker,
+  { tracker, toRow }: Pick<Parts<Tables>, "tracker" | "toRow">,
   isMapped: boolean,
 ): RemoteCallback {
-  return async (sql, params, method) => {
+  const send: RemoteCallback = async (sql, given, method) => {
+    const params = given.map(toParameter);
     const control = controlOf(sql);
     if (control.kind === "keys" && method === "run" && "with" in on) {
       await setForeignKeys(on, tracker, control.isOff);
@@ -209,11 +237,13 @@ function sender(
     }
     const statement = on.prepare(sql);
     // Drizzle returns this result as it is.
-    if (method === "run") return (await statement.run(params)) as unknown as { rows: [] };
+    if (method === "run") return toRow(await statement.run(params)) as unknown as { rows: [] };
     const shaped = isMapped || method === "values" ? statement.raw() : statement;
-    const rows = method === "get" ? await shaped.get(params) : await shaped.all(params);
-    return { rows: rows as unknown[] };
+    if (method !== "get") return { rows: (await shaped.all(params)).map(toRow) };
+    const row = await shaped.get(params);
+    return { rows: (row && toRow(row)) as unknown[] };
   };
+  return (...args) => send(...args).catch(throwAsSqliteError);
 }
 
 /** A query's result in a batch, in the form that the query alone would give. */

@@ -6,6 +6,7 @@ import { pipeline } from "node:stream/promises";
 import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
+import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { checkDatabase } from "../client/check-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
@@ -20,6 +21,8 @@ interface Query {
   readonly bindings?: readonly unknown[];
   /** `raw` for `knex.raw`; schema changes have none. */
   readonly method?: string;
+  /** From `.options()` of the query. */
+  readonly options?: { readonly safeIntegers?: boolean };
   response?: unknown;
   context?: { readonly lastID: number | bigint; readonly changes: number };
 }
@@ -65,6 +68,11 @@ export function knexClient(db: Database): typeof Knex.Client {
   checkDatabase(db, 'knexClient(connect({ endpoints: ["127.0.0.1:4001"] }))');
   // On SQLite, the pool of Knex has one connection.
   const tracker = new ConnectionTracker();
+  // Any query may ask for exact integers.
+  const exact = db.integers === "auto" ? db.with({ integers: "bigint" }) : db;
+  const toRow = <R extends object>({ options }: Query, row: R): R => {
+    return (options?.safeIntegers ?? db.integers === "bigint") ? row : withNumbers(row);
+  };
   return class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
       refuseOptions(config);
@@ -72,7 +80,7 @@ export function knexClient(db: Database): typeof Knex.Client {
     }
 
     override async acquireConnection(): Promise<SqlConnection> {
-      return new SqlConnection(db, { tracker });
+      return new SqlConnection(exact, { tracker });
     }
 
     override async releaseConnection(connection: SqlConnection): Promise<void> {
@@ -96,7 +104,7 @@ export function knexClient(db: Database): typeof Knex.Client {
       const keys =
         typeof enforceForeignCheck === "boolean" ? { foreignKeys: enforceForeignCheck } : {};
       const options = { readOnly, ...keys, isForOneTransaction: true, tracker };
-      const connection = new SqlConnection(db, options);
+      const connection = new SqlConnection(exact, options);
       const run = (trx: Transactor) => {
         reportFailedCommit(trx);
         return connection.enter(() => container(trx));
@@ -106,18 +114,21 @@ export function knexClient(db: Database): typeof Knex.Client {
 
     async _query(connection: Connection, query: Query): Promise<Query> {
       if (query.method === "raw" && connection.__knexTxId === undefined) refuseLost(query.sql);
-      const { columns, rows, changes, lastInsertRowid } = await connection.query(
-        query.sql,
-        toValues(query.bindings),
-      );
-      query.response = columns.length > 0 ? rows : { changes, lastInsertRowid };
-      query.context = { lastID: lastInsertRowid, changes };
+      const { columns, rows, changes, lastInsertRowid } = await connection
+        .query(query.sql, toValues(query.bindings))
+        .catch(throwAsSqliteError);
+      const written = toRow(query, { changes, lastInsertRowid });
+      query.response = columns.length > 0 ? rows.map((row) => toRow(query, row)) : written;
+      query.context = { lastID: written.lastInsertRowid, changes };
       return query;
     }
 
     async _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {
       const rows = connection.iterate(query.sql, toValues(query.bindings));
-      await pipeline(Readable.from(rows), stream);
+      await pipeline(
+        Readable.from(rows).map((row) => toRow(query, row)),
+        stream,
+      );
     }
   };
 }
@@ -147,7 +158,9 @@ function refuseLost(sql: string): void {
   throw new BalsaError("REFUSED", message);
 }
 
-/** As Knex does for SQLite: a Date becomes its milliseconds, and a column without a value NULL. */
+/** As Knex does for better-sqlite3: a Date becomes its milliseconds, and a boolean 0 or 1. */
 function toValues(bindings: readonly unknown[] = []): unknown[] {
-  return bindings.map((value) => (value instanceof Date ? value.getTime() : (value ?? null)));
+  return bindings.map((value) => {
+    return toParameter(value instanceof Date || typeof value === "boolean" ? Number(value) : value);
+  });
 }

@@ -11,11 +11,13 @@ import {
   SqliteIntrospector,
   SqliteQueryCompiler,
 } from "kysely";
+import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { checkDatabase } from "../client/check-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
-import type { Database } from "../client/index.ts";
+import type { Database, Row } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { BalsaError } from "../sql/errors.ts";
+import { checkNames } from "../sql/option-names.ts";
 import { quoteName } from "../sql/tokenizer.ts";
 import { MigrationLock } from "./migration-lock.ts";
 
@@ -27,10 +29,11 @@ export interface BalsaDialectConfig {
 export class BalsaDialect implements Dialect {
   readonly #config: BalsaDialectConfig;
 
-  /** @throws BalsaError INVALID_ARGUMENT without a client */
+  /** @throws BalsaError INVALID_ARGUMENT without a client, or for an unknown option */
   constructor(config: BalsaDialectConfig) {
     const example = 'new BalsaDialect({ database: connect({ endpoints: ["127.0.0.1:4001"] }) })';
     checkDatabase((config as Partial<BalsaDialectConfig> | undefined)?.database, example);
+    checkNames("BalsaDialect", config, ["database"]);
     this.#config = config;
   }
 
@@ -115,9 +118,11 @@ class BalsaDriver implements Driver {
 
 class Connection implements DatabaseConnection {
   readonly #connection: SqlConnection;
+  readonly #toRow: (row: Row) => Row;
 
   constructor(database: Database, tracker: ConnectionTracker) {
     this.#connection = new SqlConnection(database, { tracker });
+    this.#toRow = database.integers === "bigint" ? (row) => row : withNumbers;
   }
 
   /** @throws BalsaError REFUSED if a BEGIN or SAVEPOINT in plain SQL has left a transaction open */
@@ -132,14 +137,12 @@ class Connection implements DatabaseConnection {
   }
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
-    const { columns, rows, changes, lastInsertRowid } = await this.#connection.query(
-      sql,
-      parameters,
-    );
+    const { columns, rows, changes, lastInsertRowid } = await this.#connection
+      .query(sql, parameters.map(toParameter))
+      .catch(throwAsSqliteError);
     // Kysely expects these only from statements that return no rows.
-    if (columns.length > 0) return { rows: rows as R[] };
-    const insertId = changes > 0 ? { insertId: BigInt(lastInsertRowid) } : {};
-    return { rows: [], numAffectedRows: BigInt(changes), ...insertId };
+    if (columns.length > 0) return { rows: rows.map(this.#toRow) as R[] };
+    return { rows: [], numAffectedRows: BigInt(changes), insertId: BigInt(lastInsertRowid) };
   }
 
   async *streamQuery<R>(
@@ -147,8 +150,8 @@ class Connection implements DatabaseConnection {
     chunkSize: number,
   ): AsyncIterableIterator<QueryResult<R>> {
     let rows: R[] = [];
-    for await (const row of this.#connection.iterate(sql, parameters)) {
-      rows.push(row as R);
+    for await (const row of this.#connection.iterate(sql, parameters.map(toParameter))) {
+      rows.push(this.#toRow(row) as R);
       if (rows.length < chunkSize) continue;
       yield { rows };
       rows = [];

@@ -31,27 +31,28 @@ function causeOf({ code, message }: SqlError): object {
     case "SQLITE_CONSTRAINT_PRIMARYKEY":
       return { kind: "UniqueConstraintViolation", ...placeOf(message) };
     case "SQLITE_CONSTRAINT_NOTNULL":
-      return { kind: "NullConstraintViolation", ...placeOf(message) };
+      return { kind: "NullConstraintViolation", constraint: placeOf(message).constraint };
     // RESTRICT is enforced by a trigger.
     case "SQLITE_CONSTRAINT_FOREIGNKEY":
     case "SQLITE_CONSTRAINT_TRIGGER":
       return { kind: "ForeignKeyConstraintViolation", constraint: { foreignKey: {} } };
   }
-  const [, table] = /^no such table: (?:main\.)?(.*)/.exec(message) ?? [];
+  const [, table] = /^no such table: (.*)/.exec(message) ?? [];
   if (table !== undefined) return { kind: "TableDoesNotExist", table };
   const [, column] = /(?:^no such column: |has no column named )(.*)/.exec(message) ?? [];
   if (column !== undefined) return { kind: "ColumnNotFound", column };
   return { kind: "sqlite", extendedCode: 1, message };
 }
 
-/** Parses "UNIQUE constraint failed: User.email, User.name", or "…: index 'lower_email'" for an index on an expression. */
-function placeOf(message: string): object {
+/** Parses "UNIQUE constraint failed: User.email, User.name". An index on an expression is one field: "index 'lower_email'". */
+function placeOf(message: string): {
+  readonly constraint: object;
+  readonly table: string | undefined;
+} {
   const place = message.split("constraint failed: ")[1] ?? "";
-  const [, index] = /^index '(.*)'/.exec(place) ?? [];
-  if (index !== undefined) return { constraint: { index } };
   const columns = place.split(", ").map((column) => column.split("."));
   return {
     constraint: { fields: columns.map((parts) => parts.at(-1)) },
-    table: columns[0]?.[0],
+    table: columns[0]?.slice(0, -1).join(".") || undefined,
   };
 }

@@ -1,11 +1,21 @@
 /** The package's entry "balsa/prisma": a driver adapter for the ORM Prisma. */
 
+import { ConnectionTracker } from "../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
+import { BalsaError } from "../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
+import { checkNames } from "../sql/option-names.ts";
 import type { StatementResult } from "../sql/result.ts";
 import type { BindValue, Value } from "../sql/value.ts";
 import { toPrismaError } from "./errors.ts";
+import {
+  type ResultSet,
+  TIMESTAMP_FORMATS,
+  type TimestampFormat,
+  toResultSet,
+  toValue,
+} from "./values.ts";
 
 interface Query {
   readonly sql: string;
@@ -13,32 +23,46 @@ interface Query {
   readonly argTypes: readonly { readonly scalarType: string }[];
 }
 
-/** Prisma's numbers for the types of columns. */
-const COLUMN = { integer: 0, bigint: 1, text: 7, bytes: 13, number: 128 } as const;
-type ColumnType = (typeof COLUMN)[keyof typeof COLUMN];
-
-interface ResultSet {
-  columnNames: string[];
-  columnTypes: ColumnType[];
-  rows: unknown[][];
+/** The options of Prisma's own adapters for SQLite. */
+export interface PrismaBalsaOptions {
+  /**
+   * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds (`unixepoch-ms`). It must match
+   * the existing data: without an adapter, Prisma 6 and earlier stored milliseconds.
+   */
+  readonly timestampFormat?: TimestampFormat;
+  /** Not used, because `prisma migrate` does not run through an adapter. */
+  readonly shadowDatabaseUrl?: string;
 }
 
 type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
 
-/** The `adapter` for Prisma's options. Prisma's `$disconnect` closes its connections. */
+/**
+ * The `adapter` for Prisma's options. Prisma's `$disconnect` closes its connections.
+ *
+ * @example
+ * new PrismaClient({ adapter: new PrismaBalsa({ endpoints }, { timestampFormat: "unixepoch-ms" }) });
+ */
 export class PrismaBalsa {
   readonly provider = "sqlite";
   readonly adapterName = "balsa";
-  readonly #options: ConnectOptions;
+  readonly #cluster: ConnectOptions;
+  readonly #format: TimestampFormat;
 
-  /** @param options as for `connect` */
-  constructor(options: ConnectOptions) {
-    this.#options = options;
+  /** @param cluster as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad or unknown one of `options` */
+  constructor(cluster: ConnectOptions, options: PrismaBalsaOptions = {}) {
+    checkNames("PrismaBalsa", options, ["timestampFormat", "shadowDatabaseUrl"]);
+    const { timestampFormat = "iso8601" } = options;
+    if (!TIMESTAMP_FORMATS.includes(timestampFormat)) {
+      const message = `timestampFormat must be ${TIMESTAMP_FORMATS.join(" or ")}`;
+      throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "timestampFormat" } });
+    }
+    this.#cluster = cluster;
+    this.#format = timestampFormat;
   }
 
   /** Called by Prisma at the first query, and at the first one after `$disconnect`. */
   async connect(): Promise<PrismaConnection> {
-    return new PrismaConnection(connect(this.#options));
+    return new PrismaConnection(connect(this.#cluster).with({ integers: "bigint" }), this.#format);
   }
 }
 
@@ -46,18 +70,15 @@ class Queryable {
   readonly provider = "sqlite";
   readonly adapterName = "balsa";
   readonly #execute: Execute;
+  protected readonly format: TimestampFormat;
 
-  constructor(execute: Execute) {
+  constructor(execute: Execute, format: TimestampFormat) {
+    this.format = format;
     this.#execute = execute;
   }
 
   async queryRaw(query: Query): Promise<ResultSet> {
-    const { columns, rows } = await this.#run(query);
-    return {
-      columnNames: [...columns],
-      columnTypes: columns.map((_, at) => columnTypeOf(rows, at)),
-      rows: rows.map((row) => row.map((value) => (typeof value === "bigint" ? `${value}` : value))),
-    };
+    return toResultSet(await this.#run(query));
   }
 
   async executeRaw(query: Query): Promise<number> {
@@ -65,17 +86,21 @@ class Queryable {
   }
 
   #run({ sql, args, argTypes }: Query): Promise<StatementResult<Value[]>> {
-    const values = args.map((value, at) => toValue(value, argTypes[at]?.scalarType));
+    const values = args.map((value, at) => toValue(value, argTypes[at]?.scalarType, this.format));
     return mapped(this.#execute(sql, values));
   }
 }
 
 class PrismaConnection extends Queryable {
   readonly #db: Database;
+  /** On SQLite, Prisma's adapter is one connection. */
+  readonly #tracker: ConnectionTracker;
 
-  constructor(db: Database) {
-    super((sql, args) => db.prepare(sql).raw().query(args));
+  constructor(db: Database, format: TimestampFormat) {
+    const tracker = new ConnectionTracker();
+    super((sql, args) => executeAlone(new SqlConnection(db, { tracker }), sql, args), format);
     this.#db = db;
+    this.#tracker = tracker;
   }
 
   /** Otherwise Prisma splits a statement of more than 999 parameters, or refuses it. */
@@ -89,9 +114,12 @@ class PrismaConnection extends Queryable {
 
   /** SQLite's transactions are serializable, and Prisma offers no other level for it. */
   async startTransaction(): Promise<PrismaTransaction> {
-    const connection = new SqlConnection(this.#db, { isForOneTransaction: true });
+    const connection = new SqlConnection(this.#db, {
+      isForOneTransaction: true,
+      tracker: this.#tracker,
+    });
     await mapped(connection.query("BEGIN"));
-    return new PrismaTransaction(connection);
+    return new PrismaTransaction(connection, this.format);
   }
 
   dispose(): Promise<void> {
@@ -104,8 +132,8 @@ class PrismaTransaction extends Queryable {
   readonly options = { usePhantomQuery: true };
   readonly #connection: SqlConnection;
 
-  constructor(connection: SqlConnection) {
-    super((sql, args) => connection.queryRaw(sql, args));
+  constructor(connection: SqlConnection, format: TimestampFormat) {
+    super((sql, args) => connection.queryRaw(sql, args), format);
     this.#connection = connection;
   }
 
@@ -135,35 +163,26 @@ class PrismaTransaction extends Queryable {
   }
 }
 
+/** @throws BalsaError REFUSED for a statement that begins a transaction */
+async function executeAlone(
+  connection: SqlConnection,
+  sql: string,
+  args: readonly BindValue[],
+): ReturnType<Execute> {
+  try {
+    const result = await connection.queryRaw(sql, args);
+    if (!connection.isOpen) return result;
+    const message = `${sql.trim()} has no effect here, because the next query would not be part of it: use $transaction()`;
+    throw new BalsaError("REFUSED", message);
+  } finally {
+    await connection.release();
+  }
+}
+
 async function mapped<T>(result: Promise<T>): Promise<T> {
   try {
     return await result;
   } catch (error) {
     throw toPrismaError(error);
   }
-}
-
-/** Prisma's adapters for SQLite store the same, so a database can be moved. */
-function toValue(value: unknown, type: string | undefined): BindValue {
-  if (value instanceof Date || (type === "datetime" && typeof value === "string")) {
-    return new Date(value).toISOString().replace("Z", "+00:00");
-  }
-  if (typeof value !== "string") return value as BindValue;
-  if (type === "bigint") return BigInt(value);
-  if (type === "decimal") return Number(value);
-  if (type === "bytes") return Buffer.from(value, "base64");
-  return value;
-}
-
-/** From the values: a node does not send the declared types. */
-function columnTypeOf(rows: readonly Value[][], at: number): ColumnType {
-  let type: ColumnType = COLUMN.integer;
-  for (const row of rows) {
-    const value = row[at];
-    if (typeof value === "string") return COLUMN.text;
-    if (value instanceof Uint8Array) return COLUMN.bytes;
-    if (typeof value === "bigint") type = COLUMN.bigint;
-    else if (typeof value === "number" && type !== COLUMN.bigint) type = COLUMN.number;
-  }
-  return type;
 }

@@ -54,10 +54,21 @@ const PROGRAMS: Record<string, string> = {
     const { columnNames, rows } = await adapter.queryRaw({ sql: "SELECT n FROM t", args: [], argTypes: [] });
     await adapter.dispose();
     return { [columnNames[0]]: Number(rows[0][0]) };`,
+  "balsa/sqlite3": `
+    const sqlite3 = (await import("node:module")).createRequire(import.meta.url)("balsa/sqlite3");
+    entry.useCluster("app.db", { endpoints, deadlineMs: 60_000 });
+    return new Promise((resolve) => {
+      new sqlite3.Database("app.db", sqlite3.OPEN_READONLY).get("SELECT n FROM t", (error, row) => resolve(error ?? row)).close();
+    });`,
   "balsa/testing": `
     const cluster = await entry.TestCluster.start({ nodes: 1 });
     await cluster.ready();
     return cluster.connect().prepare("SELECT 7 AS n").get().finally(() => cluster.stop());`,
+  "balsa/typeorm": `
+    const dataSource = await new entry.BalsaDataSource({ endpoints, deadlineMs: 60_000 }).initialize();
+    const [row] = await dataSource.query("SELECT n FROM t");
+    await dataSource.destroy();
+    return row;`,
 };
 
 let home = "";

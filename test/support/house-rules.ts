@@ -79,10 +79,12 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: [],
     packages: [],
   },
-  drizzle: { values: ["client"], types: [], packages: ["drizzle-orm"] },
+  drizzle: { values: ["sql", "client"], types: [], packages: ["drizzle-orm"] },
   knex: { values: ["sql", "client"], types: [], packages: ["knex"] },
   kysely: { values: ["sql", "client"], types: [], packages: ["kysely"] },
   prisma: { values: ["sql", "client"], types: [], packages: [] },
+  sqlite3: { values: ["sql", "client"], types: [], packages: [] },
+  typeorm: { values: ["sql", "client"], types: [], packages: ["typeorm"] },
   libsql: {
     values: ["std", "sql", "client"],
     types: ["rpc", "tls"],
@@ -320,7 +322,8 @@ export const noLeftovers: Rule = (file) => {
 };
 
 export const namedExports: Rule = (file) => {
-  if (!file.path.startsWith("src/")) return [];
+  // Applications import the package that it replaces by its default export.
+  if (!file.path.startsWith("src/") || file.path === "src/sqlite3/index.ts") return [];
   const findings: Finding[] = [];
   walk(file.program, (node) => {
     if (node.type !== "ExportDefaultDeclaration") return;

@@ -47,13 +47,13 @@ describe("values", () => {
     });
   });
 
-  it("the type of a column holds for all its values, and for none", async () => {
+  it("a column without a declared type has that of its first value", async () => {
     const typeOf = async (values: string) => {
       const { columnTypes } = await prisma.queryRaw(query(`SELECT * FROM (VALUES ${values})`));
       return columnTypes[0];
     };
     expect(await typeOf("(NULL), (1), (4611686018427387904), (2)")).toBe(1);
-    expect(await typeOf("(4611686018427387904), ('x')")).toBe(7);
+    expect(await typeOf("(NULL), ('x')")).toBe(7);
     expect(await typeOf("(NULL), (1.5)")).toBe(128);
     expect(await typeOf("(NULL)")).toBe(0);
   });
@@ -71,7 +71,7 @@ describe("errors", () => {
     ],
     [
       "INSERT INTO city VALUES (2, 'Faro', 3, 'A')",
-      { kind: "UniqueConstraintViolation", constraint: { index: "lower_note" } },
+      { kind: "UniqueConstraintViolation", constraint: { fields: ["index 'lower_note'"] } },
     ],
     [
       "INSERT INTO city VALUES (2, NULL, 3, 'b')",

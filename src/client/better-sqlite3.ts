@@ -1,0 +1,35 @@
+/** Values and errors as better-sqlite3 has them, for the adapters that replace it. See docs/decisions/adapters.md. */
+
+import { SqlError } from "../sql/errors.ts";
+import { type BindValue, Real } from "../sql/value.ts";
+
+/**
+ * Converts a parameter: every number is a REAL, and `undefined` is NULL.
+ *
+ * @throws TypeError for what better-sqlite3 refuses, such as a boolean or a Date
+ */
+export function toParameter(value: unknown): BindValue {
+  if (typeof value === "number") return new Real(value);
+  if (value === undefined || value === null) return null;
+  if (typeof value === "string" || typeof value === "bigint") return value;
+  if (ArrayBuffer.isView(value) || value instanceof Real) return value;
+  const type = typeof value === "object" ? (value.constructor?.name ?? "object") : typeof value;
+  throw new TypeError(
+    `SQLite3 can only bind numbers, strings, bigints, buffers, and null: convert the ${type} first`,
+  );
+}
+
+/** Converts the bigints of a row to numbers, in place. Beyond 2^53 that is the nearest number. */
+export function withNumbers<R extends object>(row: R): R {
+  const values = row as Record<string, unknown>;
+  for (const column in values) {
+    const value = values[column];
+    if (typeof value === "bigint") values[column] = Number(value);
+  }
+  return row;
+}
+
+/** Throws an error again. One of SQLite gets the name `SqliteError`, by which libraries such as Objection recognize it. */
+export function throwAsSqliteError(error: unknown): never {
+  throw error instanceof SqlError ? Object.assign(error, { name: "SqliteError" }) : error;
+}

@@ -1,0 +1,174 @@
+/** One scenario through every adapter and through its original driver: results, errors and stored rows are the same. */
+
+import { join } from "node:path";
+import Sqlite from "better-sqlite3";
+import knex from "knex";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { drizzle } from "../../../src/drizzle/index.ts";
+import { knexClient } from "../../../src/knex/index.ts";
+import { BalsaDialect } from "../../../src/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/prisma/index.ts";
+import sqlite3 from "../../../src/sqlite3/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { BalsaDataSource } from "../../../src/typeorm/index.ts";
+import { clear } from "../../compat/clear.ts";
+import { storedRows } from "../../support/stored-rows.ts";
+import { type Driver, originals, PAIRS, type Pair } from "./drivers.ts";
+
+type Step =
+  | readonly [method: "all" | "run", sql: string, args?: readonly unknown[]]
+  | readonly [method: "transaction", statements: readonly string[]];
+
+const TYPES = [
+  ...["INTEGER", "INT", "TINYINT", "BIGINT", "REAL", "FLOAT", "DOUBLE", "NUMERIC", "DECIMAL"],
+  ...["DECIMAL(10,2)", "BOOLEAN", "TEXT", "VARCHAR(20)", "CLOB", "BLOB", "JSON", "JSONB", "DATE"],
+  ...["TIME", "DATETIME", "TIMESTAMP", ""],
+];
+const COLUMNS = TYPES.map((type, at) => `c${at} ${type}`).join(", ");
+
+const VALUES = [
+  ...[null, 0, -0, 42, -1.5, 2 ** 31, 1_700_000_000_000, 1e300, Number.NaN, 7n, true, false],
+  ...["", "42", "Évora 🌳", new Date("2020-01-02T03:04:05.678Z"), undefined],
+];
+
+const REBUILD = [
+  "CREATE TABLE new_town (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, people DEFAULT 0)",
+  "INSERT INTO new_town (id, name) SELECT id, name FROM town",
+  "DROP TABLE town",
+  "ALTER TABLE new_town RENAME TO town",
+];
+
+const SCENARIO: readonly Step[] = [
+  ["run", `CREATE TABLE every (id INTEGER PRIMARY KEY, ${COLUMNS})`],
+  ...VALUES.flatMap((value, id): Step[] => [
+    [
+      "run",
+      `INSERT INTO every VALUES (${id + 1}, ${TYPES.map(() => "?")})`,
+      TYPES.map(() => value),
+    ],
+    ["all", `SELECT * FROM every WHERE id = ${id + 1}`],
+    ["all", "SELECT typeof(?) AS type, 1999 / ? AS price", [value, value]],
+  ]),
+  ["all", "SELECT id FROM every WHERE c11 = ? ORDER BY id LIMIT ?", [42, 5]],
+  ["all", "SELECT count(*) AS n FROM every WHERE c19 < ?", [new Date("2021-01-01")]],
+  ["all", "SELECT * FROM every WHERE id = 0"],
+  ["all", "UPDATE every SET c0 = ? WHERE id = 4 RETURNING c0, c10, c19, c0 + 1 AS next", [5]],
+  ["all", "INSERT INTO every (c14) VALUES (?) RETURNING c14", [Buffer.from([0, 255])]],
+  ["run", "INSERT INTO every (id, c3) VALUES (100, ?)", [2n ** 62n + 1n]],
+  ["all", "SELECT c3 FROM every WHERE id = 100"],
+
+  ["run", "PRAGMA foreign_keys = ON"],
+  [
+    "run",
+    "CREATE TABLE town (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE CHECK (name <> ''))",
+  ],
+  ["run", "CREATE TABLE street (town REFERENCES town ON DELETE CASCADE, name TEXT)"],
+  ["run", "INSERT INTO town (name) VALUES (?), (?), (?)", ["Faro", "Porto", "Beja"]],
+  ["run", "INSERT OR IGNORE INTO town (name) VALUES ('Faro')"],
+  ["run", "INSERT INTO street VALUES (1, 'a'), (1, 'b'), (2, 'c'), (3, 'd')"],
+  ["run", "UPDATE street SET name = upper(name) WHERE town = ?", [1]],
+  ["run", "DELETE FROM town WHERE name = 'Beja'"],
+
+  ["run", "INSERT INTO town VALUES (1, 'Braga')"],
+  ["run", "INSERT INTO town (name) VALUES ('Faro')"],
+  ["run", "INSERT INTO town (name) VALUES (NULL)"],
+  ["run", "INSERT INTO town (name) VALUES ('')"],
+  ["run", "INSERT INTO town VALUES ('x', 'Braga')"],
+  ["run", "INSERT INTO street VALUES (9, 'e')"],
+  ["all", "SELECT * FROM nowhere"],
+  ["all", "SELECT nothing_here FROM town"],
+  ["all", "SELECT FROM town"],
+
+  [
+    "transaction",
+    [
+      "INSERT INTO town (name) VALUES ('Tomar')",
+      "INSERT INTO street VALUES (last_insert_rowid(), 'f')",
+    ],
+  ],
+  ["transaction", ["DELETE FROM street", "INSERT INTO town (name) VALUES ('Faro')"]],
+
+  ["run", "PRAGMA foreign_keys = OFF"],
+  ...REBUILD.map((sql): Step => ["run", sql]),
+  ["transaction", REBUILD],
+  ["run", "PRAGMA foreign_keys = ON"],
+  ["run", "DELETE FROM town WHERE name = 'Porto'"],
+  ["all", "SELECT town.name, street.name AS street FROM town JOIN street ON town = id ORDER BY 2"],
+];
+
+/** What an application can tell errors apart by. libSQL's client has the extended code in either of two fields. */
+function classOf(error: unknown): object {
+  const { name, code, extendedCode, errno, cause } = error as Record<string, unknown>;
+  const prisma = name === "DriverAdapterError" ? cause : undefined;
+  return { name, code: extendedCode ?? code, errno, prisma };
+}
+
+async function outcomes(driver: Driver, { unsendable = [] }: Pair): Promise<object[]> {
+  const seen: object[] = [];
+  for (const step of SCENARIO) {
+    if (step[2]?.some((value) => unsendable.some((other) => Object.is(value, other)))) continue;
+    const result =
+      step[0] === "transaction" ? driver.transaction(step[1]) : driver[step[0]](step[1], step[2]);
+    const outcome = await result.catch((error: unknown) => ({ error: classOf(error) }));
+    seen.push({ step: `${step[1]} ${step[2]?.[0]}`, outcome });
+  }
+  await driver.close();
+  return seen;
+}
+
+let cluster: TestCluster;
+
+// The first run compiles the package sqlite3.
+beforeAll(async () => {
+  await originals();
+  cluster = await TestCluster.start({ nodes: 1 });
+  await cluster.ready();
+}, 600_000);
+beforeEach(() => clear(cluster.connect()));
+afterAll(() => cluster?.stop());
+
+test.each(PAIRS)("$name gives the results of its original driver", async (pair) => {
+  const path = join(cluster.dir, `${PAIRS.indexOf(pair)}.db`);
+  const expected = await outcomes(await pair.original(path), pair);
+  expect.soft(await outcomes(await pair.balsa(cluster.endpoints), pair)).toEqual(expected);
+
+  const file = new Sqlite(path);
+  const stored = await storedRows(file).finally(() => file.close());
+  expect(stored["street"]).toHaveLength(3);
+  expect(await storedRows(cluster.connect())).toEqual(stored);
+});
+
+test("Objection recognizes the constraint errors of balsa/knex", async () => {
+  const { Model } = (await originals())("objection");
+  const k = knex({ client: knexClient(cluster.connect()) });
+  await k.raw(
+    "CREATE TABLE person (id INTEGER PRIMARY KEY, name NOT NULL UNIQUE CHECK (name <> ''), boss REFERENCES person)",
+  );
+  class Person extends Model {
+    static tableName = "person";
+  }
+  const insert = (row: object) =>
+    Person["query"](k)
+      .insert(row)
+      .catch(({ name }: Error) => name);
+  await insert({ name: "Ada" });
+  const rows = [{ name: "Ada" }, { name: null }, { name: "" }, { name: "Eva", boss: 9 }];
+  expect(await Promise.all(rows.map(insert))).toEqual(
+    ["Unique", "NotNull", "Check", "ForeignKey"].map((kind) => `${kind}ViolationError`),
+  );
+});
+
+test("every adapter refuses an unknown option", () => {
+  const [database, { endpoints }, unknown] = [cluster.connect(), cluster, { wal: true } as object];
+  const calls = [
+    () => drizzle(database, unknown),
+    () => new BalsaDialect({ database, ...unknown }),
+    () => new PrismaBalsa({ endpoints }, unknown),
+    () => new BalsaDataSource({ endpoints }, unknown),
+    () => sqlite3.useCluster("app.db", { endpoints, ...unknown }),
+  ];
+  for (const call of calls) expect(call).toThrow('unknown option "wal"');
+  expect(() => new PrismaBalsa({ endpoints }, { timestampFormat: "unixepoch" as never })).toThrow(
+    "unixepoch-ms",
+  );
+});

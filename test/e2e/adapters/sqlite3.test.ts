@@ -1,0 +1,184 @@
+/** The callback API of balsa/sqlite3: each program reports the same on a cluster as with the package `sqlite3` on a file. */
+
+import { join } from "node:path";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import sqlite3, { type Database } from "../../../src/sqlite3/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { clear } from "../../compat/clear.ts";
+import { originals } from "./drivers.ts";
+
+/** Makes a callback that records its label, its error and its results. */
+type Note = (label: string) => (error?: unknown, ...results: unknown[]) => void;
+type Program = (db: Database, note: Note) => void;
+
+const SETUP = `CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE, boss REFERENCES t);
+  INSERT INTO t (name) VALUES ('a'), ('b'), ('c')`;
+
+const PROGRAMS: Record<string, Program> = {
+  "parameters by position, number and name"(db, note) {
+    db.get("SELECT ?, ? AS b", 1, "x", note("spread"));
+    db.get("SELECT ? AS a, ? AS b", [1], note("too few"));
+    db.get("SELECT ? AS a", [1, 2], note("too many"));
+    db.get("SELECT 1 AS a", undefined, note("undefined"));
+    db.get("SELECT ?2, ?1, ?2 AS again", [1, 2], note("numbered"));
+    db.get("SELECT ?3 AS c", { 3: "x" }, note("by number"));
+    db.get("SELECT $a, $b, $a AS again", { $b: 2, $a: 1 }, note("named"));
+    db.get("SELECT $2 AS a, $1 AS b", ["x", "y"], note("named, by position"));
+    db.get("SELECT :a AS a, @a AS b, ? AS c", { ":a": 1, "@a": 2, 3: 3 }, note("mixed"));
+    db.get("SELECT $a AS a", { a: 1 }, note("without prefix"));
+    db.get("SELECT ? AS a, ? AS b, ? AS c", /x/g, {}, new Uint8Array([1]), note("objects"));
+  },
+  "get, all and map"(db, note) {
+    db.get("SELECT * FROM t WHERE id = 9", note("no row"));
+    db.all("DELETE FROM t WHERE id = 9", note("a write"));
+    db.all("SELECT 1 AS a; DELETE FROM t", note("two statements"));
+    db.each("SELECT * FROM nowhere", note("row"), note("complete"));
+    db.map("SELECT name, id FROM t", note("values"));
+    db.map("SELECT * FROM t", note("rows"));
+  },
+  "a prepared statement keeps its parameters and its position"(db, note) {
+    const select = db.prepare("SELECT name FROM t WHERE id > ?", 1, note("prepared"));
+    select.get(note("first")).get(note("second")).get(note("end")).get(note("still the end"));
+    select
+      .reset()
+      .get(note("again"))
+      .bind(2)
+      .all(note("bound"))
+      .all(0, note("given"))
+      .finalize(note("final"));
+    db.prepare("SELECT FROM t", note("syntax"));
+    db.prepare("INSERT INTO nowhere VALUES (?)", note("table"));
+  },
+  "a finalized statement fails"(db, note) {
+    const select = db.prepare("SELECT 1");
+    select.finalize(() => select.get(note("late")));
+  },
+  "an error without a callback is an event"(db, note) {
+    db.prepare("INSERT INTO t (name) VALUES ('a')").on("error", note("statement")).run().finalize();
+    db.on("error", note("database")).exec("DROP TABLE nowhere");
+  },
+  "lastID and changes belong to the connection"(db, note) {
+    const writes = [
+      "INSERT INTO t (name) VALUES ('d'), ('e')",
+      "SELECT 1",
+      "UPDATE t SET boss = 1",
+      "CREATE TABLE u (a)",
+    ];
+    for (const sql of [...writes, "BEGIN", "INSERT INTO t (name) VALUES ('f')", "COMMIT"]) {
+      db.run(sql, function (error) {
+        note(sql)(error, this.lastID, this.changes, this.sql);
+      });
+    }
+  },
+  "foreign keys are off until a pragma turns them on"(db, note) {
+    db.get("PRAGMA foreign_keys", note("default"));
+    db.run("INSERT INTO t (boss) VALUES (99)", note("off"));
+    db.run("PRAGMA foreign_keys = ON").run("INSERT INTO t (boss) VALUES (98)", note("on"));
+  },
+  "a script stops at an error, and keeps what came before"(db, note) {
+    db.exec(
+      "DELETE FROM t WHERE id = 1; BEGIN; DELETE FROM t; ROLLBACK; SELECT x; DELETE FROM t",
+      note("script"),
+    );
+    db.all("SELECT name FROM t", note("left"));
+  },
+  "calls in a callback run before a close that was called earlier"(db, note) {
+    db.parallelize(() => {
+      db.get("SELECT 1", () =>
+        db.run("DELETE FROM t", () => db.all("SELECT * FROM t", note("left"))),
+      );
+    });
+  },
+};
+
+let cluster: TestCluster;
+let original: typeof sqlite3;
+
+// The first run compiles the package sqlite3.
+beforeAll(async () => {
+  original = (await originals())("sqlite3");
+  cluster = await TestCluster.start({ nodes: 1 });
+  await cluster.ready();
+  sqlite3.useCluster("app.db", { endpoints: cluster.endpoints });
+}, 600_000);
+beforeEach(() => clear(cluster.connect()));
+afterAll(() => cluster?.stop());
+
+async function report(db: Database, program: Program): Promise<unknown[]> {
+  const notes: unknown[] = [];
+  const note: Note =
+    (label) =>
+    (error, ...results) => {
+      const shape = error instanceof Error ? { ...error, message: error.message } : error;
+      notes.push([label, shape, ...results]);
+    };
+  await new Promise((resolve) => db.exec(SETUP, resolve));
+  db.serialize(() => program(db, note));
+  const error = await new Promise((resolve) => db.close(resolve));
+  await new Promise((resolve) => db.run("SELECT 1", (late) => resolve(note("closed")(late))));
+  return [...notes, error, db.open];
+}
+
+test.each(Object.keys(PROGRAMS))("balsa/sqlite3 behaves like the package: %s", async (name) => {
+  const program = PROGRAMS[name] as Program;
+  const expected = await report(new original.Database(join(cluster.dir, `${name}.db`)), program);
+  expect(await report(new sqlite3.Database("app.db"), program)).toEqual(expected);
+});
+
+// The package delivers these from another thread, in no fixed order with other callbacks.
+test("each passes the rows and then their number, and trace has the values of a statement", async () => {
+  const observe = async (db: Database) => {
+    await new Promise((resolve) => db.exec(SETUP, resolve));
+    const traced = new Promise((resolve) => db.on("trace", resolve));
+    const rows: unknown[] = [];
+    const count = await new Promise((resolve) => {
+      db.each(
+        "SELECT id FROM t WHERE id > ? AND name <> ?",
+        1,
+        "it's",
+        (_, row) => rows.push(row),
+        (_, n) => resolve(n),
+      );
+    });
+    const sql = await traced;
+    await new Promise((resolve) => db.close(resolve));
+    return { rows, count, sql };
+  };
+  expect(await observe(new sqlite3.Database("app.db"))).toEqual(
+    await observe(new original.Database(":memory:")),
+  );
+});
+
+test("close rolls back an open transaction, and a read-only database refuses writes", async () => {
+  const db = new sqlite3.Database("app.db");
+  await new Promise((resolve) => db.exec(`${SETUP}; BEGIN; DELETE FROM t`).close(resolve));
+  const reader = new sqlite3.Database("app.db", sqlite3.OPEN_READONLY);
+  expect(await new Promise((resolve) => reader.run("DELETE FROM t", resolve))).toMatchObject({
+    code: "SQLITE_READONLY",
+  });
+  expect(
+    await new Promise((resolve) =>
+      reader.all("SELECT * FROM t", (_, rows) => resolve(rows)).close(),
+    ),
+  ).toHaveLength(3);
+});
+
+test("an unknown file name and features of local files fail with an error that says what to do", async () => {
+  const opened = await new Promise((resolve) => new sqlite3.Database(":memory:", resolve));
+  expect(opened).toMatchObject({
+    code: "SQLITE_CANTOPEN",
+    message: expect.stringContaining("useCluster"),
+  });
+  const db = new sqlite3.Database("app.db");
+  for (const call of [
+    () => db.backup(),
+    () => db.interrupt(),
+    () => db.on("change", () => {}),
+    () => db.configure("limit"),
+  ]) {
+    expect(call).toThrow("does not work on a cluster");
+  }
+  expect(await new Promise((resolve) => db.loadExtension("x", resolve).close())).toMatchObject({
+    code: "REFUSED",
+  });
+});

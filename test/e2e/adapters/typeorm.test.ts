@@ -1,0 +1,150 @@
+/** balsa/typeorm: which calls join a transaction, and changes of the schema. The control is TypeORM on better-sqlite3. */
+
+import { DataSource, EntitySchema } from "typeorm";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { BalsaDataSource } from "../../../src/typeorm/index.ts";
+import { clear } from "../../compat/clear.ts";
+
+const id = { type: Number, primary: true, generated: true } as const;
+const townOf = (name: object) => {
+  return new EntitySchema<{ id: number; name: string }>({
+    name: "town",
+    columns: { id, name: { type: String, unique: true, ...name } },
+  });
+};
+const Street = new EntitySchema<{ id: number; town: object }>({
+  name: "street",
+  columns: { id },
+  relations: { town: { type: "many-to-one", target: "town", onDelete: "CASCADE" } },
+});
+const options = () => ({ entities: [townOf({}), Street], synchronize: true });
+
+const add = (source: DataSource, name: string) => source.manager.save("town", { name });
+const names = async (source: DataSource) => source.query("SELECT name FROM town ORDER BY name");
+const failure = (error: Error) => error.name;
+
+const PROGRAMS: Record<string, (source: DataSource) => Promise<unknown>> = {
+  async "calls of the data source join a transaction that was begun by hand"(source) {
+    const runner = source.createQueryRunner();
+    await runner.connect();
+    await runner.startTransaction();
+    await runner.manager.save("town", { name: "Faro" });
+    await add(source, "Beja");
+    const inside = await names(source);
+    await runner.rollbackTransaction();
+    await runner.release();
+    return inside;
+  },
+  async "calls of the data source join a transaction that was begun in SQL"(source) {
+    await source.query("BEGIN");
+    await source.manager.insert("town", { name: "Faro" });
+    const inside = await names(source);
+    await source.query("ROLLBACK");
+    return inside;
+  },
+  "a transaction in the function of another one is a savepoint": (source) =>
+    source.transaction("SERIALIZABLE", async () => {
+      await add(source, "Faro");
+      const nested = source.transaction(async () => [
+        await add(source, "Beja"),
+        await add(source, "Faro"),
+      ]);
+      return nested.catch(failure);
+    }),
+  async "inserted rows get their ids"(source) {
+    const { identifiers } = await source.manager.insert("town", [
+      { name: "Faro" },
+      { name: "Beja" },
+    ]);
+    return [identifiers, await source.query("SELECT :a + 1 AS n", [{ a: 1 }])];
+  },
+  async "synchronize rebuilds a table, and keeps the rows that refer to it"(source) {
+    await source.manager.save("street", { town: await add(source, "Faro") });
+    await source
+      .setOptions({ entities: [townOf({ default: "none" }), Street] })
+      ["buildMetadatas"]();
+    await source.synchronize();
+    const kept = await source.query(
+      "SELECT * FROM street, (SELECT sql FROM sqlite_schema WHERE name = 'town')",
+    );
+    await source.manager.delete("town", 1);
+    return [kept, await source.query("SELECT * FROM street")];
+  },
+  async "the schema can be dropped and created again"(source) {
+    await source.manager.save("street", { town: await add(source, "Faro") });
+    await source.synchronize(true);
+  },
+};
+
+let cluster: TestCluster;
+let balsa: DataSource;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start({ nodes: 1 });
+  await cluster.ready();
+});
+beforeEach(async () => {
+  await clear(cluster.connect());
+  balsa = await new BalsaDataSource({ endpoints: cluster.endpoints }, options()).initialize();
+  return () => balsa.destroy();
+});
+afterAll(() => cluster?.stop());
+
+test.each(Object.entries(PROGRAMS))("as on better-sqlite3, %s", async (_, program) => {
+  const file = await new DataSource({
+    type: "better-sqlite3",
+    database: ":memory:",
+    ...options(),
+  }).initialize();
+  expect([await program(balsa), await names(balsa)]).toEqual([
+    await program(file),
+    await names(file),
+  ]);
+  await file.destroy();
+});
+
+test("concurrent requests do not join each other's transactions", async () => {
+  const byHand = async (name: string, isKept: boolean) => {
+    const runner = balsa.createQueryRunner();
+    await runner.startTransaction();
+    await add(balsa, name);
+    await (isKept ? runner.commitTransaction() : runner.rollbackTransaction());
+  };
+  const requests = [
+    () => byHand("a", false),
+    () => add(balsa, "b"),
+    () => byHand("c", true),
+    () => byHand("d", false),
+  ];
+  await Promise.all(
+    requests.map((request) => new Promise((resolve) => setImmediate(() => resolve(request())))),
+  );
+  expect(await names(balsa)).toEqual([{ name: "b" }, { name: "c" }]);
+});
+
+test("code that does not await a transaction's function is not part of that transaction", async () => {
+  let signal = () => {};
+  const isOpen = new Promise<void>((resolve) => {
+    signal = resolve;
+  });
+  const failed = balsa
+    .transaction(async () => {
+      await add(balsa, "Faro");
+      signal();
+      await add(balsa, "Faro");
+    })
+    .catch(failure);
+  await isOpen;
+  await balsa.query("INSERT INTO town (name) VALUES ('Beja')");
+  expect([await failed, await names(balsa)]).toEqual(["QueryFailedError", [{ name: "Beja" }]]);
+});
+
+test("a call for which the transaction of other code waits fails, and has no effect", async () => {
+  const runner = balsa.createQueryRunner();
+  // As in a hook of a test framework.
+  await new Promise((resolve) => setImmediate(() => resolve(runner.startTransaction())));
+  await expect(add(balsa, "Faro")).rejects.toMatchObject({ code: "NESTED_CALL" });
+  await runner.rollbackTransaction();
+  expect(await names(balsa)).toEqual([]);
+});
