@@ -60,7 +60,7 @@ differential: build ## random requests on Balsa and plain SQLite: RUNS=400 SEED=
 bench: build ## measure a cluster on this machine: METRIC=write for one figure
 	@npm run --silent bench -- $(if $(METRIC),--metric $(METRIC)) $(ARGS)
 
-compat: build ## run the test suites of libSQL's client, Kysely and Drizzle: SUITES=DIR with their checkouts, ONLY=Kysely
+compat: build ## run applications and other languages' clients: ONLY=Prisma for one, SUITES=DIR adds other projects' test suites
 	@npm run --silent compat -- "$(SUITES)" $(if $(ONLY),"$(ONLY)")
 
 demo: build ## kill the leader of three nodes while they store 135,233 cities

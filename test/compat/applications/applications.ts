@@ -1,0 +1,159 @@
+/**
+ * Takes applications from npm through a life cycle, on three nodes and on a plain file, and compares results and rows.
+ *
+ * programs/life-cycle.mjs has the steps, and each other program there is one application. They run on Node 24.
+ */
+
+import { deepStrictEqual, ok } from "node:assert";
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { cpSync, mkdirSync, rmSync, symlinkSync } from "node:fs";
+import { dirname, join } from "node:path";
+import Sqlite from "better-sqlite3";
+import manifest from "../../../package.json" with { type: "json" };
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
+import { storedRows } from "../../support/stored-rows.ts";
+import type { Tally } from "../tally.ts";
+
+const ROOT = join(import.meta.dirname, "../../..");
+const TIMEOUT_MS = 300_000;
+/** Two child rows for each post of life-cycle.mjs. */
+const CHILD_ROWS = 80;
+
+const PACKAGES = [
+  ...[NODE_24.packages[0], "better-sqlite3@13.2.0", "sqlite3@6.0.1", "@libsql/client@0.18.0"],
+  ...["payload@3.90.2", "@payloadcms/db-sqlite@3.90.2", "graphql@16.15.0"],
+  ...["@mikro-orm/core@7.2.5", "@mikro-orm/libsql@7.2.5", "better-auth@1.7.30", "kysely@0.29.6"],
+  ...["drizzle-kit@0.31.11", "drizzle-orm@0.45.4", "sequelize@6.37.8", "typeorm@1.1.4"],
+  ...["prisma@7.10.1", "@prisma/client@7.10.1", "@prisma/adapter-better-sqlite3@7.10.1"],
+  ...["@adonisjs/lucid@22.4.2", "@adonisjs/core@7.5.2", "luxon@3.7.2", "@libsql/sqlite3@0.3.1"],
+];
+
+interface Application {
+  /** In lower case also the name of its program. */
+  readonly name: string;
+  /** The table whose rows refer to the table that the second version changes. */
+  readonly children: string;
+  /** Columns with the time or random values, of which only the type is compared. */
+  readonly varying?: RegExp;
+  /** Balsa's own record of migrations, which the file lacks. */
+  readonly ignored?: string;
+}
+
+export const APPLICATIONS: readonly Application[] = [
+  { name: "Payload", children: "posts_tags", varying: /_at$/ },
+  { name: "MikroORM", children: "tag" },
+  { name: "Better Auth", children: "session", varying: /At$|^token$/ },
+  { name: "drizzle-kit", children: "tag" },
+  { name: "Prisma", children: "Tag", ignored: "db_migration" },
+  { name: "Sequelize", children: "tags", varying: /At$/ },
+  { name: "TypeORM", children: "tag" },
+  { name: "Lucid", children: "tags", varying: /^migration_time$/ },
+];
+
+/** Installs the packages, unless an earlier run has, and this build of Balsa beside them. */
+async function install(): Promise<string> {
+  console.log("--- installing the applications; the first time takes a few minutes");
+  const dir = await cachedPackages("applications", PACKAGES);
+  // A copy, so that its adapters import the same classes as the applications.
+  const balsa = join(dir, "node_modules/balsa");
+  rmSync(balsa, { recursive: true, force: true });
+  for (const name of ["package.json", "dist", "proto/balsa"]) {
+    cpSync(join(ROOT, name), join(balsa, name), { recursive: true });
+  }
+  // The applications bring other versions of its dependencies. Only better-sqlite3 must be theirs, which runs on Node 24.
+  for (const name of Object.keys(manifest.dependencies)) {
+    if (name === "better-sqlite3") continue;
+    const link = join(balsa, "node_modules", name);
+    mkdirSync(dirname(link), { recursive: true });
+    symlinkSync(join(ROOT, "node_modules", name), link);
+  }
+  return dir;
+}
+
+/** Runs both versions of an application in a new folder, and returns what it has read in the end. */
+async function live(
+  packages: string,
+  name: string,
+  place: string,
+  target: object,
+  kill: () => Promise<unknown>,
+) {
+  const cwd = join(packages, "runs", place);
+  rmSync(cwd, { recursive: true, force: true });
+  mkdirSync(cwd, { recursive: true });
+  cpSync(join(import.meta.dirname, "programs"), cwd, { recursive: true });
+  const execPath = join(packages, NODE_24.bin, "node");
+  const results: unknown[] = [];
+  for (const version of ["1", "2"]) {
+    const args = [name.toLowerCase().replace(" ", "-"), version, JSON.stringify(target)];
+    const child = fork("life-cycle.mjs", args, {
+      cwd,
+      execPath,
+      execArgv: [],
+      silent: true,
+      timeout: TIMEOUT_MS,
+    });
+    let output = "";
+    for (const stream of [child.stdout, child.stderr]) {
+      stream?.on("data", (chunk) => {
+        output += chunk;
+      });
+    }
+    child.on("message", (message) => {
+      if (message === "kill") void kill().then(() => child.send("killed", () => {}));
+      else results.push(message);
+    });
+    const [status] = await once(child, "close");
+    ok(status === 0, `version ${version} failed on the ${place}:\n${output}`);
+  }
+  return results;
+}
+
+async function compare(
+  packages: string,
+  { name, children, varying, ignored = "" }: Application,
+): Promise<void> {
+  const cluster = await TestCluster.start();
+  try {
+    const path = join(cluster.dir, "control.db");
+    const expected = await live(packages, name, "file", { file: path }, async () => {});
+    const file = new Sqlite(path);
+    const rows = await storedRows(file, varying).finally(() => file.close());
+    deepStrictEqual(rows[children]?.length, CHILD_ROWS, `the file lacks rows of ${children}`);
+
+    const leader = await cluster.ready();
+    // A client with one URL needs a node that stays.
+    const url = `http://${cluster.endpoints.find((endpoint) => endpoint !== leader.endpoint)}`;
+    const target = { endpoints: cluster.endpoints, url };
+    const results = await live(packages, name, "cluster", target, () => leader.kill());
+    deepStrictEqual(results, expected);
+    const stored = await storedRows(cluster.connect(), varying, ignored);
+    // libSQL's native client changes the case of keywords before it sends a statement.
+    for (const each of [stored, rows])
+      each["schema"] = each["schema"]?.map((sql) => sql.toLowerCase()).sort() ?? [];
+    deepStrictEqual(stored, rows);
+  } finally {
+    await cluster.stop();
+  }
+}
+
+/** Runs those whose name contains `only`, in any case. */
+export async function runApplications(only: string): Promise<Tally> {
+  const chosen = APPLICATIONS.filter(({ name }) => name.toLowerCase().includes(only.toLowerCase()));
+  const tally = { passed: 0, failed: 0, skipped: 0 };
+  if (chosen.length === 0) return tally;
+  const packages = await install();
+  for (const application of chosen) {
+    try {
+      await compare(packages, application);
+      console.log(`--- ${application.name}: the same results and rows as on a file`);
+      tally.passed += 1;
+    } catch (error) {
+      console.log(`--- ${application.name}: failed\n${(error as Error).message}`);
+      tally.failed += 1;
+    }
+  }
+  return tally;
+}

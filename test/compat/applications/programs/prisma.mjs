@@ -1,0 +1,64 @@
+/** Prisma with balsa/prisma, and dates as milliseconds. Its migrations are checked in, because `prisma migrate` downloads a program. */
+
+import { execFileSync } from "node:child_process";
+import { cpSync, readdirSync, readFileSync } from "node:fs";
+import { PrismaBetterSqlite3 } from "@prisma/adapter-better-sqlite3";
+import { PrismaBalsa } from "balsa/prisma";
+import Sqlite from "better-sqlite3";
+
+function run(program, args, env) {
+  const options = { stdio: "inherit", env: { ...process.env, ...env } };
+  execFileSync(process.execPath, [`../../node_modules/${program}`, ...args], options);
+}
+
+export async function open({ file, endpoints }, version) {
+  if (version === 1) {
+    // With any path for that program, `generate` does not download it.
+    const env = { PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: "1" };
+    run("prisma/build/index.js", ["generate"], env);
+  }
+  const name = readdirSync("prisma/migrations").sort()[version - 1];
+  cpSync(`prisma/migrations/${name}`, `released/${name}`, { recursive: true });
+  if (file) new Sqlite(file).exec(readFileSync(`released/${name}/migration.sql`, "utf8")).close();
+  else
+    run("balsa/dist/cli/main.js", ["migrate", "up", "--from", "prisma", "released"], {
+      BALSA_ENDPOINTS: endpoints.join(),
+    });
+
+  const options = { timestampFormat: "unixepoch-ms" };
+  const adapter = file
+    ? new PrismaBetterSqlite3({ url: file }, options)
+    : new PrismaBalsa({ endpoints }, options);
+  const { PrismaClient } = await import("./generated/client.ts");
+  const prisma = new PrismaClient({ adapter });
+  return {
+    add(n) {
+      const post = {
+        title: `post ${n}`,
+        price: n / 4,
+        isPublic: n % 2 === 0,
+        published: new Date(n * 1e11),
+      };
+      const tags = { create: [{ name: "a" }, { name: "b" }] };
+      return prisma.post.create({
+        data: { ...post, views: 2n ** 60n + BigInt(n), facts: { n }, tags },
+      });
+    },
+    async read() {
+      const results = [
+        await prisma.post.findMany({
+          where: { published: { gt: new Date(5e11) } },
+          include: { tags: true },
+        }),
+        await prisma.post.aggregate({
+          _avg: { price: true },
+          _max: { published: true, views: true },
+        }),
+        await prisma.$queryRaw`SELECT *, 1999 / ${100} AS share, id + 1 AS next FROM Post`,
+      ];
+      return JSON.parse(
+        JSON.stringify(results, (_, value) => (typeof value === "bigint" ? `${value}n` : value)),
+      );
+    },
+  };
+}

@@ -1,0 +1,16 @@
+CREATE TABLE "Post" (
+    "id" INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT,
+    "title" TEXT NOT NULL,
+    "price" DECIMAL NOT NULL,
+    "views" BIGINT NOT NULL,
+    "isPublic" BOOLEAN NOT NULL,
+    "published" DATETIME NOT NULL,
+    "facts" JSONB NOT NULL
+);
+CREATE TABLE "Tag" (
+    "id" INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT,
+    "name" TEXT NOT NULL,
+    "postId" INTEGER NOT NULL,
+    CONSTRAINT "Tag_postId_fkey" FOREIGN KEY ("postId") REFERENCES "Post" ("id") ON DELETE CASCADE ON UPDATE CASCADE
+);
+CREATE UNIQUE INDEX "Post_title_key" ON "Post"("title");
