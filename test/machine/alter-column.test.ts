@@ -70,6 +70,17 @@ test.each(Object.keys(WAYS))(
   },
 );
 
+test("with foreign keys off, a change does not need the unique index of a parent key", () => {
+  const index = "CREATE UNIQUE INDEX i ON p (k)";
+  const leader =
+    leaderWithSchema(`CREATE TABLE p (k, v); ${index}; CREATE TABLE c (k REFERENCES p (k));
+    INSERT INTO p VALUES (1, 1); INSERT INTO c VALUES (1)`);
+  leader.exec(
+    `PRAGMA foreign_keys = OFF; DROP INDEX i; ALTER TABLE p ALTER COLUMN v TO v TEXT; ${index}`,
+  );
+  expect(leader.all("SELECT v FROM p JOIN c USING (k)")).toEqual([{ v: "1" }]);
+});
+
 test("rows keep their rowids and their old default, and last_insert_rowid() stays", () => {
   const leader = leaderWithSchema(SCHEMA);
   const before = rowsOf(leader);

@@ -100,6 +100,20 @@ describe("statements", () => {
 });
 
 describe("batches", () => {
+  test("a migration of drizzle-kit changes a column while the index of a parent key is dropped", async () => {
+    const index = "CREATE UNIQUE INDEX tag_name ON tag (name)";
+    await client.executeMultiple(`
+      CREATE TABLE tag (name text, color text); ${index};
+      CREATE TABLE tagged (tag REFERENCES tag (name) ON DELETE CASCADE);
+      INSERT INTO tag VALUES ('a', 'red'); INSERT INTO tagged VALUES ('a')`);
+    const change = `ALTER TABLE tag ALTER COLUMN "color" TO "color" text NOT NULL DEFAULT 'grey'`;
+    await client.migrate(["DROP INDEX tag_name", change, index]);
+    await client.execute("INSERT INTO tag (name) VALUES ('b')");
+    const { rows, columnTypes } = await other.execute("SELECT color FROM tag");
+    expect([rows, columnTypes]).toEqual([[{ color: "red" }, { color: "grey" }], ["TEXT"]]);
+    expect(await countOf("tagged")).toBe(1);
+  });
+
   test("a batch returns a result for each statement, and takes effect as a whole", async () => {
     const sql = "INSERT INTO author (name) VALUES (?)";
     const results = await client.batch(
