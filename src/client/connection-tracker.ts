@@ -17,6 +17,7 @@ interface History {
   rowid: Rowid;
   isRowidKnown: boolean;
   changes: number | null;
+  defersNext: boolean;
   /** Numbers of calls. */
   started: number;
   running: number;
@@ -34,6 +35,7 @@ export class ConnectionTracker {
       rowid: Number.isSafeInteger(Number(exact)) ? Number(exact) : exact,
       isRowidKnown: rowid !== null,
       changes,
+      defersNext: false,
       started: 0,
       running: 0,
       writing: 0,
@@ -59,6 +61,15 @@ export class ConnectionTracker {
     return { rowid: isRowidKnown ? BigInt(rowid) : null, changes, keys: this.keys };
   }
 
+  /** The last statement was `PRAGMA defer_foreign_keys = ON`: as in SQLite, it applies to a transaction that begins next. */
+  get defersNext(): boolean {
+    return this.#history.defersNext;
+  }
+
+  set defersNext(isOn: boolean) {
+    this.#history.defersNext = isOn;
+  }
+
   /**
    * Runs a request or a transaction.
    *
@@ -70,6 +81,7 @@ export class ConnectionTracker {
     const call = new TrackedCall(this.state, history.rowid);
     const wasIdle = history.running === 0;
     const number = ++history.started;
+    history.defersNext = false;
     history.running += 1;
     if (isWrite) history.writing += 1;
     let isCertain = true;

@@ -56,7 +56,6 @@ export class SqlConnection {
   readonly #shared: ConnectionTracker;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
-  #defersNext = false;
   /** The savepoints of a transaction that a SAVEPOINT has begun, and that ends with them; else null. */
   #savepoints: Savepoints | null = null;
 
@@ -83,9 +82,9 @@ export class SqlConnection {
     return this.#tracker.state;
   }
 
-  /** The last statement was `PRAGMA defer_foreign_keys = ON`: as in SQLite, it applies to a transaction that begins next. */
+  /** See ConnectionTracker. */
   get defersNext(): boolean {
-    return this.#defersNext;
+    return this.#tracker.defersNext;
   }
 
   /** In a transaction that can still commit. */
@@ -129,9 +128,7 @@ export class SqlConnection {
     args: Args,
     raw: boolean,
   ): Promise<StatementResult<R>> {
-    const defers = this.#defersNext;
-    this.#defersNext = false;
-    const control = this.#control(controlOf(sql), defers) ?? this.#savepoint(sql, defers);
+    const control = this.#control(controlOf(sql)) ?? this.#savepoint(sql);
     if (control !== null) {
       await control;
       return { ...emptyResult<R>(), lastInsertRowid: this.#tracker.rowid };
@@ -194,10 +191,10 @@ export class SqlConnection {
   }
 
   /** Executes a statement that this class handles itself; null for any other. */
-  #control(control: Control, defers: boolean): Promise<void> | null {
+  #control(control: Control): Promise<void> | null {
     switch (control.kind) {
       case "begin":
-        return this.#begin(control, defers);
+        return this.#begin(control);
       case "commit":
       case "rollback":
         return this.#end(control.kind === "commit");
@@ -206,7 +203,7 @@ export class SqlConnection {
         return this.isInTransaction ? Promise.resolve() : this.#setKeys(control.isOff);
       case "defer":
         if (this.isInTransaction) return null;
-        this.#defersNext = !control.isOff;
+        this.#tracker.defersNext = !control.isOff;
         return Promise.resolve();
       case "none":
         return null;
@@ -222,7 +219,7 @@ export class SqlConnection {
   }
 
   /** Executes a savepoint statement outside of BEGIN and COMMIT; null for any other statement. */
-  #savepoint(sql: string, defers: boolean): Promise<void> | null {
+  #savepoint(sql: string): Promise<void> | null {
     const isFirst = !this.isInTransaction && !this.#isOver && opensSavepoint(sql);
     if (isFirst) this.#savepoints = new Savepoints(async () => {});
     const savepoints = this.#savepoints;
@@ -232,15 +229,18 @@ export class SqlConnection {
     const send = () => this.#transaction()?.run((tx) => tx.exec(sql));
     if (isLast) return this.#end(true);
     const sent = isFirst
-      ? this.#begin({ isReadOnly: false, isImmediate: false }, defers).then(send)
+      ? this.#begin({ isReadOnly: false, isImmediate: false }).then(send)
       : send();
     return Promise.all([noted, sent]).then(() => {});
   }
 
-  async #begin(
-    { isReadOnly, isImmediate }: { isReadOnly: boolean; isImmediate: boolean },
-    defers: boolean,
-  ): Promise<void> {
+  async #begin({
+    isReadOnly,
+    isImmediate,
+  }: {
+    isReadOnly: boolean;
+    isImmediate: boolean;
+  }): Promise<void> {
     if (this.#open !== null) throw refused("cannot start a transaction within a transaction");
     this.#commitFailure = null;
     // The statements cannot be repeated, so the transaction must not run again.
@@ -248,7 +248,6 @@ export class SqlConnection {
     if (isReadOnly) options.readOnly = true;
     this.#open = await HeldTransaction.begin(this.#db, options);
     this.#isUnopened = isImmediate;
-    if (defers && !options.readOnly) await this.query("PRAGMA defer_foreign_keys = ON");
   }
 
   #end(isCommit: boolean): Promise<void> {

@@ -230,10 +230,11 @@ function sender(
   const send: RemoteCallback = async (sql, given, method) => {
     const params = given.map(toParameter);
     const control = controlOf(sql);
-    if (control.kind === "keys" && method === "run" && "with" in on) {
-      await setForeignKeys(on, tracker, control.isOff);
-      // Gives the result of a statement that changes nothing.
-      return (await on.prepare("SELECT 1").run()) as unknown as { rows: [] };
+    if ((control.kind === "keys" || control.kind === "defer") && method === "run" && "with" in on) {
+      if (control.kind === "keys") await setForeignKeys(on, tracker, control.isOff);
+      else tracker.defersNext = !control.isOff;
+      const result: RunResult = { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
+      return toRow(result) as unknown as { rows: [] };
     }
     const statement = on.prepare(sql);
     // Drizzle returns this result as it is.

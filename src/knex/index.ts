@@ -154,7 +154,9 @@ function reportFailedCommit(trx: Transactor): void {
 /** @throws BalsaError REFUSED for a statement that begins a transaction */
 function refuseLost(sql: string): void {
   if (controlOf(sql).kind !== "begin" && !opensSavepoint(sql)) return;
-  const message = `${sql.trim()} has no effect here, because the next query would not be part of its transaction: use knex.transaction()`;
+  const message =
+    `${sql.trim()} has no effect here, because the next query would not be part of its transaction: ` +
+    "use knex.transaction()";
   throw new BalsaError("REFUSED", message);
 }
 

@@ -64,8 +64,10 @@ export class OpenStreams {
   /** Returns the baton for the next request. */
   keep(stream: SqlStream, caller: Caller): string {
     const random = randomBytes(18).toString("base64url");
-    const { rowid, changes, keys } = stream.state;
-    if (stream.isFresh) return `${FRESH}${rowid ?? ""}.${changes ?? ""}.${keys}.${random}`;
+    if (stream.isFresh) {
+      const { rowid, changes, keys } = stream.state;
+      return `${FRESH}${rowid ?? ""}.${changes ?? ""}.${keys}.${random}`;
+    }
     const secret = (stream.hasOnlyTexts ? TEXTS : "") + random;
     if (this.#shares.isExceeded(caller.user, 1)) {
       // Only the next request fails: an error now would hide the results of this one, and its writes would be repeated.

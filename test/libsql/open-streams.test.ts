@@ -8,6 +8,7 @@ class FakeStream {
   isFresh = false;
   hasOnlyTexts = false;
   isClosed = false;
+  state = { rowid: null, changes: null, keys: "unknown" };
 
   async close(): Promise<void> {
     this.isClosed = true;

@@ -13,6 +13,8 @@ test.each([
   ["PRAGMA foreign_keys=off", { kind: "keys", isOff: true }],
   ["PRAGMA foreign_keys = 0", { kind: "keys", isOff: true }],
   ["pragma FOREIGN_KEYS(on);", { kind: "keys", isOff: false }],
+  ["PRAGMA main.foreign_keys = 'OFF'", { kind: "keys", isOff: true }],
+  ["PRAGMA defer_foreign_keys = true", { kind: "defer", isOff: false }],
   ["PRAGMA foreign_keys", { kind: "none" }],
   ["BEGIN; SELECT 1", { kind: "none" }],
   ["SELECT 'BEGIN'", { kind: "none" }],

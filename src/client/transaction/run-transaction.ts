@@ -36,8 +36,10 @@ export async function runTransaction<T>(
   const { tracker } = options.call;
   if (tracker === undefined) return runAttempts(client, run, options);
   const foreignKeys = options.foreignKeys && tracker.keys !== "off";
+  const deferring: Run<T> = (tx) => tx.exec("PRAGMA defer_foreign_keys = ON").then(() => run(tx));
+  const whole = tracker.defersNext && !options.readOnly ? deferring : run;
   return tracker.track(!options.readOnly, (tracked) =>
-    runAttempts(client, run, { ...options, foreignKeys, tracked }),
+    runAttempts(client, whole, { ...options, foreignKeys, tracked }),
   );
 }
 

@@ -93,7 +93,7 @@ export class ForeignKeys {
     this.#wasDeferrable = true;
   }
 
-  /** `PRAGMA defer_foreign_keys`. OFF also resets SQLite's count of violations, so call it before a rollback, which restores that. */
+  /** `PRAGMA defer_foreign_keys`. OFF resets SQLite's count of violations, so call it before the rollback that restores that. */
   defer(isOn: boolean): void {
     if (isOn === this.#isDeferring) return;
     this.#isDeferring = isOn;

@@ -25,7 +25,6 @@ import {
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkCount, checkParameters, checkRequest } from "../statement/request-limits.ts";
-import { checksKeysFirst, refuseBufferedRows } from "../statement/row-by-row.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
 import { transactionMarks, withoutTemporary } from "../statement/script.ts";
 import {
@@ -49,6 +48,7 @@ import {
 } from "../statement/statement-rules.ts";
 import { shapeOf } from "../statement/statement-shape.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
+import { checksKeysFirst, refuseBufferedRows } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";

@@ -1,4 +1,4 @@
-/** last_insert_rowid(), changes() and PRAGMA foreign_keys of a read-only connection: the values that the client has sent with its query. */
+/** last_insert_rowid(), changes() and PRAGMA foreign_keys of a read-only connection: as the client has sent them. */
 
 import type { Database } from "better-sqlite3";
 import { type ConnectionState, unknownValue } from "../../sql/connection.ts";

@@ -189,7 +189,7 @@ export function connectionUseOf(database: Database, prepared: PreparedStatement)
   };
 }
 
-/** Whether a function may be called before an instruction that sets its value. `programs`: the statement's, then its triggers'. */
+/** Whether a function may be called before an instruction that sets its value. `programs`: the statement's is first. */
 function callsBefore(
   programs: readonly (readonly Instruction[])[],
   name: string,

@@ -308,6 +308,16 @@ it("Kysely's Migrator keeps foreign keys off, and two instances apply a migratio
   expect(await items()).toBe(2);
 });
 
+it("PRAGMA defer_foreign_keys applies to the transaction that Kysely begins next", async () => {
+  const kysely = newKysely();
+  await sql`PRAGMA defer_foreign_keys = ON`.execute(kysely);
+  await kysely.transaction().execute(async (trx) => {
+    await sql`INSERT INTO item VALUES (3, 9)`.execute(trx);
+    await sql`INSERT INTO post(id) VALUES (9)`.execute(trx);
+  });
+  expect(await items()).toBe(3);
+});
+
 it("Kysely refuses a BEGIN whose transaction would end with its query", async () => {
   await expect(sql`BEGIN`.execute(newKysely())).rejects.toThrow(/use db.transaction\(\)/);
 });
