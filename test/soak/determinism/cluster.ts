@@ -13,7 +13,7 @@ import type { Statement } from "../../../src/sql/statement.ts";
 import type { WriteAction } from "../../../src/sql/write-action.ts";
 import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
 import { decodeCommand } from "../../../src/wire/log-codec.ts";
-import { encodeBatch, encodeScript } from "../../../src/wire/statement-codec.ts";
+import { encodeBatch, encodeScript, withConnection } from "../../../src/wire/statement-codec.ts";
 import { writeSeed } from "../../support/random.ts";
 import type { Coverage, Plan, Step } from "./plan.ts";
 import { RandomChoices } from "./random-choices.ts";
@@ -57,6 +57,8 @@ export class Directory {
 }
 
 export class Leader {
+  /** Most requests then have the state of a connection, and some of those foreign keys off. */
+  hasConnections = false;
   readonly log: Entry[] = [];
   path: string;
   readonly #directory: Directory;
@@ -236,7 +238,7 @@ export class Leader {
     const sequence = session ? ++this.#sequence : 0;
     return {
       id: ++this.#id,
-      action,
+      action: this.#onConnection(action),
       session: session ? this.#session : 0,
       sequence,
       acknowledgedThrough: session && this.#random.chance(0.5) ? sequence - 1 : 0,
@@ -244,6 +246,15 @@ export class Leader {
       seed: writeSeed(this.#random.below(2 ** 32)),
       user: "",
     };
+  }
+
+  #onConnection(action: WriteAction): WriteAction {
+    const id = this.#id;
+    if (action.kind !== "batch" && action.kind !== "run") return action;
+    if (!this.hasConnections || id % 8 === 0) return action;
+    const keys = action.kind === "batch" && id % 8 === 1 ? "off" : "default";
+    const state = { rowid: BigInt(id), changes: id % 3, keys } as const;
+    return { ...action, batch: withConnection(action.batch, "batch", state) };
   }
 
   #execute(batch: Uint8Array, session: boolean): ExecuteOutcome {

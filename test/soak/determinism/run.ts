@@ -73,6 +73,7 @@ export function play(plan: Plan): RunReport {
   let failure: string | null = null;
   try {
     const leader = new Leader(plan, directory, coverage);
+    leader.hasConnections = true;
     try {
       for (const step of plan.steps) leader.play(step);
       leader.commit();
