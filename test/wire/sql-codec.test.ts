@@ -3,7 +3,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { BalsaError, type Failure } from "../../src/sql/errors.ts";
-import type { BindValue } from "../../src/sql/value.ts";
+import { type BindValue, Real } from "../../src/sql/value.ts";
 import { decodeFailure, encodeFailure } from "../../src/wire/failure-codec.ts";
 import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Command, Request, StatusResponse } from "../../src/wire/generated/messages.ts";
@@ -130,6 +130,10 @@ describe("statements", () => {
     [null, null],
     ["", ""],
     [new Uint8Array(0), new Uint8Array(0)],
+    [new Real(100), 100],
+    [new Real(Number.NaN), null],
+    [new Uint16Array([0x0101, 0x0202, 0x0303]).subarray(1, 2), Uint8Array.of(2, 2)],
+    [new DataView(Uint8Array.of(1, 2, 3).buffer, 1), Uint8Array.of(2, 3)],
   ])("a parameter keeps its kind: %o binds as %o", (given, expected) => {
     const { args } = decodeStatement(encodeStatement({ sql: "?", args: [given] }));
     expect(plain((args.values as SqliteValue[])[0] ?? null)).toStrictEqual(expected);
