@@ -175,7 +175,8 @@ test("a transaction is aborted when its connection is lost before the commit", a
 
 test("a transaction that one of its statements has ended is not run again", async () => {
   const message = "rolled back by a statement that failed: UNIQUE constraint failed";
-  const facts = { reason: "statement", code: "SQLITE_CONSTRAINT_UNIQUE" };
+  const error = { code: "SQLITE_CONSTRAINT_UNIQUE", message: "UNIQUE constraint failed" };
+  const facts = { reason: "statement", ...error };
   leader.script = but(({ id, body }, stream) => {
     if (body.kind !== "step") return false;
     stream.send(id, {
@@ -190,7 +191,7 @@ test("a transaction that one of its statements has ended is not run again", asyn
     return true;
   });
   const failed = db.transaction(insert, { retries: 3 });
-  await expect(failed).rejects.toMatchObject({ code: "TRANSACTION_ABORTED", message, facts });
+  await expect(failed).rejects.toMatchObject(error);
   expect(steps()).toEqual(["run"]);
 });
 

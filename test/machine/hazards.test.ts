@@ -98,10 +98,33 @@ describe("a statement that fails after its first rows", () => {
        CREATE TRIGGER f BEFORE INSERT ON t WHEN new.a = 3 BEGIN SELECT RAISE(FAIL, 'three'); END`,
       "INSERT INTO t VALUES (1), (2), (3)",
     ],
-    ["ABORT, the default", "CREATE TABLE t (a UNIQUE)", "INSERT INTO t VALUES (1), (2), (1)"],
-  ])("%s leaves no row behind", (_name, schema, sql) => {
+    [
+      "RAISE(FAIL) in the trigger of a trigger",
+      `CREATE TABLE t (a); CREATE TABLE first (a);
+       CREATE TRIGGER e BEFORE INSERT ON first BEGIN INSERT INTO t VALUES (1); END;
+       CREATE TRIGGER f AFTER INSERT ON t BEGIN SELECT RAISE(FAIL, 'late'); END`,
+      "INSERT INTO first VALUES (1)",
+    ],
+  ])("%s is refused, because SQLite would keep those rows", (_name, schema, sql) => {
     const leader = leaderWith(schema);
-    expect(leader.fail(sql).code).toMatch(/^SQLITE_CONSTRAINT/);
+    expect(leader.fail(sql)).toMatchObject({
+      code: "REFUSED",
+      message: expect.stringMatching(/^(UNIQUE|three|late).*use ABORT or IGNORE/),
+    });
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+    expectSameEverywhere(leader);
+  });
+
+  test.each([
+    ["INSERT INTO t VALUES (1), (2), (1)", "SQLITE_CONSTRAINT_UNIQUE"],
+    ["INSERT OR FAIL INTO t VALUES (NULL), (1)", "SQLITE_CONSTRAINT_NOTNULL"],
+    ["INSERT INTO t VALUES (3), (1)", "SQLITE_CONSTRAINT_TRIGGER"],
+  ])("%s has SQLite's error, because SQLite keeps no row either", (sql, code) => {
+    const leader = leaderWith(`
+      CREATE TABLE t (a UNIQUE NOT NULL); CREATE TABLE log (a);
+      CREATE TRIGGER f BEFORE INSERT ON t WHEN new.a = 3 BEGIN SELECT RAISE(FAIL, 'three'); END;
+      CREATE TRIGGER l AFTER INSERT ON t BEGIN INSERT INTO log VALUES (new.a); END`);
+    expect(leader.fail(sql).code).toBe(code);
     expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
     expectSameEverywhere(leader);
   });

@@ -65,19 +65,18 @@ describe("a statement that stores the largest rowid and removes it again", () =>
   });
 
   test.each([
-    ["an ordinary table", "CREATE TABLE v (id INTEGER PRIMARY KEY, x)", "id", REFUSED],
-    ["a table without a key", "CREATE TABLE v (x)", "oid", REFUSED],
-    ["a table with a column called rowid", "CREATE TABLE v (x, rowid)", "_rowid_", REFUSED],
-    ["FTS5", "CREATE VIRTUAL TABLE v USING fts5(x)", "rowid", null],
-    ["FTS5 without sizes", "CREATE VIRTUAL TABLE v USING fts5(x, columnsize=0)", "rowid", null],
-  ])("a trigger that stores the largest rowid in %s is refused", (_, table, id, expected) => {
+    ["an ordinary table", "CREATE TABLE v (id INTEGER PRIMARY KEY, x)", "id"],
+    ["a table without a key", "CREATE TABLE v (x)", "oid"],
+    ["a table with a column called rowid", "CREATE TABLE v (x, rowid)", "_rowid_"],
+    ["FTS5", "CREATE VIRTUAL TABLE v USING fts5(x)", "rowid"],
+    ["FTS5 without sizes", "CREATE VIRTUAL TABLE v USING fts5(x, columnsize=0)", "rowid"],
+  ])("a trigger that stores the largest rowid in %s is refused", (_, table, id) => {
     const leader =
       leaderWithSchema(`${table}; CREATE TABLE t (x UNIQUE); CREATE TABLE d (a REFERENCES t(x) DEFERRABLE);
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN ${PASSING("v", id, "x")} END`);
-    const failure = expected ?? { code: "SQLITE_CONSTRAINT_TRIGGER" };
-    expect(leader.fail("INSERT INTO t VALUES (1)")).toMatchObject(failure);
+    expect(leader.fail("INSERT INTO t VALUES (1)")).toMatchObject(REFUSED);
     // Again, because SQLite has reloaded the schema after the rollback.
-    expect(leader.fail("INSERT INTO t VALUES (1)")).toMatchObject(failure);
+    expect(leader.fail("INSERT INTO t VALUES (1)")).toMatchObject(REFUSED);
     leader.exec("DROP TRIGGER tr; INSERT INTO t VALUES (1)");
     expectSameOnFollowers(leader);
   });
@@ -97,7 +96,7 @@ describe("a statement that stores the largest rowid and removes it again", () =>
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN
         INSERT INTO v VALUES (${MAX}, 1, 1); INSERT INTO v VALUES (NULL, 2, 2); DELETE FROM v WHERE id = ${MAX};
       END`);
-    expect(leader.fail("INSERT INTO t VALUES (1)").code).toBe("SQLITE_CONSTRAINT_TRIGGER");
+    expect(leader.fail("INSERT INTO t VALUES (1)").code).toBe("REFUSED");
   });
 
   test.each([
@@ -106,22 +105,18 @@ describe("a statement that stores the largest rowid and removes it again", () =>
   ])("the largest rowid is refused in %s also with OR IGNORE", (_, module, rows) => {
     const leader = leaderWithSchema(`CREATE VIRTUAL TABLE v USING ${module}; CREATE TABLE t (x)`);
     const sql = `INSERT OR IGNORE INTO v${rows.replace("@", MAX)}`;
-    expect(failureOf(leader.batch([{ sql }])).code).toMatch(
-      /^(REFUSED|SQLITE_CONSTRAINT_TRIGGER)$/,
-    );
+    expect(failureOf(leader.batch([{ sql }])).code).toBe("REFUSED");
     const selected = `${MAX}, 1${module.startsWith("r") ? ", 1" : ""}`;
     const insert = `${sql.replace(/VALUES.*/, "SELECT")} ${selected}`;
     leader.exec(`CREATE TRIGGER tr AFTER INSERT ON t BEGIN ${insert}; DELETE FROM v; END`);
-    expect(failureOf(leader.batch([{ sql: "INSERT INTO t VALUES (1)" }])).code).toMatch(
-      /^(REFUSED|SQLITE_CONSTRAINT_TRIGGER)$/,
-    );
+    expect(failureOf(leader.batch([{ sql: "INSERT INTO t VALUES (1)" }])).code).toBe("REFUSED");
     expectSameOnFollowers(leader);
   });
 
   test("the largest rowid is refused in full text whose rows are deleted by a command", () => {
     const leader = leaderWithSchema("CREATE VIRTUAL TABLE v USING fts5(x, content='')");
     const sql = `INSERT INTO v(v, rowid, x) VALUES (NULL, ${MAX}, 'a'), (NULL, NULL, 'b'), ('delete', ${MAX}, 'a')`;
-    expect(leader.fail(sql).code).toBe("SQLITE_CONSTRAINT_TRIGGER");
+    expect(leader.fail(sql).code).toBe("REFUSED");
   });
 
   test("the largest rowid is refused if a foreign key's action stores it", () => {
@@ -207,7 +202,7 @@ describe("the largest rowid is refused after every change of the schema", () => 
     const fails = (x: string): ExecuteOutcome =>
       leader.batch([{ sql: `INSERT INTO ${name}(x) VALUES (?)`, args: [x] }]);
     expect(failureOf(fails("log"))).toMatchObject(REFUSED);
-    expect(failureOf(fails("f"))).toMatchObject({ code: "SQLITE_CONSTRAINT_TRIGGER" });
+    expect(failureOf(fails("f"))).toMatchObject({ code: "REFUSED" });
   }
 
   test.each([
@@ -252,7 +247,7 @@ describe("the largest rowid is refused after every change of the schema", () => 
     expect(leader.step("CREATE TABLE more (x)").kind).not.toBe("failure");
     expect(failureOf(leader.step("INSERT INTO t VALUES (NULL, 'log')"))).toMatchObject(REFUSED);
     expect(failureOf(leader.step("INSERT INTO t VALUES (NULL, 'f')")).code).toBe(
-      "SQLITE_CONSTRAINT_TRIGGER",
+      "REFUSED",
     );
     leader.step("INSERT INTO t VALUES (NULL, 'x')");
     leader.transact("commit");

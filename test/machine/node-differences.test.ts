@@ -178,7 +178,7 @@ describe("writes that would differ between nodes", () => {
       "INSERT INTO f(rowid, x) VALUES (9223372036854775807, 'a'), (NULL, 'b')",
       "INSERT INTO r VALUES (9223372036854775807, 1, 2)",
     ]) {
-      expect(leader.fail(sql), sql).toMatchObject({ code: "SQLITE_CONSTRAINT_TRIGGER" });
+      expect(leader.fail(sql), sql).toMatchObject({ code: "REFUSED" });
     }
     expect(leader.run("INSERT INTO t VALUES (?, 4)", [2n ** 62n]).changes).toBe(1);
     expect(leader.run("UPDATE t SET id = 7 WHERE id = 1").changes).toBe(1);

@@ -14,7 +14,7 @@ import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options
 import { OpenCalls } from "./open-calls.ts";
 import { OptimisticSteps } from "./optimistic-steps.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
-import { abortedBy, type StepCall } from "./transaction-call.ts";
+import { abortedBy, endingError, type StepCall } from "./transaction-call.ts";
 import { refuseInside, warnInside } from "./transaction-scope.ts";
 import { type HeldParts, HeldSteps, type TransactionSteps } from "./transaction-steps.ts";
 
@@ -128,7 +128,7 @@ async function runIn<T>(shared: Shared, run: Run<T>): Promise<T> {
       await steps.rollback();
     } catch (error) {
       const why = shared.ended ?? abortedBy(error as BalsaError | SqlError);
-      if (why === cause) throw why;
+      if (why === cause || endingError(why) !== null) throw cause;
       throw new BalsaError(why.code, why.message, { facts: why.facts, cause });
     }
     throw cause;

@@ -233,8 +233,16 @@ export function abortedBy(error: BalsaError | SqlError): BalsaError {
     return new BalsaError("TRANSACTION_ABORTED", message, { facts: why, cause: error });
   }
   const message = `the transaction was rolled back: ${error.message}`;
-  const facts = { reason: "statement", code: error.code };
+  const facts = { reason: "statement", code: error.code, message: error.message };
   return new BalsaError("TRANSACTION_ABORTED", message, { facts, cause: error });
+}
+
+/** SQLite's error, if a statement such as INSERT OR ROLLBACK has ended the transaction; else null. */
+export function endingError(ended: BalsaError | null): SqlError | null {
+  if (ended?.facts["reason"] !== "statement") return null;
+  if (ended.cause instanceof SqlError) return ended.cause;
+  const { code = "", message = ended.message } = ended.facts;
+  return code.startsWith("SQLITE_") ? new SqlError(code as SqlError["code"], message) : null;
 }
 
 function ignore(): void {

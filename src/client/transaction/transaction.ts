@@ -15,6 +15,7 @@ import { toExecResult } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
 import { runInScope } from "./transaction-scope.ts";
+import { endingError } from "./transaction-call.ts";
 import { TransactionStatement } from "./transaction-statement.ts";
 import type { StepResponse, TransactionSteps } from "./transaction-steps.ts";
 
@@ -191,7 +192,7 @@ export class Transaction {
     try {
       return await steps.step(kind, batch);
     } catch (error) {
-      throw this.#shared.ended ?? error;
+      throw endingError(this.#shared.ended) ?? this.#shared.ended ?? error;
     }
   }
 }

@@ -156,7 +156,8 @@ export class MaxRowidGuard {
    * @throws BalsaError REFUSED: the statement must be undone.
    */
   check(shape: StatementShape, changes: number, rowid: bigint, facts: SchemaFacts): void {
-    if (this.#isReported) throw new BalsaError("REFUSED", ROWID_REFUSED);
+    const refusal = this.takeRefusal();
+    if (refusal !== null) throw refusal;
     for (const [table, columns] of facts.deleteGuardedTables) this.#search(table, columns);
     for (const [table, columns] of facts.rowByRowTables) this.#search(table, columns);
     const { target } = shape;
@@ -166,6 +167,13 @@ export class MaxRowidGuard {
     if (columns !== undefined && (isSuspect || assignsRowid(shape, facts))) {
       this.#search(target, columns);
     }
+  }
+
+  /** If a trigger has found the largest rowid. A virtual table or a foreign key may replace the trigger's error by its own. */
+  takeRefusal(): BalsaError | null {
+    if (!this.#isReported) return null;
+    this.#isReported = false;
+    return new BalsaError("REFUSED", ROWID_REFUSED);
   }
 
   #search(table: string, columns: RowidColumns): void {

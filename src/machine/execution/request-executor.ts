@@ -14,6 +14,7 @@ import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toStatementFailure } from "../machine-fault.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
+import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { settingOf } from "../statement/pragmas.ts";
@@ -379,7 +380,7 @@ export class RequestExecutor {
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       this.keys.defer(wasDeferring);
-      return this.#undo(error, progress, guarded);
+      return this.#undo(this.#reasonOf(error, steps, before), progress, guarded);
     }
     if (progress.transaction === null) this.keys.defer(false);
     // Before the savepoint ends: then FTS5 may write its buffer, depending on when SQLite last committed.
@@ -392,6 +393,21 @@ export class RequestExecutor {
     const digest = digestOfEffects(result, changes, steps.length);
     const { wrote, inspected } = progress;
     return { kind: "done", result, digest, wrote, inspected, guarded };
+  }
+
+  /** The error to report, before the request is undone. `before`: total_changes() when it began. */
+  #reasonOf(error: unknown, steps: readonly Step[], before: number): unknown {
+    if (!isViolation(error)) return error;
+    const refusal = this.#maxRowid.takeRefusal();
+    if (refusal !== null) return refusal;
+    // Several statements are all or nothing anyway.
+    const [step] = steps;
+    if (step === undefined || steps.length > 1 || !this.#database.inTransaction) return error;
+    const { verb, names } = step.classified.shape;
+    if (SCHEMA_VERBS.has(verb) || !(names.has("fail") || this.#schema.facts.mayFail)) return error;
+    const prepared = this.#cache.prepare(step.text, step.classified);
+    const hasCounted = this.#values.totalChanges > before;
+    return refusalOfFail(this.#database, prepared, error.message, hasCounted) ?? error;
   }
 
   /** Checks that need all statements of the request. */

@@ -36,6 +36,8 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly deferrable: boolean;
   /** A trigger, view or default uses last_insert_rowid() or changes(). */
   readonly usesConnectionState: boolean;
+  /** A constraint or trigger may resolve a conflict by FAIL. */
+  readonly mayFail: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /** Columns that are an alias of the rowid in some table. */
@@ -185,6 +187,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     needsSavepoint: false,
     deferrable: false,
     usesConnectionState: false,
+    mayFail: false,
     plain: true,
     sendsFtsCommand: false,
   };
@@ -202,6 +205,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     found.needsSavepoint ||= object.module !== null;
     found.deferrable ||= object.deferrable;
     found.usesConnectionState ||= object.usesConnectionState;
+    found.mayFail ||= object.mayFail;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (isTrigger || object.references || object.module !== null) found.plain = false;
   }
@@ -382,6 +386,7 @@ export interface SchemaObject {
   readonly fillsRowByRow: readonly string[];
   readonly deferrable: boolean;
   readonly usesConnectionState: boolean;
+  readonly mayFail: boolean;
   /** A trigger that sends a full-text command whose effect may stay in the connection. */
   readonly sendsFtsCommand: boolean;
 }
@@ -424,6 +429,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
       type === "trigger" && has("last_insert_rowid") ? rowByRowTargets(sql, tokens) : [],
     deferrable: has("deferrable", "deferred"),
     usesConnectionState: has("last_insert_rowid", "changes"),
+    mayFail: has("fail"),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
   };
 }

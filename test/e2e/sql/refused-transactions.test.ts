@@ -126,10 +126,17 @@ test("a transaction that a failed statement has ended reports that error, and is
     { retries: 3 },
   );
   await expect(ended).rejects.toMatchObject({
-    code: "TRANSACTION_ABORTED",
-    outcome: "not-applied",
-    message: expect.stringContaining("UNIQUE constraint failed: u.k"),
+    code: "SQLITE_CONSTRAINT_UNIQUE",
+    message: "UNIQUE constraint failed: u.k",
   });
   expect(runs).toBe(1);
+  const caught = db.transaction(async (tx) => {
+    await tx.exec("INSERT INTO u VALUES (1)");
+    await expect(tx.exec("INSERT OR ROLLBACK INTO u VALUES (1)")).rejects.toMatchObject({
+      code: "SQLITE_CONSTRAINT_UNIQUE",
+    });
+  });
+  await expect(caught).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
+  expect(await db.prepare("SELECT * FROM u").all()).toEqual([]);
   await insert("after");
 });

@@ -9,7 +9,7 @@ import { decodeBatchResult } from "../../../src/wire/result-codec.ts";
 export type StatementAnswer =
   | {
       readonly kind: "done";
-      /** Null, here and below: unknown. */
+      /** Null, here and below: the method of the client that was used does not return it. */
       readonly rows: string | null;
       readonly changes: bigint | null;
       readonly rowid: bigint | null;
@@ -28,11 +28,9 @@ export type Answer =
 
 const REFUSALS = ["REFUSED", "LIMIT_EXCEEDED"];
 
-/** Balsa refused to execute it. */
+/** Balsa has refused it with an error of its own, and so has applied nothing of it. */
 export function isRefusal(answer: Answer | StatementAnswer | undefined): boolean {
-  if (answer?.kind !== "failed") return false;
-  // On a virtual table, where only a trigger can refuse it.
-  return REFUSALS.includes(answer.code) || answer.message.includes("the largest rowid");
+  return answer?.kind === "failed" && REFUSALS.includes(answer.code);
 }
 
 export function showValue(value: Value): string {

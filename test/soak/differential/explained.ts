@@ -12,16 +12,6 @@ export interface Explanation {
 
 export const EXPLANATIONS: readonly Explanation[] = [
   {
-    name: "OR ROLLBACK ends a transaction with TRANSACTION_ABORTED",
-    documented:
-      "a statement that ends the transaction, such as `INSERT OR ROLLBACK` | `TRANSACTION_ABORTED`",
-    applies: (_step, expected, found) =>
-      expected.kind === "failed" &&
-      expected.lost &&
-      found.kind === "failed" &&
-      found.code === "TRANSACTION_ABORTED",
-  },
-  {
     name: "a statement with two errors reports the other one",
     documented: "evaluates all rows before it writes the first",
     applies: (_step, expected, found) => {
@@ -42,12 +32,7 @@ export const EXPLANATIONS: readonly Explanation[] = [
   {
     name: "SQLITE_FULL ends the request that it is in",
     documented: "an `AUTOINCREMENT` whose sequence is used up",
-    applies: (_step, _expected, found) =>
-      found.kind === "failed" &&
-      // A client learns it from the end of its transaction.
-      (found.code === "SQLITE_FULL" ||
-        (found.code === "TRANSACTION_ABORTED" &&
-          found.message.includes("AUTOINCREMENT has reached"))),
+    applies: (_step, _expected, found) => found.kind === "failed" && found.code === "SQLITE_FULL",
   },
 ];
 

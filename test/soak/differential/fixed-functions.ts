@@ -9,11 +9,10 @@ import type { BindValue } from "../../../src/sql/value.ts";
 const MOMENT = "2024-02-29 10:11:12";
 
 /**
- * Accepted without effect or for one request only, unlike in plain SQLite (test/machine/keys-off.test.ts,
+ * Accepted without effect, or for one request only, unlike in plain SQLite (test/machine/keys-off.test.ts,
  * test/machine/tool-scripts.test.ts).
  */
-const SWITCH =
-  /^PRAGMA (?:optimize|(?:defer_foreign_keys|foreign_keys|recursive_triggers) = .*)$/gim;
+const SWITCH = /^PRAGMA (?:optimize|foreign_keys = .*)$/gim;
 
 const REPLACED: readonly (readonly [RegExp, string])[] = [
   [SWITCH, "SELECT 1"],
@@ -25,17 +24,8 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [/\bcurrent_(?:timestamp|date|time)\b/gi, `'${MOMENT}'`],
 ];
 
-/** In a statement that inserts they may have their value from before it (docs/SQL.md). */
-const STATE = /\b(?:last_insert_rowid|changes)\(\)/gi;
-const INSERTS = /^(?:WITH\b[\s\S]*\b)?(?:INSERT|REPLACE|CREATE VIEW)\b/i;
-
-/** After a statement that changes a full-text index, a trigger sees the index's own changes (docs/SQL.md). */
-const TRIGGER = /^CREATE (?:TEMP )?TRIGGER\b/i;
-
 export function fixedText(sql: string): string {
-  let text = INSERTS.test(sql) ? sql.replace(STATE, "abs(16)") : sql;
-  if (TRIGGER.test(sql)) text = text.replaceAll("changes()", "abs(16)");
-  return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), text);
+  return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), sql);
 }
 
 export function fixedStatement({ sql, args }: Statement): Statement {

@@ -1,6 +1,8 @@
 /**
- * The expected behaviour of Balsa in plain better-sqlite3: a request is a transaction, and a failed statement changes nothing.
- * Each statement has a savepoint, because SQLite alone may keep some rows of a failed one.
+ * The control: plain better-sqlite3 with its default settings, used as an application would use it.
+ *
+ * A single statement runs by itself, and a batch or script as a transaction. What Balsa has refused is not executed, so the
+ * comparison of the tables shows whether the refusal has left anything. test/README.md lists the exceptions.
  */
 
 import Database from "better-sqlite3";
@@ -11,33 +13,16 @@ import { toRows } from "../../../src/wire/result-codec.ts";
 import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";
 
-const SCHEMA_CHANGE = /^(CREATE|DROP|ALTER|ANALYZE|REINDEX)\b/i;
-const COMMAND = /INTO (f|f4|fx)\(\1\b/;
-const VIRTUAL = /\b(?:INTO|FROM|UPDATE) (?:f|f4|fx|r|doc)\b/;
-/** Makes SQLite read the schema and statistics again, as after a change that was rolled back. */
-const RELOAD = "SAVEPOINT reload; CREATE TEMP TABLE reload(a); ROLLBACK TO reload; RELEASE reload";
+const CONSTRAINT = /^SQLITE_CONSTRAINT(?!_DATATYPE)/;
 const DONE: Answer = { kind: "done", statements: [] };
 
 export class Reference {
   readonly database = new Database(":memory:");
-  readonly #savepoint: Database.Statement;
-  readonly #release: Database.Statement;
-  readonly #setRowid: Database.Statement;
-  readonly #resetChanges: Database.Statement;
   readonly #state: Database.Statement<unknown[], [changes: bigint, rowid: bigint, total: bigint]>;
-
-  /** False after a change of the schema or full text, which may change last_insert_rowid(). */
-  #hasRowid = true;
 
   constructor() {
     this.database.defaultSafeIntegers(true);
     this.database.exec("CREATE TEMP TABLE scratch(value)");
-    this.#savepoint = this.database.prepare("SAVEPOINT one");
-    this.#release = this.database.prepare("RELEASE one");
-    this.#setRowid = this.database.prepare(
-      "INSERT OR REPLACE INTO temp.scratch(rowid, value) VALUES (?, NULL)",
-    );
-    this.#resetChanges = this.database.prepare("DELETE FROM temp.scratch WHERE 0");
     this.#state = this.database
       .prepare<unknown[], [bigint, bigint, bigint]>(
         "SELECT changes(), last_insert_rowid(), total_changes()",
@@ -47,6 +32,8 @@ export class Reference {
 
   /** `found`: Balsa's result. Requests that it refused are not executed here. */
   play(step: Step, found: readonly Answer[]): readonly Answer[] {
+    // Balsa's own client has no connection: the last rowid of a request that inserts nothing is 0.
+    this.database.exec("REPLACE INTO temp.scratch(rowid) VALUES (0)");
     switch (step.kind) {
       case "request":
         return [this.#request(step.statements, step.continuesOnError, found[0])];
@@ -82,24 +69,14 @@ export class Reference {
     found: Answer | undefined,
   ): Answer {
     if (found !== undefined && isRefusal(found)) return found;
-    const mayBeLost = continuesOnError && found?.kind === "failed" && found.lost;
-    const violations = mayBeLost ? this.#violations() : 0;
-    this.#begin();
+    if (statements.length === 1 && !continuesOnError) return this.#inOrder(statements);
+    this.database.exec("BEGIN");
     const refused = found?.kind === "done" ? found.statements : [];
-    const answer = continuesOnError ? this.#each(statements, refused) : this.#all(statements);
+    const answer = continuesOnError ? this.#each(statements, refused) : this.#inOrder(statements);
     if (!this.database.inTransaction) return answer;
-    // Balsa may refuse the whole batch; then nothing is left of it.
-    const isLost = mayBeLost && this.#violations() === violations;
-    if (answer.kind === "failed" || isLost) {
-      this.database.exec("ROLLBACK");
-      return answer;
-    }
-    return this.#commit() ?? answer;
-  }
-
-  /** Of foreign keys. */
-  #violations(): number {
-    return (this.database.pragma("foreign_key_check") as unknown[]).length;
+    if (answer.kind === "done" && !isUndone(found)) return this.#commit() ?? answer;
+    this.database.exec("ROLLBACK");
+    return answer;
   }
 
   /** The error of a deferred foreign key, or null. */
@@ -115,13 +92,12 @@ export class Reference {
 
   #transaction(parts: readonly Part[], commits: boolean, found: readonly Answer[]): Answer[] {
     const answers: Answer[] = [DONE];
-    this.#begin();
+    this.database.exec("BEGIN");
     for (const part of parts) {
       const answer = this.#part(part, found[answers.length]);
       answers.push(answer);
-      if (answer.kind === "failed" && answer.lost) return answers;
-      const other = found[answers.length - 1];
-      if (other?.kind === "failed" && other.lost) {
+      if (!this.database.inTransaction) return answers;
+      if (isUndone(found[answers.length - 1])) {
         // Balsa rolled it back; then nothing is left of it.
         this.database.exec("ROLLBACK");
         return answers;
@@ -146,41 +122,29 @@ export class Reference {
       case "rollbackTo":
         this.database.exec("ROLLBACK TO nested; RELEASE nested");
         return DONE;
-      case "run": {
-        if (found?.kind === "failed" && isRefusal(found)) {
-          this.#restore(this.#rowid());
-          return { ...found, lost: false };
-        }
-        return this.#all(part.statements);
-      }
+      case "run":
+        return found !== undefined && isRefusal(found) ? found : this.#step(part.statements);
     }
   }
 
-  /** Stops at the first failure, and changes nothing then. */
-  #all(statements: readonly Statement[]): Answer {
-    const isChange = statements.some(({ sql }) => changesSchema(sql));
-    const rowid = this.#rowid();
-    if (statements.some(({ sql }) => /^(ANALYZE|REINDEX)/.test(sql))) this.#restore(rowid);
-    const answer = this.#inOrder(statements, rowid);
-    if (isChange && this.database.inTransaction) this.database.exec(RELOAD);
+  /** Several statements are a nested transaction. */
+  #step(statements: readonly Statement[]): Answer {
+    if (statements.length === 1) return this.#inOrder(statements);
+    this.database.exec("SAVEPOINT step");
+    const answer = this.#inOrder(statements);
+    if (!this.database.inTransaction) return answer;
+    this.database.exec(answer.kind === "done" ? "RELEASE step" : "ROLLBACK TO step; RELEASE step");
     return answer;
   }
 
-  #inOrder(statements: readonly Statement[], rowid: bigint): Answer {
+  /** Stops at the first failure. */
+  #inOrder(statements: readonly Statement[]): Answer {
     const answers: StatementAnswer[] = [];
-    this.database.exec("SAVEPOINT step");
     for (const statement of statements) {
       const answer = this.#one(statement);
+      if (answer.kind === "failed") return { ...answer, lost: !this.database.inTransaction };
       answers.push(answer);
-      if (answer.kind === "done") continue;
-      const lost = !this.database.inTransaction;
-      if (!lost) {
-        this.database.exec("ROLLBACK TO step; RELEASE step");
-        this.#restore(rowid);
-      }
-      return { ...answer, lost };
     }
-    this.database.exec("RELEASE step");
     return { kind: "done", statements: answers };
   }
 
@@ -196,55 +160,39 @@ export class Reference {
     return { kind: "done", statements: answers };
   }
 
-  #one({ sql, args }: Statement): StatementAnswer {
-    this.#savepoint.run();
-    const [, before, total] = this.#state.get()!;
+  /** Inside a transaction, SQLite undoes a statement after a violated constraint, but not after every other error. */
+  #one(statement: Statement): StatementAnswer {
+    if (!this.database.inTransaction) return this.#execute(statement);
+    this.database.exec("SAVEPOINT one");
+    const answer = this.#execute(statement);
+    if (!this.database.inTransaction) return answer;
+    const isUnexpected = answer.kind === "failed" && !CONSTRAINT.test(answer.code);
+    this.database.exec(isUnexpected ? "ROLLBACK TO one; RELEASE one" : "RELEASE one");
+    return answer;
+  }
+
+  #execute({ sql, args }: Statement): StatementAnswer {
     try {
       const statement = this.database.prepare(sql);
-      let rows: { [column: string]: Value }[] = [];
-      if (statement.reader) {
-        const found = statement.raw(true).all(...bound(args)) as Value[][];
-        rows = toRows(
-          statement.columns().map(({ name }) => name),
-          found,
-          false,
-        );
-      } else statement.run(...bound(args));
-      const [changes, rowid, now] = this.#state.get()!;
-      this.#release.run();
-      if (SCHEMA_CHANGE.test(sql) || VIRTUAL.test(sql)) this.#hasRowid = false;
-      const own = statement.readonly || now === total ? 0 : changes;
-      const answer = done(rows, own, this.#hasRowid ? rowid : null);
-      return changesSchema(sql) ? { ...answer, rows: null, changes: null } : answer;
-    } catch (error) {
-      if (this.database.inTransaction) {
-        this.database.exec("ROLLBACK TO one; RELEASE one");
-        this.#restore(before);
+      if (!statement.reader) {
+        const { changes, lastInsertRowid } = statement.run(...bound(args));
+        return done([], changes, lastInsertRowid);
       }
+      const [, , before] = this.#state.get()!;
+      const rows = statement.raw(true).all(...bound(args)) as Value[][];
+      const columns = statement.columns().map(({ name }) => name);
+      // As run() of better-sqlite3 computes it.
+      const [changes, rowid, total] = this.#state.get()!;
+      return done(toRows(columns, rows, false), total === before ? 0 : changes, rowid);
+    } catch (error) {
       return failureOf(error);
     }
   }
-
-  #rowid(): bigint {
-    return this.#state.get()?.[1] ?? 0n;
-  }
-
-  #begin(): void {
-    this.database.exec("BEGIN");
-    this.#restore(0n);
-    this.#hasRowid = true;
-  }
-
-  /** Returns last_insert_rowid(), and 0 changes. */
-  #restore(rowid: bigint): void {
-    this.#setRowid.run(rowid);
-    this.#resetChanges.run();
-  }
 }
 
-/** Its number of changes depends on the buffer of the full-text index. */
-function changesSchema(sql: string): boolean {
-  return SCHEMA_CHANGE.test(sql) || COMMAND.test(sql);
+/** Balsa has rolled back the whole transaction. */
+function isUndone(found: Answer | undefined): boolean {
+  return found?.kind === "failed" && found.lost;
 }
 
 function failureOf(error: unknown): { kind: "failed"; code: string; message: string } {
