@@ -97,6 +97,7 @@ export class ConnectionTracker {
       const { rowid, changes } = call;
       if (rowid !== null) history.rowid = rowid;
       if (rowid !== null || !isCertain) history.isRowidKnown = isKnown;
+      else if (call.isRowidLost) history.isRowidKnown = false;
       if (changes !== null || !isCertain) history.changes = isKnown ? changes : null;
     }
   }
@@ -108,6 +109,8 @@ export class TrackedCall {
   readonly rowidBefore: Rowid;
   /** Null: it has not set changes(). */
   changes: number | null = null;
+  /** A failed insert has left last_insert_rowid() unknown, unless `rowid` was set since. */
+  isRowidLost = false;
   readonly #state: ConnectionState;
   #rowid: Rowid | Rowids | null = null;
 
@@ -140,7 +143,10 @@ export class TrackedCall {
       return response;
     } catch (error) {
       const { lastInsertRowid: rowid, changes } = error instanceof SqlError ? error.facts : {};
-      if (rowid !== undefined) {
+      if (rowid === "unknown") {
+        this.#rowid = null;
+        this.isRowidLost = true;
+      } else if (rowid !== undefined) {
         this.#rowid = Number.isSafeInteger(Number(rowid)) ? Number(rowid) : BigInt(rowid);
       }
       if (changes !== undefined) this.changes = Number(changes);
@@ -150,6 +156,7 @@ export class TrackedCall {
 
   /** The transaction runs again from its beginning. */
   restart(): void {
+    this.isRowidLost = false;
     this.#rowid = null;
     this.changes = null;
   }

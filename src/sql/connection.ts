@@ -28,6 +28,6 @@ const INSTEAD = {
 export function unknownValue(name: keyof typeof INSTEAD): BalsaError {
   const message =
     `${name}() has no value here, because the statement that set it used another connection, or ran concurrently ` +
-    `with other statements: send both in one transaction, batch or script, or ${INSTEAD[name]}`;
+    `with other statements, or failed: send both in one transaction, batch or script, or ${INSTEAD[name]}`;
   return new BalsaError("REFUSED", message);
 }

@@ -246,11 +246,21 @@ describe("the largest rowid is refused after every change of the schema", () => 
     leader.transact("begin");
     expect(leader.step("CREATE TABLE more (x)").kind).not.toBe("failure");
     expect(failureOf(leader.step("INSERT INTO t VALUES (NULL, 'log')"))).toMatchObject(REFUSED);
-    expect(failureOf(leader.step("INSERT INTO t VALUES (NULL, 'f')")).code).toBe(
-      "REFUSED",
-    );
+    expect(failureOf(leader.step("INSERT INTO t VALUES (NULL, 'f')")).code).toBe("REFUSED");
     leader.step("INSERT INTO t VALUES (NULL, 'x')");
     leader.transact("commit");
     expectSameOnFollowers(leader);
   });
+});
+
+test("last_insert_rowid() is refused after an insert that failed earlier than it would in SQLite", () => {
+  const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY, x)");
+  leader.transact("begin");
+  leader.step("INSERT INTO t VALUES (5, 0)");
+  leader.step("REPLACE INTO t(x) SELECT json(column1) FROM (VALUES ('1'), ('{'))");
+  expect(failureOf(leader.step("SELECT last_insert_rowid()")).code).toBe("REFUSED");
+  leader.step("INSERT INTO t VALUES (7, 0)");
+  expect(leader.step("INSERT INTO t(x) VALUES (last_insert_rowid())").kind).toBe("answer");
+  leader.transact("commit");
+  expectSameOnFollowers(leader);
 });

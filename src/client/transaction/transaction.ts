@@ -14,8 +14,8 @@ import type { ResolvedTransactionOptions } from "../options.ts";
 import { toExecResult } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
-import { runInScope } from "./transaction-scope.ts";
 import { endingError } from "./transaction-call.ts";
+import { runInScope } from "./transaction-scope.ts";
 import { TransactionStatement } from "./transaction-statement.ts";
 import type { StepResponse, TransactionSteps } from "./transaction-steps.ts";
 

@@ -8,16 +8,13 @@ import type { SchemaFacts } from "../statement/schema-facts.ts";
 
 /** `triggers`: names of those that the statement may fire. @throws BalsaError REFUSED */
 export function refuseBufferedRows(
-  { shape, givesRowids }: PreparedStatement,
+  prepared: PreparedStatement,
   facts: SchemaFacts,
   triggers: readonly string[],
 ): void {
-  const { insertTarget, functions, names, text } = shape;
-  if (insertTarget !== null && functions.has("last_insert_rowid")) {
-    const hasGuard =
-      givesRowids || facts.guardedTables.has(insertTarget) || facts.storedDates.has(insertTarget);
-    const isChanged = hasGuard && !facts.insertTriggerTables.has(insertTarget);
-    if (isChanged && rowByRowTargets(text, tokenize(text)).length > 0) throw refused(insertTarget);
+  const { insertTarget, functions, names, text } = prepared.shape;
+  if (insertTarget !== null && functions.has("last_insert_rowid") && isReordered(prepared, facts)) {
+    if (rowByRowTargets(text, tokenize(text)).length > 0) throw refused(insertTarget);
   }
   for (const trigger of triggers) {
     for (const table of facts.rowByRowWriters.get(trigger) ?? []) {
@@ -26,6 +23,16 @@ export function refuseBufferedRows(
         throw refused(table);
     }
   }
+}
+
+/** Whether the statement is an insert to which Balsa adds a trigger or RETURNING, and which otherwise has no trigger. */
+export function isReordered(
+  { shape, givesRowids }: PreparedStatement,
+  facts: SchemaFacts,
+): boolean {
+  const table = shape.insertTarget;
+  if (table === null || facts.insertTriggerTables.has(table)) return false;
+  return givesRowids || facts.guardedTables.has(table) || facts.storedDates.has(table);
 }
 
 function refused(table: string): BalsaError {

@@ -49,7 +49,7 @@ import {
 } from "../statement/statement-rules.ts";
 import { shapeOf } from "../statement/statement-shape.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
-import { checksKeysFirst, refuseBufferedRows } from "./buffered-inserts.ts";
+import { checksKeysFirst, isReordered, refuseBufferedRows } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
@@ -254,6 +254,7 @@ export class RequestExecutor {
       inspected: false,
       changedSchema: false,
       rowid: transaction?.rowid ?? null,
+      isRowidLost: transaction?.isRowidLost === true,
       changes: transaction?.changes ?? null,
       connection,
       resultBytes: bounds.limits.resultBytes,
@@ -520,7 +521,11 @@ export class RequestExecutor {
       const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
       const isInserted =
         isSet && rule !== "keeps" && !(lacksParent && checksKeysFirst(prepared, facts));
-      if (isInserted) progress.rowid = this.#values.readRowid();
+      // How far SQLite would have come is not known if Balsa's triggers have changed the order of its work.
+      if (isInserted && (lacksParent || !isViolation(error)) && isReordered(prepared, facts)) {
+        progress.rowid = null;
+        progress.isRowidLost = true;
+      } else if (isInserted) progress.rowid = this.#values.readRowid();
       // SQLite would have stopped before it reached the constraint.
       if (isViolation(error) && this.#database.inTransaction)
         this.#storedDates.check(prepared, facts);
@@ -533,18 +538,20 @@ export class RequestExecutor {
     const rowid = hasRowid ? this.#values.readRowid(info.lastInsertRowid) : 0n;
     if (hasRowid) progress.rowid = rowid;
     else this.#values.invalidate();
+    // A new virtual table inserts rows into its shadow tables, which SQLite counts.
+    const isCounted = counts || (rule === "ask" && changes > 0);
+    if (isCounted) progress.changes = changes;
     if (counts) {
-      progress.changes = changes;
       this.#maxRowid.check(prepared.shape, changes, rowid ?? ROWID_MAX, facts);
     }
-    this.#writer.endResult(counts ? changes : null, progress.rowid);
+    this.#writer.endResult(isCounted ? changes : null, progress.rowid);
     return changes;
   }
 
   /** Sets last_insert_rowid() and changes() as far as the statement needs. @returns whether it has set the former */
   #setValues(
     prepared: PreparedStatement,
-    { rowid, changes, connection, transaction }: Progress,
+    { rowid, isRowidLost, changes, connection, transaction }: Progress,
     facts: SchemaFacts,
     rule: RowidRule,
   ): boolean {
@@ -552,7 +559,7 @@ export class RequestExecutor {
       // Else virtual tables could write their buffers when the statement begins, which sets changes().
       if (facts.needsSavepoint) this.touchSavepoint();
       const values = {
-        rowid: rowid ?? connection?.rowid ?? null,
+        rowid: rowid ?? (isRowidLost ? null : (connection?.rowid ?? null)),
         changes: changes ?? connection?.changes ?? null,
       };
       const use = this.#useOf(prepared);
@@ -659,6 +666,7 @@ function endStep(
   // Followers do not execute a step that Balsa refused.
   else if (!isSqlite(outcome.failure)) return;
   transaction.rowid = progress.rowid;
+  transaction.isRowidLost = progress.isRowidLost;
   transaction.changes = progress.changes;
 }
 

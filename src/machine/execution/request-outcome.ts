@@ -59,6 +59,8 @@ export interface RequestBounds {
 export interface TransactionProgress extends LastValues {
   /** Number of the next step's first statement; selects its random numbers. */
   statement: number;
+  /** As Progress.isRowidLost. */
+  isRowidLost?: boolean;
   /** After a rollback of a schema change, the connection's state differs from that of a new connection. */
   changedSchema: boolean;
   /** It is optimistic, and rolled back after each step: ANALYZE and REINDEX must not store the sessions in it. */
@@ -79,6 +81,8 @@ export interface Progress extends LastValues {
   changedSchema: boolean;
   /** Undefined: the caller has no connection. */
   readonly connection: ConnectionState | undefined;
+  /** After a failed insert, last_insert_rowid() is not known, and that of the connection no longer applies. */
+  isRowidLost: boolean;
   /** Bound of the rows of one statement, bytes. */
   readonly resultBytes: number;
 }
@@ -105,10 +109,11 @@ export function describe(failure: Failure): string {
 /** Adds the values that a failed request leaves on its connection: as in SQLite, a rollback does not restore them. */
 export function withValues(
   outcome: Failed | Broken,
-  { rowid, changes }: LastValues,
+  { rowid, changes, isRowidLost }: LastValues & { readonly isRowidLost?: boolean },
 ): RequestOutcome {
   const facts = { ...outcome.failure.facts };
   if (rowid !== null) facts["lastInsertRowid"] = String(rowid);
+  else if (isRowidLost === true) facts["lastInsertRowid"] = "unknown";
   if (changes !== null) facts["changes"] = String(changes);
   return { ...outcome, failure: { ...outcome.failure, facts } };
 }

@@ -81,5 +81,8 @@ export function rowidRule(
     const plain = insertTarget !== null && facts.rowidTables.has(insertTarget);
     return plain && !names.has("conflict") ? "inserts" : "ask";
   }
+  if (verb === "create") return names.has("virtual") ? "ask" : "keeps";
+  // A virtual table may insert into its shadow tables for any change.
+  if (facts.needsSavepoint && (COUNTED_VERBS.has(verb) || verb === "with")) return "ask";
   return verb === "with" && (names.has("insert") || names.has("replace")) ? "ask" : "keeps";
 }

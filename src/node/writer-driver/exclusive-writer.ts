@@ -117,7 +117,11 @@ export class ExclusiveWriter {
 /** Clients do not retry such a transaction: it would fail again. */
 function endedByStatement({ code, message }: Failure): Failure {
   const text = `the transaction was rolled back by a statement that failed: ${message}`;
-  return failure("TRANSACTION_ABORTED", text, "not-applied", { reason: "statement", code, message });
+  return failure("TRANSACTION_ABORTED", text, "not-applied", {
+    reason: "statement",
+    code,
+    message,
+  });
 }
 
 /** Nothing of the transaction was applied, or will be. */

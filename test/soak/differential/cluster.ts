@@ -278,11 +278,16 @@ async function runParts(tx: Transaction, parts: Part[], answers: Answer[]): Prom
       }
       case "run": {
         const { statements } = part;
-        const answer = await answered(async () =>
+        let answer = await answered(async () =>
           (await tx.batch(statements)).map(({ rows, changes, lastInsertRowid }) =>
             done(rows, changes, lastInsertRowid),
           ),
         );
+        // Only the next statement shows whether an error has ended the transaction.
+        if (answer.kind === "failed") {
+          const next = await answered(() => tx.exec("SELECT 1").then(() => []));
+          answer = { ...answer, lost: isLost(next) };
+        }
         answers.push(answer);
         if (isLost(answer)) throw new Undo();
       }

@@ -6,11 +6,12 @@ import { showValue } from "./answer.ts";
 
 const SCHEMA = `SELECT type, name, tbl_name, sql FROM sqlite_schema
   WHERE name NOT LIKE 'balsa@_%' ESCAPE '@' AND tbl_name NOT LIKE 'balsa@_%' ESCAPE '@' ORDER BY type, name`;
+/** The pages of a full-text index depend on when transactions ended. Queries of the index are compared instead. */
+const IS_INDEX = "(name GLOB '*_data' OR name GLOB '*_idx')";
 const TABLES = `SELECT name, type = 'table' AND wr = 0 FROM pragma_table_list
-  WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT LIKE 'balsa@_%' ESCAPE '@'
+  WHERE schema = 'main' AND (type IN ('table', 'virtual') OR type = 'shadow' AND NOT ${IS_INDEX}) AND name NOT LIKE 'balsa@_%' ESCAPE '@'
   AND name <> 'sqlite_schema' ORDER BY name`;
-/** Shadow tables of full text, whose content depends on when transactions ended. */
-const COMPARED = `SELECT name FROM pragma_table_list WHERE type <> 'shadow' AND name NOT LIKE 'balsa@_%' ESCAPE '@'`;
+const COMPARED = `SELECT name FROM pragma_table_list WHERE NOT ${IS_INDEX} AND name NOT LIKE 'balsa@_%' ESCAPE '@'`;
 const ROWS_SHOWN = 4;
 
 type Rows = readonly (readonly Value[])[];

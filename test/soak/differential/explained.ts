@@ -36,13 +36,9 @@ export const EXPLANATIONS: readonly Explanation[] = [
   },
 ];
 
-/**
- * Errors of a row that could not be written, as by the expression of an index, or evaluated. A violated foreign key hides the
- * refusal of the largest rowid, whose trigger raises FAIL.
- */
+/** SQLite failed to write one row, and Balsa to evaluate a later one. */
 function isOtherReason(expected: Answer | StatementAnswer, found: Answer | StatementAnswer) {
   if (expected.kind !== "failed" || found.kind !== "failed") return false;
-  if (found.code === "SQLITE_CONSTRAINT_FOREIGNKEY") return expected.code !== found.code;
   return (
     /^SQLITE_(CONSTRAINT|ERROR|FULL|MISMATCH)/.test(expected.code) &&
     /^SQLITE_(ERROR|TOOBIG)$/.test(found.code) &&

@@ -13,12 +13,14 @@ import { toRows } from "../../../src/wire/result-codec.ts";
 import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";
 
-const CONSTRAINT = /^SQLITE_CONSTRAINT(?!_DATATYPE)/;
 const DONE: Answer = { kind: "done", statements: [] };
 
 export class Reference {
   readonly database = new Database(":memory:");
   readonly #state: Database.Statement<unknown[], [changes: bigint, rowid: bigint, total: bigint]>;
+
+  /** last_insert_rowid() after a failed statement, at which Balsa may have stopped earlier or later; null: none. */
+  #leftover: bigint | null = null;
 
   constructor() {
     this.database.defaultSafeIntegers(true);
@@ -34,6 +36,7 @@ export class Reference {
   play(step: Step, found: readonly Answer[]): readonly Answer[] {
     // Balsa's own client has no connection: the last rowid of a request that inserts nothing is 0.
     this.database.exec("REPLACE INTO temp.scratch(rowid) VALUES (0)");
+    this.#leftover = null;
     switch (step.kind) {
       case "request":
         return [this.#request(step.statements, step.continuesOnError, found[0])];
@@ -69,12 +72,15 @@ export class Reference {
     found: Answer | undefined,
   ): Answer {
     if (found !== undefined && isRefusal(found)) return found;
-    if (statements.length === 1 && !continuesOnError) return this.#inOrder(statements);
+    const isAlone = statements.length === 1 && !continuesOnError;
+    if (isAlone && !isExpressionError(found)) return this.#inOrder(statements, found);
     this.database.exec("BEGIN");
     const refused = found?.kind === "done" ? found.statements : [];
-    const answer = continuesOnError ? this.#each(statements, refused) : this.#inOrder(statements);
+    const answer = continuesOnError
+      ? this.#each(statements, refused)
+      : this.#inOrder(statements, found);
     if (!this.database.inTransaction) return answer;
-    if (answer.kind === "done" && !isUndone(found)) return this.#commit() ?? answer;
+    if (answer.kind === "done" && !isRolledBack(found)) return this.#commit() ?? answer;
     this.database.exec("ROLLBACK");
     return answer;
   }
@@ -97,7 +103,7 @@ export class Reference {
       const answer = this.#part(part, found[answers.length]);
       answers.push(answer);
       if (!this.database.inTransaction) return answers;
-      if (isUndone(found[answers.length - 1])) {
+      if (isRolledBack(found[answers.length - 1])) {
         // Balsa rolled it back; then nothing is left of it.
         this.database.exec("ROLLBACK");
         return answers;
@@ -123,25 +129,25 @@ export class Reference {
         this.database.exec("ROLLBACK TO nested; RELEASE nested");
         return DONE;
       case "run":
-        return found !== undefined && isRefusal(found) ? found : this.#step(part.statements);
+        return found !== undefined && isRefusal(found) ? found : this.#step(part.statements, found);
     }
   }
 
   /** Several statements are a nested transaction. */
-  #step(statements: readonly Statement[]): Answer {
-    if (statements.length === 1) return this.#inOrder(statements);
+  #step(statements: readonly Statement[], found: Answer | undefined): Answer {
+    if (statements.length === 1) return this.#inOrder(statements, found);
     this.database.exec("SAVEPOINT step");
-    const answer = this.#inOrder(statements);
+    const answer = this.#inOrder(statements, found);
     if (!this.database.inTransaction) return answer;
     this.database.exec(answer.kind === "done" ? "RELEASE step" : "ROLLBACK TO step; RELEASE step");
     return answer;
   }
 
   /** Stops at the first failure. */
-  #inOrder(statements: readonly Statement[]): Answer {
+  #inOrder(statements: readonly Statement[], found: Answer | undefined): Answer {
     const answers: StatementAnswer[] = [];
     for (const statement of statements) {
-      const answer = this.#one(statement);
+      const answer = this.#one(statement, found);
       if (answer.kind === "failed") return { ...answer, lost: !this.database.inTransaction };
       answers.push(answer);
     }
@@ -152,7 +158,7 @@ export class Reference {
     const answers: StatementAnswer[] = [];
     for (const [at, statement] of statements.entries()) {
       const known = refused[at];
-      const answer = known !== undefined && isRefusal(known) ? known : this.#one(statement);
+      const answer = known !== undefined && isRefusal(known) ? known : this.#one(statement, known);
       if (!this.database.inTransaction && answer.kind === "failed")
         return { ...answer, lost: true };
       answers.push(answer);
@@ -160,14 +166,19 @@ export class Reference {
     return { kind: "done", statements: answers };
   }
 
-  /** Inside a transaction, SQLite undoes a statement after a violated constraint, but not after every other error. */
-  #one(statement: Statement): StatementAnswer {
-    if (!this.database.inTransaction) return this.#execute(statement);
-    this.database.exec("SAVEPOINT one");
+  #one(statement: Statement, found: Answer | StatementAnswer | undefined): StatementAnswer {
+    // After such an error, SQLite may keep half of a statement in an open transaction. Balsa keeps nothing.
+    const isUndone = isExpressionError(found);
+    if (isUndone) this.database.exec("SAVEPOINT one");
     const answer = this.#execute(statement);
-    if (!this.database.inTransaction) return answer;
-    const isUnexpected = answer.kind === "failed" && !CONSTRAINT.test(answer.code);
-    this.database.exec(isUnexpected ? "ROLLBACK TO one; RELEASE one" : "RELEASE one");
+    if (isUndone && this.database.inTransaction) {
+      this.database.exec(answer.kind === "failed" ? "ROLLBACK TO one; RELEASE one" : "RELEASE one");
+    }
+    // Balsa refuses last_insert_rowid() then, but the result of a statement that inserts nothing has no way to say "unknown".
+    if (answer.kind === "done") {
+      return answer.rowid === this.#leftover ? { ...answer, rowid: null } : answer;
+    }
+    if (isUndone || answer.code.endsWith("_FOREIGNKEY")) this.#leftover = this.#state.get()![1];
     return answer;
   }
 
@@ -190,8 +201,13 @@ export class Reference {
   }
 }
 
+/** A value could not be computed or has the wrong type, as opposed to a violated constraint. */
+function isExpressionError(found: Answer | StatementAnswer | undefined): boolean {
+  return found?.kind === "failed" && !/^SQLITE_CONSTRAINT(?!_DATATYPE)/.test(found.code);
+}
+
 /** Balsa has rolled back the whole transaction. */
-function isUndone(found: Answer | undefined): boolean {
+function isRolledBack(found: Answer | undefined): boolean {
   return found?.kind === "failed" && found.lost;
 }
 
