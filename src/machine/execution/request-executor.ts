@@ -526,6 +526,8 @@ export class RequestExecutor {
         progress.rowid = null;
         progress.isRowidLost = true;
       } else if (isInserted) progress.rowid = this.#values.readRowid();
+      // With FAIL, it is not 0.
+      if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // SQLite would have stopped before it reached the constraint.
       if (isViolation(error) && this.#database.inTransaction)
         this.#storedDates.check(prepared, facts);

@@ -13,6 +13,10 @@ import { toRows } from "../../../src/wire/result-codec.ts";
 import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";
 
+const SCHEMA_CHANGE = /^(CREATE|DROP|ALTER|ANALYZE|REINDEX)\b/i;
+const FULL_TEXT = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%USING fts5(%'";
+/** Makes SQLite read the schema and statistics again, as a new connection would. */
+const RELOAD = "SAVEPOINT reload; CREATE TEMP TABLE reload(a); ROLLBACK TO reload; RELEASE reload";
 const DONE: Answer = { kind: "done", statements: [] };
 
 export class Reference {
@@ -151,6 +155,7 @@ export class Reference {
       if (answer.kind === "failed") return { ...answer, lost: !this.database.inTransaction };
       answers.push(answer);
     }
+    this.#reloadAfter(statements);
     return { kind: "done", statements: answers };
   }
 
@@ -161,6 +166,7 @@ export class Reference {
       const answer = known !== undefined && isRefusal(known) ? known : this.#one(statement, known);
       if (!this.database.inTransaction && answer.kind === "failed")
         return { ...answer, lost: true };
+      if (answer.kind === "done") this.#reloadAfter([statement]);
       answers.push(answer);
     }
     return { kind: "done", statements: answers };
@@ -182,19 +188,30 @@ export class Reference {
     return answer;
   }
 
+  #hasFullText(): boolean {
+    return this.database.prepare(FULL_TEXT).get() !== undefined;
+  }
+
+  /** Statistics in memory outlive those in the file. Balsa reads them again, so that all nodes choose the same plans. */
+  #reloadAfter(statements: readonly Statement[]): void {
+    if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql))) this.database.exec(RELOAD);
+  }
+
   #execute({ sql, args }: Statement): StatementAnswer {
     try {
       const statement = this.database.prepare(sql);
       if (!statement.reader) {
+        // The count of such a statement includes rows that FTS5 has buffered and now writes.
+        const mayFlush = SCHEMA_CHANGE.test(sql) && this.database.inTransaction && this.#hasFullText();
         const { changes, lastInsertRowid } = statement.run(...bound(args));
-        return done([], changes, lastInsertRowid);
+        return done([], mayFlush ? null : changes, lastInsertRowid);
       }
       const [, , before] = this.#state.get()!;
       const rows = statement.raw(true).all(...bound(args)) as Value[][];
       const columns = statement.columns().map(({ name }) => name);
       // As run() of better-sqlite3 computes it.
       const [changes, rowid, total] = this.#state.get()!;
-      return done(toRows(columns, rows, false), total === before ? 0 : changes, rowid);
+      return done(toRows(columns, rows, false), statement.readonly || total === before ? 0 : changes, rowid);
     } catch (error) {
       return failureOf(error);
     }
