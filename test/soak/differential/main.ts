@@ -3,7 +3,7 @@
  *
  * Random requests run on Balsa and on plain better-sqlite3, and the two are compared: results, errors by SQLite's code, changes
  * and last rowid, the content of every table on every node. A third of the statements fail after their first change, on
- * purpose (half-way.ts). A difference is a fault of Balsa, unless docs/SQL.md explains it (explained.ts).
+ * purpose (half-way.ts). A difference is a fault of Balsa, except for those in test/README.md.
  *
  * A run has some 250 steps over a schema of its own, and depends on its seed alone. There are two speeds:
  *
