@@ -3,7 +3,7 @@
  * sent once and only on that connection; and the query for the outcome of its commit.
  */
 
-import { BalsaError, type SqlError } from "../../sql/errors.ts";
+import { BalsaError, SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import type { BeginRequest, ExecuteResponse, StepKind } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";

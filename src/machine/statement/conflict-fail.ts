@@ -25,15 +25,16 @@ export function refusalOfFail(
   message: string,
   hasCounted: boolean,
 ): BalsaError | null {
-  const programs = splitPrograms(programOf(database, prepared)).filter(
-    ([first]) => first?.p4?.startsWith("-- TRIGGER balsa_") !== true,
-  );
-  const failing = programs.filter((program) => failsWith(program, message));
-  // SQLite does not count the changes of a trigger's statement that the error interrupts.
-  const isUncounted = (program: readonly Instruction[]) =>
-    program.some(({ opcode }) => WRITES.has(opcode)) &&
-    (failing.includes(program) || program.some(({ opcode }) => opcode === "Program"));
-  if (failing.length === 0 || !(hasCounted || programs.slice(1).some(isUncounted))) return null;
+  const programs = splitPrograms(programOf(database, prepared));
+  const direct = programs[0]?.filter(({ opcode }) => opcode === "Program").length ?? 0;
+  const mayKeep = programs.some((program, at) => {
+    const isGuard = program[0]?.p4?.startsWith("-- TRIGGER balsa_") === true;
+    if (isGuard || !failsWith(program, message)) return false;
+    // SQLite does not count the changes of a trigger's statement that the error interrupts.
+    const isInWrite = at > direct || (at > 0 && program.some(({ opcode }) => WRITES.has(opcode)));
+    return hasCounted || isInWrite;
+  });
+  if (!mayKeep) return null;
   return new BalsaError(
     "REFUSED",
     `${message}; with FAIL, SQLite would keep what the statement has changed before, but here it has changed nothing: ` +
@@ -41,8 +42,8 @@ export function refusalOfFail(
   );
 }
 
-/** The statement's own program, then those of its triggers. */
-function splitPrograms(instructions: readonly Instruction[]): Instruction[][] {
+/** The statement's own program, then those of its triggers, then those of their triggers. */
+function splitPrograms(instructions: readonly Instruction[]): (readonly Instruction[])[] {
   const starts = instructions.flatMap(({ addr }, at) => (addr === 0n ? [at] : []));
   return starts.map((start, at) => instructions.slice(start, starts[at + 1]));
 }

@@ -14,7 +14,6 @@ import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";
 
 const SCHEMA_CHANGE = /^(CREATE|DROP|ALTER|ANALYZE|REINDEX)\b/i;
-const FULL_TEXT = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%USING fts5(%'";
 /** Makes SQLite read the schema and statistics again, as a new connection would. */
 const RELOAD = "SAVEPOINT reload; CREATE TEMP TABLE reload(a); ROLLBACK TO reload; RELEASE reload";
 const DONE: Answer = { kind: "done", statements: [] };
@@ -182,19 +181,26 @@ export class Reference {
     }
     // Balsa refuses last_insert_rowid() then, but the result of a statement that inserts nothing has no way to say "unknown".
     if (answer.kind === "done") {
+      // With contentless_delete, it is that of an internal page, unless the row was still in the buffer.
+      if (/^(DELETE FROM|UPDATE) f\b/.test(statement.sql) && this.#has("contentless_delete"))
+        this.#leftover = answer.rowid;
       return answer.rowid === this.#leftover ? { ...answer, rowid: null } : answer;
     }
     if (isUndone || answer.code.endsWith("_FOREIGNKEY")) this.#leftover = this.#state.get()![1];
     return answer;
   }
 
-  #hasFullText(): boolean {
-    return this.database.prepare(FULL_TEXT).get() !== undefined;
+  #has(text: string): boolean {
+    return (
+      this.database.prepare("SELECT 1 FROM sqlite_schema WHERE instr(sql, ?)").get(text) !==
+      undefined
+    );
   }
 
   /** Statistics in memory outlive those in the file. Balsa reads them again, so that all nodes choose the same plans. */
   #reloadAfter(statements: readonly Statement[]): void {
-    if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql))) this.database.exec(RELOAD);
+    if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql)))
+      this.database.exec(RELOAD);
   }
 
   #execute({ sql, args }: Statement): StatementAnswer {
@@ -202,7 +208,8 @@ export class Reference {
       const statement = this.database.prepare(sql);
       if (!statement.reader) {
         // The count of such a statement includes rows that FTS5 has buffered and now writes.
-        const mayFlush = SCHEMA_CHANGE.test(sql) && this.database.inTransaction && this.#hasFullText();
+        const mayFlush =
+          SCHEMA_CHANGE.test(sql) && this.database.inTransaction && this.#has("USING fts5(");
         const { changes, lastInsertRowid } = statement.run(...bound(args));
         return done([], mayFlush ? null : changes, lastInsertRowid);
       }
@@ -211,7 +218,11 @@ export class Reference {
       const columns = statement.columns().map(({ name }) => name);
       // As run() of better-sqlite3 computes it.
       const [changes, rowid, total] = this.#state.get()!;
-      return done(toRows(columns, rows, false), statement.readonly || total === before ? 0 : changes, rowid);
+      return done(
+        toRows(columns, rows, false),
+        statement.readonly || total === before ? 0 : changes,
+        rowid,
+      );
     } catch (error) {
       return failureOf(error);
     }
