@@ -124,13 +124,22 @@ export function knexClient(db: Database): typeof Knex.Client {
     }
 
     async _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {
-      const rows = connection.iterate(query.sql, toValues(query.bindings));
-      await pipeline(
-        Readable.from(rows).map((row) => toRow(query, row)),
-        stream,
-      );
+      await pipeline(Readable.from(rowsOf(connection, query, toRow)), stream);
     }
   };
+}
+
+async function* rowsOf(
+  connection: SqlConnection,
+  query: Query,
+  toRow: (query: Query, row: object) => object,
+) {
+  try {
+    for await (const row of connection.iterate(query.sql, toValues(query.bindings)))
+      yield toRow(query, row);
+  } catch (error) {
+    throwAsSqliteError(error);
+  }
 }
 
 /** @throws BalsaError INVALID_ARGUMENT for an option that would have no effect */

@@ -150,11 +150,15 @@ class Connection implements DatabaseConnection {
     chunkSize: number,
   ): AsyncIterableIterator<QueryResult<R>> {
     let rows: R[] = [];
-    for await (const row of this.#connection.iterate(sql, parameters.map(toParameter))) {
-      rows.push(this.#toRow(row) as R);
-      if (rows.length < chunkSize) continue;
-      yield { rows };
-      rows = [];
+    try {
+      for await (const row of this.#connection.iterate(sql, parameters.map(toParameter))) {
+        rows.push(this.#toRow(row) as R);
+        if (rows.length < chunkSize) continue;
+        yield { rows };
+        rows = [];
+      }
+    } catch (error) {
+      throwAsSqliteError(error);
     }
     if (rows.length > 0) yield { rows };
   }
