@@ -9,7 +9,7 @@ import type { Statement } from "better-sqlite3";
 import Database from "better-sqlite3";
 import { SqlError } from "../../sql/errors.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { commonDate, dateResult } from "./common-dates.ts";
+import { dateResult, fastDate } from "./date-fast-path.ts";
 
 /** Positions of the time values in the arguments of each function. */
 const TIME_ARGUMENTS = {
@@ -74,10 +74,10 @@ export class DateFunctions {
   }
 
   call(name: DateFunction, given: readonly SqliteValue[]): SqliteValue {
-    const common = commonDate(name, given);
+    const common = fastDate(name, given);
     if (common !== undefined) return common;
     const args = this.#withoutClock(name, given);
-    return commonDate(name, args) ?? this.#evaluate(name, args);
+    return fastDate(name, args) ?? this.#evaluate(name, args);
   }
 
   /** CURRENT_DATE, CURRENT_TIME or CURRENT_TIMESTAMP, which SQLite allows in a CHECK. */

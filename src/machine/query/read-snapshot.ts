@@ -105,7 +105,8 @@ export class ReadSnapshot {
 
 function notReading(): BalsaError {
   const message =
-    "the transaction is read-only, and the statement does not read: begin a transaction that can write, in Balsa's client without the option readOnly";
+    "the transaction is read-only, and the statement does not read: " +
+    "begin a transaction that can write, in Balsa's client without the option readOnly";
   return new BalsaError("REFUSED", message);
 }
 

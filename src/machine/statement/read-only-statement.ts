@@ -30,7 +30,7 @@ export function writerText(shape: StatementShape): string {
   return shape.pragma === null ? schemaText(shape) : pragmaText(shape.pragma);
 }
 
-/** Views of the schema and the temp schema without Balsa's own objects, for every connection that executes clients' statements. */
+/** Views of the main and temp schemas without Balsa's own objects, for every connection that executes clients' statements. */
 export const SHOWN_SCHEMA = `
   CREATE TEMP VIEW balsa_schema AS SELECT type, name, tbl_name, rootpage, sql
   FROM main.sqlite_schema WHERE tbl_name NOT IN ('balsa_meta', 'balsa_session');

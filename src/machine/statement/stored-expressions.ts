@@ -1,4 +1,4 @@
-/** Finds the date functions in indexes, generated columns and CHECKs, where they must not depend on the clock (stored-dates.ts). */
+/** Finds the date functions in indexes, generated columns and CHECKs, where they must not use the clock (stored-dates.ts). */
 
 import { isOperator, nameOf, type Token, wordOf } from "../../sql/tokenizer.ts";
 import { DATE_FUNCTIONS } from "../execution/date-functions.ts";

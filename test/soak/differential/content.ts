@@ -9,7 +9,8 @@ const SCHEMA = `SELECT type, name, tbl_name, sql FROM sqlite_schema
 /** The internal tables of a full-text index depend on when transactions ended. Queries of the index are compared instead. */
 const IS_INDEX = "(name GLOB '*_data' OR name GLOB '*_idx' OR name GLOB '*_docsize')";
 const TABLES = `SELECT name, type = 'table' AND wr = 0 FROM pragma_table_list
-  WHERE schema = 'main' AND (type IN ('table', 'virtual') OR type = 'shadow' AND NOT ${IS_INDEX}) AND name NOT LIKE 'balsa@_%' ESCAPE '@'
+  WHERE schema = 'main' AND (type IN ('table', 'virtual') OR type = 'shadow' AND NOT ${IS_INDEX})
+  AND name NOT LIKE 'balsa@_%' ESCAPE '@'
   AND name <> 'sqlite_schema' ORDER BY name`;
 const COMPARED = `SELECT name FROM pragma_table_list WHERE NOT ${IS_INDEX} AND name NOT LIKE 'balsa@_%' ESCAPE '@'`;
 const ROWS_SHOWN = 4;

@@ -21,7 +21,7 @@ let dayMs = 0;
 let dayText = "1970-01-01";
 
 /** SQLite's result for these arguments; undefined if they are not of the usual kinds. */
-export function commonDate(name: string, args: readonly SqliteValue[]): SqliteValue | undefined {
+export function fastDate(name: string, args: readonly SqliteValue[]): SqliteValue | undefined {
   let at = name === "strftime" ? 1 : 0;
   const value = args[at++];
   let ms = Number.NaN;
