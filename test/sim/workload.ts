@@ -1,4 +1,4 @@
-/** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable and session reads from any node. */
+/** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable and session reads. */
 
 import type { Statement } from "../../src/sql/statement.ts";
 import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";

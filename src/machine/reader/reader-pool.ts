@@ -417,7 +417,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     const old = [...this.#readers].find((reader) => reader.snapshotMs(nowMs) > snapshotMsMax);
     if (old === undefined || nowMs - this.#pressedSinceMs < GROW_MS) return;
     this.#pressedSinceMs = nowMs;
-    const why = `the stream held it for more than ${snapshotMsMax} ms (option snapshotMsMax), and other reads waited for a reader`;
+    const why = `the stream held it for more than ${snapshotMsMax} ms (option snapshotMsMax) while other reads waited`;
     this.#endStream(old, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
   }
 
