@@ -24,12 +24,14 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [/\bcurrent_(?:timestamp|date|time)\b/gi, `'${MOMENT}'`],
 ];
 
-export function fixedText(sql: string): string {
-  return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), sql);
+/** With FTS5, SQLite's changes() counts rows of the index whenever a statement makes FTS5 write its buffer. */
+export function fixedText(sql: string, hasFullText: boolean): string {
+  const text = hasFullText ? sql.replace(/\bchanges\(\)/gi, "abs(16)") : sql;
+  return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), text);
 }
 
-export function fixedStatement({ sql, args }: Statement): Statement {
-  const text = fixedText(sql);
+export function fixedStatement({ sql, args }: Statement, hasFullText: boolean): Statement {
+  const text = fixedText(sql, hasFullText);
   if (args === undefined) return { sql: text };
   const fixed = (value: BindValue): BindValue =>
     typeof value === "string" && value.toLowerCase() === "now" ? MOMENT : value;

@@ -123,7 +123,7 @@ export function makePlan(seed: number): DifferentialPlan {
       ])(),
     );
   }
-  return { seed, steps: steps.map(fixed) };
+  return { seed, steps: steps.map((step) => fixed(step, schema.fts.length > 0)) };
 }
 
 /** A script has no parameters. */
@@ -138,22 +138,21 @@ function scriptStep(list: readonly Made[]): Step {
   };
 }
 
-function fixed(step: DifferentialStep): DifferentialStep {
+function fixed(step: DifferentialStep, hasFullText: boolean): DifferentialStep {
+  const fix = (statement: Statement) => fixedStatement(statement, hasFullText);
+  const fixedPart = (part: Part): Part =>
+    part.kind === "run" ? { ...part, statements: part.statements.map(fix) } : part;
   switch (step.kind) {
     case "request":
       // Less than the lifetime of a session.
-      return { ...step, dtMs: 1, statements: step.statements.map(fixedStatement) };
+      return { ...step, dtMs: 1, statements: step.statements.map(fix) };
     case "script":
-      return { ...step, sql: fixedText(step.sql) };
+      return { ...step, sql: fixedText(step.sql, hasFullText) };
     case "read":
-      return { ...step, statement: fixedStatement(step.statement) };
+      return { ...step, statement: fix(step.statement) };
     case "transaction":
       return { ...step, parts: step.parts.map(fixedPart) };
     default:
       return step;
   }
-}
-
-function fixedPart(part: Part): Part {
-  return part.kind === "run" ? { ...part, statements: part.statements.map(fixedStatement) } : part;
 }
