@@ -30,7 +30,7 @@ describe("statements", () => {
     ["nothing", { sql: "" }, "INVALID_ARGUMENT", /the statement is empty/],
     ["only a comment", { sql: "-- hello" }, "INVALID_ARGUMENT", /has only comments/],
     ["only a semicolon", { sql: ";" }, "INVALID_ARGUMENT", /has only comments/],
-    ["two statements", { sql: "SELECT 1; SELECT 2" }, "INVALID_ARGUMENT", /use exec\(\)/],
+    ["two statements", { sql: "SELECT 1; SELECT 2" }, "INVALID_ARGUMENT", /such as with exec\(\)/],
     ["a NUL", { sql: "SELECT 1\0; DROP TABLE t" }, "INVALID_ARGUMENT", /NUL character/],
     [
       "too few values",

@@ -46,9 +46,14 @@ export class TransactionStatement<R extends object = Row> {
     return this.#calls.track(async () => {
       const result = await this.#result(args);
       // Copied without reading, because an optimistic transaction notes whether the function reads its rowid.
-      const { changes, lastInsertRowid } = Object.getOwnPropertyDescriptors(result);
+      const {
+        columns: _columns,
+        types: _types,
+        rows: _rows,
+        ...rest
+      } = Object.getOwnPropertyDescriptors(result);
       const index = { value: 0, enumerable: true, writable: true, configurable: true };
-      return Object.defineProperties({}, { changes, lastInsertRowid, index }) as RunResult;
+      return Object.defineProperties({}, { ...rest, index }) as RunResult;
     });
   }
 
