@@ -106,6 +106,7 @@ test.each([
     "comment ALTER COLUMN m TO m NOT NULL ON CONFLICT IGNORE",
     /NOT NULL constraint failed: comment.m/,
   ],
+  ["comment ALTER COLUMN n TO n INTEGER", /would change a stored value/],
   ["comment ALTER COLUMN n TO n REFERENCES post", /FOREIGN KEY constraint failed/],
   ["post ALTER COLUMN id TO id integer NOT NULL", /cannot add or remove PRIMARY KEY/],
   ["post ALTER COLUMN loud TO loud text", /cannot add or remove GENERATED/],

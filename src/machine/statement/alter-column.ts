@@ -34,6 +34,17 @@ interface SchemaRow {
 /** Constraints that libSQL does not let a statement add or remove, by a keyword. */
 const FIXED = { primary: "PRIMARY KEY", unique: "UNIQUE", as: "GENERATED" };
 
+/** A value has survived the conversion to the new type if one of these gives it back. */
+const ORIGINALS: readonly ((column: string) => string)[] = [
+  (column) => column,
+  (column) => `CAST(${column} AS TEXT)`,
+  (column) => `CAST(${column} AS NUMERIC)`,
+  (column) => `CAST(CAST(${column} AS INTEGER) AS TEXT)`,
+];
+/** The name of a constraint, which SQLite puts into its error. */
+const LOSS =
+  "the new type would change a stored value, such as '007' to 7: UPDATE those values first";
+
 /** Null for any other statement, and for a malformed one, which SQLite then refuses. */
 export function columnChangeOf({ verb, explain, text }: StatementShape): ColumnChange | null {
   if (verb !== "alter" || explain) return null;
@@ -84,14 +95,23 @@ export function rebuildStatements(database: Database, change: ColumnChange): str
   const hasSequence = [table.sql, created].every((sql) =>
     tokenize(sql).some((token) => wordOf(sql, token) === "autoincrement"),
   );
+  const copied = list.map((_, index) => `c${index}`).join();
+  const column = quoteName(columns[position]?.name ?? "");
+  const at = list.indexOf(column);
+  const exceptKept = ORIGINALS.map((original) => `EXCEPT SELECT ${original(column)} FROM ${name}`);
   return [
-    `CREATE TABLE ${copy} (${list.map((_, at) => `c${at}`).join()})`,
-    `INSERT INTO ${copy} SELECT ${list.join()} FROM ${name}`,
+    `CREATE TABLE ${copy} (${copied}, lost CONSTRAINT ${quoteName(LOSS)} CHECK (lost IS NULL))`,
+    `INSERT INTO ${copy} (${copied}) SELECT ${list.join()} FROM ${name}`,
     `DROP TABLE ${name}`,
     created,
     ...(hasSequence ? sequenceStatements(database, table.name) : []),
     // The table's own ON CONFLICT could leave rows out.
-    `INSERT OR ABORT INTO ${name} (${list.join()}) SELECT * FROM ${copy}`,
+    `INSERT OR ABORT INTO ${name} (${list.join()}) SELECT ${copied} FROM ${copy}`,
+    ...(at < 0
+      ? []
+      : [
+          `INSERT INTO ${copy} (lost) SELECT 1 FROM (SELECT c${at} FROM ${copy} ${exceptKept.join(" ")})`,
+        ]),
     `DROP TABLE ${copy}`,
     ...objects.filter((object) => object !== table).map(({ sql }) => sql),
   ];
