@@ -214,7 +214,11 @@ test("the writer compiles the statements of clients in defensive mode", () => {
 
 test("no table of Balsa's can be read or changed, however its name is quoted", () => {
   const leader = leaderWithSchema("CREATE VIRTUAL TABLE f USING fts5(x)");
-  const listed = leader.all("PRAGMA table_list").filter(({ type }) => type !== "view");
+  expect(JSON.stringify(leader.all("PRAGMA table_list"))).not.toContain("balsa_");
+  // With an argument, it is SQLite's own list.
+  const listed = leader
+    .all("SELECT * FROM pragma_table_list()")
+    .filter(({ type }) => type !== "view");
   const own = listed.map(({ name }) => `${name}`).filter((name) => !/^(f$|f_|sqlite_)/.test(name));
   expect(own).toEqual(expect.arrayContaining(["balsa_meta", "balsa_canary"]));
   for (const name of own.flatMap((each) => [

@@ -127,6 +127,14 @@ test("a tool that lists the schema does not see Balsa's own tables, and has noth
   for (const [sql, count] of [
     ["SELECT name FROM sqlite_master", 2],
     ['SELECT "sqlite_schema"."name" FROM "main"."sqlite_schema" WHERE type = \'table\'', 1],
+    [
+      "WITH RECURSIVE s AS (SELECT 1) SELECT name FROM s, pragma_table_list WHERE name NOT GLOB 'sqlite_*'",
+      1,
+    ],
+    [
+      'SELECT 1 FROM (SELECT (SELECT 1 FROM sqlite_master)) AS s WHERE s."(SELECT 1 FROM sqlite_master)"',
+      1,
+    ],
     ["WITH s AS (SELECT * FROM sqlite_master) SELECT s.sql FROM s", 2],
     ["SELECT p.name FROM sqlite_master AS m JOIN pragma_table_info(m.name) AS p", 1],
   ] as const) {

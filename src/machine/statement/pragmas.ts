@@ -165,6 +165,9 @@ export function pragmaText(pragma: Pragma): string {
   const found = classifyPragma(pragma);
   // Otherwise it writes statistics if SQLite thinks that they are too old.
   if (name === "optimize") return "PRAGMA optimize(0)";
+  if (name === "table_list" && value === null) {
+    return schema === null ? SHOWN_TABLE_LIST : `${SHOWN_TABLE_LIST} AND schema = '${schema}'`;
+  }
   // Checkpoints are automatic.
   if (name === "wal_checkpoint") return "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed";
   const target = `PRAGMA ${schema === null ? "" : `${schema}.`}${name}`;
@@ -181,6 +184,10 @@ export function readerPragmaText(pragma: Pragma): string {
   const own = name === "foreign_keys" ? " AND NOT balsa_keys_off()" : "";
   return `SELECT coalesce(settings ->> '${field}', ${otherwise})${own} AS ${name} FROM main.balsa_meta`;
 }
+
+/** The tables and views without Balsa's own. */
+export const SHOWN_TABLE_LIST =
+  "SELECT * FROM main.pragma_table_list WHERE name NOT GLOB 'balsa_*'";
 
 const TABLE_PREFIX = "pragma_";
 let sqlitePragmas: ReadonlySet<string> | null = null;
