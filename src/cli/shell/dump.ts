@@ -91,6 +91,12 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
     .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
     .all(table);
   const names = columns.map(({ name }) => name);
+  // An imported file may store its text as UTF-16.
+  const encoding = (await tx.prepare("PRAGMA encoding").get())?.["encoding"];
+  const inUtf8 = (value: Buffer | string) => {
+    if (typeof value === "string" || encoding === "UTF-8") return value;
+    return Buffer.from((encoding === "UTF-16be" ? value.swap16() : value).toString("utf16le"));
+  };
   const values = names
     .map(quoteName)
     .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
@@ -114,7 +120,7 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
       continue;
     }
     const insert = ([, ...row]: PageRow) =>
-      `INSERT INTO ${quoteName(table)} VALUES(${row.map(literalOf).join()});\n`;
+      `INSERT INTO ${quoteName(table)} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
     output.out(rows.map(insert).join(""));
     last = rows.at(-1)?.[0] ?? null;
     count += rows.length;
