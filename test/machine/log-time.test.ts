@@ -1,7 +1,12 @@
 /** Log time, which is 'now' in a write, over changes of the leader and restarts. See also node/log-clock.test.ts. */
 
 import { describe, expect, test } from "vitest";
-import { freshPath, openCore, TestLeader } from "./support/machine-harness.ts";
+import {
+  expectSameOnFollowers,
+  freshPath,
+  openCore,
+  TestLeader,
+} from "./support/machine-harness.ts";
 
 function leaderWith(schema: string): TestLeader {
   const leader = new TestLeader();
@@ -32,6 +37,21 @@ describe("log time", () => {
     // A leader that was a follower before.
     const next = openCore({ path: leader.follower() });
     expect(next.state.timeMs).toBe(leader.core.state.timeMs);
+  });
+
+  test("each step of a transaction has its own time, and later writes have no earlier one", () => {
+    const leader = leaderWith("CREATE TABLE t (at DEFAULT (unixepoch()))");
+    const insert = "INSERT INTO t DEFAULT VALUES";
+    leader.transact("begin");
+    leader.step(insert);
+    leader.timeMs += HOUR_MS;
+    leader.step(insert);
+    leader.transact("commit");
+    leader.timeMs -= HOUR_MS;
+    leader.run(insert);
+    const seconds = leader.all("SELECT at - (SELECT min(at) FROM t) AS s FROM t");
+    expect(seconds).toEqual([{ s: 0 }, { s: 3600 }, { s: 3600 }]);
+    expectSameOnFollowers(leader);
   });
 
   test("an entry with an earlier log time is not applied", () => {

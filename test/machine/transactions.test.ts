@@ -93,7 +93,7 @@ describe("a transaction", () => {
     expectAgreement(leader);
   });
 
-  test("a transaction has one time, and each statement its own random numbers", () => {
+  test("each statement of a transaction has the time of its step, and its own random numbers", () => {
     const leader = leaderWith();
     leader.transact("begin");
     const read = onlyResult(leader.step("SELECT random() AS r")).rows[0]?.["r"];
@@ -102,7 +102,7 @@ describe("a transaction", () => {
     leader.step("INSERT INTO n DEFAULT VALUES");
     leader.transact("commit");
     const rows = leader.all("SELECT r, at FROM n");
-    const expected = new Date(TIME_MS).toISOString().slice(0, 19).replace("T", " ");
+    const expected = new Date(TIME_MS + 5_000).toISOString().slice(0, 19).replace("T", " ");
     expect(rows.map(({ at }) => at)).toEqual([expected, expected]);
     expect(new Set([read, ...rows.map(({ r }) => r)]).size).toBe(3);
     expectAgreement(leader);
@@ -342,7 +342,7 @@ test("a follower reports a transaction if one of its steps has another result", 
   const command = decodeCommand(entry?.payload ?? new Uint8Array());
   const action = actionOf(entry, "transaction");
   const steps = action.steps;
-  const empty = { batch: new Uint8Array(0), statement: 0, failed: "" };
+  const empty = { batch: new Uint8Array(0), statement: 0, failed: "", timeMs: 0 };
   const others = [
     steps.map((step) => (step.kind === "run" ? { ...step, failed: "" } : step)),
     steps.map((step) => (step.kind === "run" ? { ...step, failed: "SQLITE_ERROR" } : step)),

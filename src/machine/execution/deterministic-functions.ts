@@ -37,6 +37,12 @@ export class DeterministicFunctions {
     this.beginStatement(0);
   }
 
+  /** Call it before each step of an interactive transaction. */
+  beginStep(timeMs: number): void {
+    this.dates.setNow(timeMs);
+    this.#nowMs = timeMs;
+  }
+
   /** Each statement has its own random numbers, which do not depend on how many the one before used. */
   beginStatement(index: number): void {
     this.#statement = index;

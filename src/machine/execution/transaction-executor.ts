@@ -57,6 +57,7 @@ interface Committed {
 /** A step that was executed on top of writes that SQLite has not committed. */
 interface EarlyStep {
   readonly batch: Uint8Array;
+  readonly timeMs: number;
   readonly outcome: RunOutcome;
 }
 
@@ -146,7 +147,7 @@ export class TransactionExecutor {
     if (isEarly && batch.length > 0 && !this.#requests.isShort(batch)) return NEEDS_COMMIT;
     this.#start(context, isEarly);
     if (batch.length === 0) return DONE;
-    const outcome = this.#runNext(batch);
+    const outcome = this.#runNext(batch, context.timeMs);
     if (outcome.kind !== "failure") return outcome;
     this.#rollback();
     this.#start(context, isEarly);
@@ -175,15 +176,15 @@ export class TransactionExecutor {
   /** Repeats its steps, which must have the same results. */
   resume({ context, steps }: Interrupted): void {
     this.#start(context, false);
-    for (const { batch, outcome } of steps) {
-      const isSame = isDeepStrictEqual(this.#run(batch), outcome);
+    for (const { batch, timeMs, outcome } of steps) {
+      const isSame = isDeepStrictEqual(this.#run(batch, timeMs), outcome);
       if (!isSame)
         throw new MachineFault("a step of a transaction had another result after a commit");
     }
   }
 
   /** Leader: executes a step of the interactive transaction. */
-  continue(step: StepAction): StepOutcome {
+  continue(step: StepAction, timeMs: number): StepOutcome {
     const context = this.#context;
     // Its begin was refused, and the client ended it before that answer arrived.
     if (context === null && step.kind === "rollback") return DONE;
@@ -191,7 +192,7 @@ export class TransactionExecutor {
     switch (step.kind) {
       case "run":
         if (this.#early !== null && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
-        return this.#runNext(step.batch);
+        return this.#runNext(step.batch, timeMs);
       case "commit":
         return this.#commit(context);
       case "rollback":
@@ -211,21 +212,22 @@ export class TransactionExecutor {
     return this.#earlyBytes < EARLY_BYTES_MAX && this.#requests.isShort(batch);
   }
 
-  #runNext(frame: Uint8Array): RunOutcome {
+  #runNext(frame: Uint8Array, timeMs: number): RunOutcome {
     // A copy: the batch lies in a frame whose memory is reused.
     const batch = Buffer.from(frame);
-    const outcome = this.#run(batch);
+    const outcome = this.#run(batch, timeMs);
     if (this.#early !== null) {
-      this.#early.push({ batch, outcome });
+      this.#early.push({ batch, timeMs, outcome });
       const resultBytes = outcome.kind === "answer" ? outcome.result.length : 0;
       this.#earlyBytes += STEP_BYTES + batch.length + resultBytes;
     }
     return outcome;
   }
 
-  /** Executes an encoded balsa.v1.Batch, all of it or nothing, and notes it. */
-  #run(batch: Uint8Array): RunOutcome {
-    const { limits } = this.#parts;
+  /** Executes an encoded balsa.v1.Batch, all of it or nothing, and notes it. `timeMs`: see LoggedStep. */
+  #run(batch: Uint8Array, timeMs = 0): RunOutcome {
+    const { limits, functions } = this.#parts;
+    if (timeMs > 0) functions.beginStep(timeMs);
     const open = this.#current();
     const { statement } = open;
     if (open.bytes + batch.length + STEP_BYTES > limits.requestBytes) {
@@ -248,7 +250,13 @@ export class TransactionExecutor {
     const isRefused = outcome.kind === "failure" && !isSqlite(outcome.failure);
     if (isRefused && !outcome.guarded) this.#requests.touchSavepoint();
     const isRead = outcome.kind === "done" && !outcome.wrote;
-    const step = { kind: "run", batch: isRead ? EMPTY : batch, statement, failed: "" } as const;
+    const step = {
+      kind: "run",
+      batch: isRead ? EMPTY : batch,
+      statement,
+      failed: "",
+      timeMs,
+    } as const;
     this.#note(open, step, outcome);
     if (outcome.kind === "failure") return { kind: "failure", failure: outcome.failure };
     return { kind: "answer", result: outcome.result, index: 0 };
@@ -338,6 +346,7 @@ export class TransactionExecutor {
       return failure === null ? null : describe(failure);
     }
     open.statement = step.statement;
+    if (step.timeMs > 0) this.#parts.functions.beginStep(step.timeMs);
     if (step.batch.length === 0) {
       this.#requests.touchSavepoint();
       this.#keep(open, step, 0);
@@ -499,7 +508,11 @@ export class TransactionExecutor {
       if (changed && kind === "rollbackTo") this.#requests.schemaUndone();
       else if (changed) levels[levels.length - 1] = true;
     }
-    this.#keep(open, { kind, batch: EMPTY, statement: 0, failed: "" }, NESTED[kind].digest);
+    this.#keep(
+      open,
+      { kind, batch: EMPTY, statement: 0, failed: "", timeMs: 0 },
+      NESTED[kind].digest,
+    );
     return null;
   }
 

@@ -18,7 +18,7 @@ import type { KnownExtension } from "../../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
 import { type AutoVacuum, LIBSQL_KEYS, type Setting } from "../../sql/settings.ts";
 import { includesRole, permissionDenied, roleOf, userOfToken } from "../../sql/users.ts";
-import { type StepAction, withoutForeignKeys } from "../../sql/write-action.ts";
+import { withoutForeignKeys } from "../../sql/write-action.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
@@ -156,7 +156,7 @@ export class StateMachine {
       case "resolveTransaction":
         return this.#deduplicate(context) ?? this.#resolveTransaction(context);
       default:
-        return this.#continueTransaction(action);
+        return this.#finishStep(this.#on.transactions.continue(action, context.timeMs));
     }
   }
 
@@ -222,7 +222,8 @@ export class StateMachine {
   }
 
   #propose(command: Command, result: Uint8Array): ExecuteOutcome {
-    this.#timeMs = command.timeMs;
+    this.#timeMs = endTimeOf(command);
+    if (this.#timeMs > command.timeMs) this.#on.functions.latestNowMs = this.#timeMs;
     if (command.session !== 0) this.#on.sessions.remember(command, result, 0);
     const payload = encodeCommand(command);
     const warning = this.#on.requests.dropped.takeWarning();
@@ -304,7 +305,7 @@ export class StateMachine {
       this.#rollback();
       this.#reopen();
       if (mismatch !== null) return { last: this.#applied, mismatch };
-      this.#timeMs = Math.max(this.#timeMs, decodeCommand(entry.payload).timeMs);
+      this.#timeMs = Math.max(this.#timeMs, endTimeOf(decodeCommand(entry.payload)));
     } else difference?.keep();
     this.#begin();
     if (isFirst) this.#on.meta.setVerdict(verdict);
@@ -476,10 +477,6 @@ export class StateMachine {
     return this.#propose(commandOf(context, 0, { kind: "resolveTransaction" }), NOT_APPLIED);
   }
 
-  #continueTransaction(step: StepAction): ExecuteOutcome {
-    return this.#finishStep(this.#on.transactions.continue(step));
-  }
-
   #finishStep(outcome: StepOutcome): ExecuteOutcome {
     if (outcome.kind === "broken") this.#broken = outcome.failure.message;
     if (outcome.kind !== "committed") return outcome;
@@ -536,8 +533,8 @@ export class StateMachine {
   }
 
   #keep(index: number, command: Command, result: Uint8Array): void {
-    this.#timeMs = command.timeMs;
-    this.#on.functions.latestNowMs = command.timeMs;
+    this.#timeMs = endTimeOf(command);
+    this.#on.functions.latestNowMs = this.#timeMs;
     if (command.session !== 0) this.#on.sessions.remember(command, result, index);
   }
 
@@ -637,4 +634,10 @@ function commandOf(
 /** For an entry that this program cannot decode. */
 function unknownEntry({ index }: Entry, expected: number, detail: string): Difference {
   return { mismatch: { index, expected, found: 0, detail, isUnknown: true }, keep: null };
+}
+
+/** The entry of a transaction has the time of its beginning, at which its session was admitted. Its steps may be later. */
+function endTimeOf({ timeMs, action }: Command): number {
+  if (action.kind !== "transaction") return timeMs;
+  return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);
 }

@@ -2141,6 +2141,8 @@ function LoggedStep$encode(m,w,q){
     w.uint32(24).uint32(m.statement)
   if(m.failed)
     w.uint32(34).string(m.failed)
+  if(m.timeMs)
+    w.uint32(40).uint64(m.timeMs)
   return w
 }
 function LoggedStep$decode(r,l,e,n){
@@ -2157,7 +2159,7 @@ function LoggedStep$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:"run",batch:NO_BYTES,statement:0,failed:""}
+  m={kind:"run",batch:NO_BYTES,statement:0,failed:"",timeMs:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2175,6 +2177,10 @@ function LoggedStep$decode(r,l,e,n){
       }
       case 34:{
         m.failed=r.string()
+        break
+      }
+      case 40:{
+        m.timeMs=r.uint64()
         break
       }
       default:

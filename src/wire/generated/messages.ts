@@ -332,6 +332,8 @@ export interface LoggedStep {
   readonly statement: number;
   /** for RUN: error code; its changes were undone */
   readonly failed: string;
+  /** for RUN: the value of 'now', at least the log time; 0 in an optimistic transaction */
+  readonly timeMs: number;
 }
 
 /** A statement that failed in a batch that continues after it. */
