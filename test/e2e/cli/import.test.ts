@@ -64,6 +64,26 @@ function schemaOf(path: string): unknown {
 }
 
 describe("a cluster with an imported file", () => {
+  test("a UTF-16 file with an index on dates can be written, dumped and exported", async () => {
+    make(`PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (name, at); CREATE INDEX t_day ON t (date(at));
+      INSERT INTO t VALUES ('中', '2020-03-01 10:00')`);
+    expect(await balsa("import", file, ...nodes(1))).toMatchObject({ code: 0 });
+    cluster = await TestCluster.start({ nodes: 1, dir: join(home, "data") });
+    await cluster.ready();
+    await cluster.connect().exec("INSERT INTO t VALUES ('Faro', '2020-03-01 11:00')");
+    const endpoints = ["--endpoints", cluster.endpoints.join(",")];
+    const shell = new RunningCommand(["shell", ...endpoints], "pipe");
+    shell.child.stdin?.end(".dump\n");
+    await shell.ended;
+    const exported = join(home, "exported.db");
+    expect(await balsa("export", exported, ...endpoints)).toMatchObject({ code: 0 });
+    const select = "SELECT name FROM t INDEXED BY t_day WHERE date(at) = '2020-03-01'";
+    for (const copy of [new Database().exec(shell.out), new Database(exported)]) {
+      expect(copy.prepare(select).pluck().all()).toEqual(["中", "Faro"]);
+      copy.close();
+    }
+  });
+
   test("a cluster created by balsa import has all data on every node, also on later ones", async () => {
     make(RICH_SCHEMA, RICH_ROWS);
     const expected = readFileContent(file);
