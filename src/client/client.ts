@@ -92,7 +92,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
     refuseInside(this, "a write");
     if (options.tracker === undefined) return this.#write(batch, options);
-    return options.tracker.track(true, async (call) => {
+    return options.tracker.track("write", async (call) => {
       const { result, index } = await call.send(batch, (bytes) => this.#write(bytes, options));
       return { result, index, rowidBefore: call.rowidBefore };
     });

@@ -7,6 +7,7 @@ import type { ConnectionKeys, ConnectionState } from "../sql/connection.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { lastValuesOf, type Rowid } from "../wire/result-codec.ts";
 import { withConnection } from "../wire/statement-codec.ts";
+import { type CallKind, CallOrder } from "./call-order.ts";
 import type { Rowids } from "./transaction/rowids.ts";
 
 /** A connection that has just been opened. */
@@ -22,14 +23,29 @@ interface History {
   started: number;
   running: number;
   writing: number;
+  forks: number;
+  readonly order: CallOrder;
+}
+
+/** A value of `PRAGMA foreign_keys` that a fork has shared, in a list from old to new. */
+interface SharedKeys {
+  readonly keys: ConnectionKeys;
+  /** The number of that fork. */
+  readonly fork: number;
+  next: SharedKeys | null;
 }
 
 export class ConnectionTracker {
-  keys: ConnectionKeys;
   #history: History;
+  /** Null: it has not set the pragma. */
+  #ownKeys: ConnectionKeys | null = null;
+  /** For a fork, the last value before it was made; else the last value. */
+  #sharedKeys: SharedKeys;
+  #parent: ConnectionTracker | null = null;
+  #number = 0;
 
   constructor({ rowid, changes, keys }: ConnectionState = OPENED) {
-    this.keys = keys;
+    this.#sharedKeys = { keys, fork: 0, next: null };
     const exact = rowid ?? 0n;
     this.#history = {
       rowid: Number.isSafeInteger(Number(exact)) ? Number(exact) : exact,
@@ -39,14 +55,43 @@ export class ConnectionTracker {
       started: 0,
       running: 0,
       writing: 0,
+      forks: 0,
+      order: new CallOrder(),
     };
   }
 
   /** A tracker with the same last_insert_rowid() and changes(), now and later, but with `keys` of its own. */
   fork(): ConnectionTracker {
-    const fork = new ConnectionTracker({ ...OPENED, keys: this.keys });
+    const fork = new ConnectionTracker();
     fork.#history = this.#history;
+    fork.#sharedKeys = this.#sharedKeys;
+    fork.#parent = this;
+    fork.#number = ++this.#history.forks;
     return fork;
+  }
+
+  /** As in a pool of one connection, a fork has the value that earlier forks leave, but not that of later ones. */
+  get keys(): ConnectionKeys {
+    let { keys, next } = this.#sharedKeys;
+    for (; next !== null; next = next.next) if (next.fork < this.#number) keys = next.keys;
+    return this.#ownKeys ?? keys;
+  }
+
+  set keys(keys: ConnectionKeys) {
+    this.#ownKeys = keys;
+  }
+
+  /** Passes the `keys` of a fork on to later forks. */
+  shareKeys(): void {
+    const parent = this.#parent;
+    if (parent === null) return;
+    const shared = { keys: this.keys, fork: this.#number, next: null };
+    parent.#sharedKeys.next = shared;
+    parent.#sharedKeys = shared;
+  }
+
+  get order(): CallOrder {
+    return this.#history.order;
   }
 
   /** `lastInsertRowid` of a statement that inserts nothing. An open transaction changes it only when it ends. */
@@ -71,13 +116,14 @@ export class ConnectionTracker {
   }
 
   /**
-   * Runs a request or a transaction.
+   * Runs a request or a transaction, in its order with other calls.
    *
    * With a synchronous driver, no other caller runs between two statements of one caller. Here one can, so values that were set
    * while another call was running are not known afterwards: the next statement may be that of either caller.
    */
-  async track<T>(isWrite: boolean, run: (call: TrackedCall) => Promise<T>): Promise<T> {
+  async track<T>(kind: CallKind, run: (call: TrackedCall) => Promise<T>): Promise<T> {
     const history = this.#history;
+    const isWrite = kind === "write" || kind === "transaction";
     const call = new TrackedCall(this.state, history.rowid);
     const wasIdle = history.running === 0;
     const number = ++history.started;
@@ -86,7 +132,10 @@ export class ConnectionTracker {
     if (isWrite) history.writing += 1;
     let isCertain = true;
     try {
-      return await run(call);
+      return await history.order.run(kind, () => {
+        call.keys = this.keys;
+        return () => run(call);
+      });
     } catch (error) {
       isCertain = !(isWrite && error instanceof BalsaError && error.outcome !== "not-applied");
       throw error;
@@ -111,11 +160,13 @@ export class TrackedCall {
   changes: number | null = null;
   /** A failed insert has left last_insert_rowid() unknown, unless `rowid` was set since. */
   isRowidLost = false;
+  keys: ConnectionKeys;
   readonly #state: ConnectionState;
   #rowid: Rowid | Rowids | null = null;
 
   constructor(state: ConnectionState, rowidBefore: Rowid) {
     this.#state = state;
+    this.keys = state.keys;
     this.rowidBefore = rowidBefore;
   }
 
@@ -127,7 +178,7 @@ export class TrackedCall {
 
   /** Adds the state from before the call to an encoded statement or batch. */
   encode(bytes: Uint8Array, kind: "statement" | "batch"): Uint8Array {
-    return withConnection(bytes, kind, this.#state);
+    return withConnection(bytes, kind, { ...this.#state, keys: this.keys });
   }
 
   /** Notes the values that an encoded batch leaves, also if it fails. `rowids`: they may change until the commit. */

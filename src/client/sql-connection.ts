@@ -5,6 +5,7 @@
  * changes() from one statement to the next. It uses `db.transaction`, one transaction at a time.
  */
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { ConnectionState } from "../sql/connection.ts";
 import { type Control, controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
@@ -14,6 +15,7 @@ import type { Args, Row, Value } from "../sql/value.ts";
 import { ConnectionTracker } from "./connection-tracker.ts";
 import type { Database } from "./database.ts";
 import { type TransactionOptions, trackedBy } from "./options.ts";
+import { routeOf } from "./sql-text.ts";
 import { HeldTransaction } from "./transaction/held-transaction.ts";
 import { opensSavepoint, Savepoints } from "./transaction/savepoints.ts";
 import type { Transaction } from "./transaction/transaction.ts";
@@ -46,14 +48,16 @@ export class SqlConnection {
   readonly #isForOneTransaction: boolean;
   /** No statement may follow. */
   #isOver = false;
-  /** Resolves when the last transaction has ended; null: there was none. */
-  #ending: Promise<void> | null = null;
+  /** Resolves when the transaction that is beginning or ending has done so. */
+  #transition: Promise<void> | null = null;
+  #isBeginning = false;
+  /** Statements that wait for the transition. */
+  #waiting = 0;
   #open: HeldTransaction | null = null;
   /** It was begun with IMMEDIATE, but has not executed anything: no node has it open. */
   #isUnopened = false;
   /** Why the last COMMIT failed. As in SQLite, its transaction then lasts until ROLLBACK, but it executes nothing more. */
   #commitFailure: { readonly error: unknown } | null = null;
-  readonly #shared: ConnectionTracker;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
   /** The savepoints of a transaction that a SAVEPOINT has begun, and that ends with them; else null. */
@@ -64,8 +68,8 @@ export class SqlConnection {
     db: Database,
     { isForOneTransaction = false, tracker, ...options }: SqlConnectionOptions = {},
   ) {
-    this.#shared = tracker ?? new ConnectionTracker(isForOneTransaction ? NO_STATE : undefined);
-    this.#tracker = this.#shared.fork();
+    const shared = tracker ?? new ConnectionTracker(isForOneTransaction ? NO_STATE : undefined);
+    this.#tracker = shared.fork();
     if (options.foreignKeys !== undefined) this.#tracker.keys = "default";
     this.#db = db.with(trackedBy(this.#tracker));
     this.#options = options;
@@ -104,7 +108,7 @@ export class SqlConnection {
   /** The query builder is done with it. Rolls back what is open, because other writes would wait. */
   async release(): Promise<void> {
     this.#isOver = true;
-    if (this.#hasSetKeys) this.#shared.keys = this.#tracker.keys;
+    if (this.#hasSetKeys) this.#tracker.shareKeys();
     if (this.#open !== null) await this.#end(false);
   }
 
@@ -128,7 +132,14 @@ export class SqlConnection {
     args: Args,
     raw: boolean,
   ): Promise<StatementResult<R>> {
-    const control = this.#control(controlOf(sql)) ?? this.#savepoint(sql);
+    const parsed = controlOf(sql);
+    // Knex does not wait for the pragma that it sends after a transaction, so that must not be delayed.
+    if (parsed.kind === "none" || this.#isBeginning || this.#waiting > 0) {
+      this.#waiting += 1;
+      while (this.#transition !== null) await this.#transition;
+      this.#waiting -= 1;
+    }
+    const control = this.#control(parsed) ?? this.#savepoint(sql);
     if (control !== null) {
       await control;
       return { ...emptyResult<R>(), lastInsertRowid: this.#tracker.rowid };
@@ -137,13 +148,11 @@ export class SqlConnection {
       const statement = on.prepare(sql);
       return (raw ? statement.raw() : statement).query(args) as Promise<object>;
     };
-    // Nothing is awaited before: a ROLLBACK that follows must not overtake the statement.
     const open = this.#transaction();
     if (open !== null) {
       this.#isUnopened = false;
       return (await open.run(run)) as StatementResult<R>;
     }
-    await this.#refuseLate();
     return (await run(this.#db)) as StatementResult<R>;
   }
 
@@ -157,12 +166,21 @@ export class SqlConnection {
 
   /** In a transaction, all rows are read before the first is returned. */
   async *iterate(sql: string, parameters: Parameters = []): AsyncIterableIterator<Row> {
-    if (this.#transaction() !== null) {
+    while (this.#transition !== null) await this.#transition;
+    if (this.#transaction() !== null || routeOf(sql) !== "read") {
       yield* (await this.query(sql, parameters)).rows;
       return;
     }
-    await this.#refuseLate();
-    yield* this.#db.prepare(sql).iterate(parameters as Value[]);
+    const rows = this.#db.prepare(sql).iterate(parameters as Value[]);
+    // The first row fixes the snapshot.
+    const first = await this.#tracker.order.run("read", () => () => rows.next());
+    if (first.done === true) return;
+    try {
+      yield first.value;
+      yield* rows;
+    } finally {
+      await rows.return?.();
+    }
   }
 
   /** The open transaction, if there is one. @throws BalsaError TRANSACTION_ABORTED if no statement may follow */
@@ -178,16 +196,12 @@ export class SqlConnection {
     return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
-  /**
-   * Refuses a statement that was not awaited in a transaction and arrives while that ends. Otherwise it would take effect by
-   * itself, even after a rollback.
-   */
-  async #refuseLate(): Promise<void> {
-    if (this.#ending === null) return;
-    await this.#ending;
-    // Until then the query builder has released the connection, unless it continues to use it.
-    await new Promise((resolve) => setImmediate(resolve));
-    this.#transaction();
+  /** Makes later statements wait. */
+  #waitFor(change: Promise<unknown>): void {
+    const transition = Promise.allSettled([change]).then(() => {
+      if (this.#transition === transition) this.#transition = null;
+    });
+    this.#transition = transition;
   }
 
   /** Executes a statement that this class handles itself; null for any other. */
@@ -211,11 +225,13 @@ export class SqlConnection {
   }
 
   #setKeys(isOff: boolean): Promise<void> {
-    const set = setForeignKeys(this.#db, this.#tracker, isOff);
-    this.#hasSetKeys = true;
-    // Knex does not wait for the pragma with which it restores the keys after a transaction.
-    if (this.#isOver) this.#shared.keys = this.#tracker.keys;
-    return set;
+    return this.#tracker.order.pragma(() => {
+      const set = setForeignKeys(this.#db, this.#tracker, isOff);
+      this.#hasSetKeys = true;
+      // Knex does not wait for the pragma with which it restores the keys after a transaction.
+      if (this.#isOver) this.#tracker.shareKeys();
+      return set;
+    });
   }
 
   /** Executes a savepoint statement outside of BEGIN and COMMIT; null for any other statement. */
@@ -246,13 +262,22 @@ export class SqlConnection {
     // The statements cannot be repeated, so the transaction must not run again.
     const options = { ...this.#options, retries: 0 };
     if (isReadOnly) options.readOnly = true;
-    this.#open = await HeldTransaction.begin(this.#db, options);
+    const begun = HeldTransaction.begin(this.#db, options);
+    this.#waitFor(begun);
+    this.#isBeginning = true;
+    try {
+      this.#open = await begun;
+    } finally {
+      this.#isBeginning = false;
+    }
     this.#isUnopened = isImmediate;
   }
 
   #end(isCommit: boolean): Promise<void> {
     const ended = this.#finish(isCommit);
-    this.#ending = ended.catch(() => {});
+    // A statement that was not awaited in the transaction must not take effect by itself, even after a rollback. One turn later the
+    // query builder has released the connection, which refuses the statement, unless it continues to use it.
+    this.#waitFor(Promise.allSettled([ended]).then(() => nextTurn()));
     return ended;
   }
 
@@ -282,7 +307,7 @@ export class SqlConnection {
 }
 
 /**
- * Executes `PRAGMA foreign_keys = …` outside of a transaction. `db` must be tracked by `tracker`.
+ * Executes `PRAGMA foreign_keys = …` outside of a transaction. Call it in `tracker.order.pragma`.
  *
  * @throws BalsaError REFUSED for ON if the cluster has them off
  */
@@ -293,7 +318,9 @@ export async function setForeignKeys(
 ): Promise<void> {
   tracker.keys = isOff ? "off" : "default";
   if (isOff) return;
-  const [isOn] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
+  // With a tracker of its own, because the calls of `tracker` wait for this one.
+  const fresh = db.with(trackedBy(new ConnectionTracker()));
+  const [isOn] = (await fresh.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   if (Number(isOn) === 1) return;
   const message =
     "PRAGMA foreign_keys = ON has no effect, because they are off in the whole cluster: use balsa setting foreign_keys on";

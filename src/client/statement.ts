@@ -152,7 +152,7 @@ export class Statement<R extends object = Row> {
     const bytes = this.#encode(args);
     const { tracker } = this.#options;
     if (tracker === undefined) return send(bytes);
-    return tracker.track(false, (call) => send(call.encode(bytes, "statement")));
+    return tracker.track("read", (call) => send(call.encode(bytes, "statement")));
   }
 
   #encode(args: Given): Uint8Array {

@@ -231,8 +231,9 @@ function sender(
     const params = given.map(toParameter);
     const control = controlOf(sql);
     if ((control.kind === "keys" || control.kind === "defer") && method === "run" && "with" in on) {
-      if (control.kind === "keys") await setForeignKeys(on, tracker, control.isOff);
-      else tracker.defersNext = !control.isOff;
+      if (control.kind === "keys") {
+        await tracker.order.pragma(() => setForeignKeys(on, tracker, control.isOff));
+      } else tracker.defersNext = !control.isOff;
       const result: RunResult = { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
       return toRow(result) as unknown as { rows: [] };
     }

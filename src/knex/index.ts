@@ -73,7 +73,7 @@ export function knexClient(db: Database): typeof Knex.Client {
   const toRow = <R extends object>({ options }: Query, row: R): R => {
     return (options?.safeIntegers ?? db.integers === "bigint") ? row : withNumbers(row);
   };
-  return class BalsaClient extends Sqlite {
+  class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
       refuseOptions(config);
       super({ useNullAsDefault: true, ...config });
@@ -126,7 +126,10 @@ export function knexClient(db: Database): typeof Knex.Client {
     async _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {
       await pipeline(Readable.from(rowsOf(connection, query, toRow)), stream);
     }
-  };
+  }
+  // Libraries such as Feathers choose their SQL by this name.
+  Object.assign(BalsaClient.prototype, { driverName: "better-sqlite3" });
+  return BalsaClient;
 }
 
 async function* rowsOf(

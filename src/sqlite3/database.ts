@@ -7,7 +7,7 @@ import type { Row } from "../sql/value.ts";
 import { Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
 import { ParsedStatement } from "./parameters.ts";
-import { guarded, respond, Scheduler } from "./scheduler.ts";
+import { respond, Scheduler } from "./scheduler.ts";
 import {
   type Call,
   type Owner,
@@ -139,7 +139,8 @@ export class Database extends EventEmitter {
 
   /** Calls back when all earlier calls have finished. */
   wait(callback?: DoneCallback): this {
-    return this.#exclusive(callback, () => {});
+    this.#scheduler.schedule(() => respond(this, callback, null), true);
+    return this;
   }
 
   /** Closes it after all earlier calls, and rolls back an open transaction. */
@@ -183,12 +184,12 @@ export class Database extends EventEmitter {
   #inMode(isSerialized: boolean, run: ((this: Database) => void) | undefined): this {
     const before = this.#scheduler.isSerialized;
     this.#scheduler.isSerialized = isSerialized;
-    if (run === undefined) return this;
     try {
-      run.call(this);
+      run?.call(this);
     } finally {
-      this.#scheduler.isSerialized = before;
+      if (run !== undefined) this.#scheduler.isSerialized = before;
     }
+    this.#scheduler.admitWaiting();
     return this;
   }
 
@@ -198,12 +199,14 @@ export class Database extends EventEmitter {
       try {
         await work();
       } catch (error) {
-        return respond(this, callback, toDriverError(error));
+        return () => respond(this, callback, toDriverError(error));
       }
-      respond(this, callback, null);
-      if (event !== undefined) guarded(() => this.emit(event));
+      return () => {
+        respond(this, callback, null);
+        if (event !== undefined) this.emit(event);
+      };
     };
-    this.#scheduler.schedule(() => this.#scheduler.execute(run), true);
+    this.#scheduler.schedule(() => this.#scheduler.execute(run, true), true);
     return this;
   }
 }

@@ -3,13 +3,17 @@
  *
  * A call is first admitted, and then executed. An exclusive call is admitted when all others have finished, including those
  * that their callbacks have made: `db.get(sql, () => db.run(…)); db.close()` runs both statements. Admitted calls execute one
- * at a time, as on one connection of SQLite.
+ * at a time, as on one connection of SQLite. An exclusive call has finished before its callback, so the calls that this makes
+ * are admitted before those that wait.
  */
 
 import type { EventEmitter } from "node:events";
 
 // biome-ignore lint/suspicious/noExplicitAny: each method passes other results to its callback.
 export type Callback = (this: any, error: Error | null, ...results: any[]) => void;
+
+/** Returns the function that calls the application back. It must not reject. */
+export type Work = () => Promise<() => void>;
 
 export class Scheduler {
   /** Whether all calls are exclusive, as in `db.serialize`. */
@@ -30,16 +34,18 @@ export class Scheduler {
     admit();
   }
 
-  /** Runs the work of an admitted call after all earlier work. It must not reject. */
-  execute(work: () => Promise<void> | void): void {
+  /** Runs the work of an admitted call after all earlier work. */
+  execute(work: Work, isExclusive = false): void {
     this.#pending += 1;
-    this.#last = this.#last.then(work).then(() => {
-      this.#pending -= 1;
-      this.#admitWaiting();
+    this.#last = this.#last.then(work).then((callBack) => {
+      if (isExclusive) this.#pending -= 1;
+      guarded(callBack);
+      if (!isExclusive) this.#pending -= 1;
+      this.admitWaiting();
     });
   }
 
-  #admitWaiting(): void {
+  admitWaiting(): void {
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
       if (this.#pending > 0 && (this.#isLocked || next.isExclusive)) return;
       this.#waiting.shift();

@@ -5,7 +5,7 @@ import type { Row } from "../sql/value.ts";
 import type { Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
 import { type Bindings, bindingsOf, ParsedStatement } from "./parameters.ts";
-import { type Callback, guarded, popCallback, respond, type Scheduler } from "./scheduler.ts";
+import { type Callback, popCallback, respond, type Scheduler, type Work } from "./scheduler.ts";
 
 /** Parameters, and then a callback; both are optional. */
 export type Call<C> = (C | Value)[];
@@ -37,7 +37,7 @@ export class Statement extends EventEmitter {
   readonly #owner: Owner;
   readonly #parsed: ParsedStatement;
   /** Calls that were made before the statement's turn; null after that. */
-  #early: (() => Promise<void>)[] | null = [];
+  #early: Work[] | null = [];
   /** Why no call can succeed. */
   #failure: Error | null = null;
   /** Whether it did not compile. */
@@ -149,7 +149,7 @@ export class Statement extends EventEmitter {
     this.#enqueue(async () => {
       this.#failure = driverError("MISUSE", "Statement is already finalized");
       this.#cursor = null;
-      guarded(() => callback?.call(this));
+      return () => callback?.call(this);
     });
     return this.#owner.database;
   }
@@ -176,17 +176,18 @@ export class Statement extends EventEmitter {
     this.#enqueue(async () => {
       try {
         // The error of `prepare` is not emitted again for each later call.
-        if (this.#isInvalid && callback === undefined) return;
+        if (this.#isInvalid && callback === undefined) return () => {};
         if (this.#failure !== null) throw this.#failure;
-        respond(this, callback, null, ...(await work(this.#owner.connection())));
+        const results = await work(this.#owner.connection());
+        return () => respond(this, callback, null, ...results);
       } catch (error) {
-        respond(this, callback, toDriverError(error));
+        return () => respond(this, callback, toDriverError(error));
       }
     });
     return this;
   }
 
-  #enqueue(work: () => Promise<void>): void {
+  #enqueue(work: Work): void {
     if (this.#early === null) this.#owner.scheduler.execute(work);
     else this.#early.push(work);
   }

@@ -68,8 +68,11 @@ export class ConnectionQueue<Owner> {
     ticket: Ticket<Owner> | null,
     execute: (connection: SqlConnection) => Promise<T>,
   ): Promise<T> {
-    if (this.isInTransaction(owner)) this.#running += 1;
-    else {
+    if (this.isInTransaction(owner)) {
+      this.#running += 1;
+      // Takes as long as the other branch, so that it does not overtake its BEGIN.
+      await Promise.resolve();
+    } else {
       await new Promise<void>((resolve, reject) => {
         this.#waiting.push({ ticket, resolve, reject });
         this.#admit();

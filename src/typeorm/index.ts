@@ -44,6 +44,11 @@ export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_
  * await dataSource.initialize();
  */
 export class BalsaDataSource extends DataSource {
+  static {
+    // typeorm-transactional recognizes a data source by the name of its class.
+    Object.defineProperty(BalsaDataSource, "name", { value: DataSource.name });
+  }
+
   /** @param cluster as for `connect`. @throws BalsaError INVALID_ARGUMENT for an unknown option */
   constructor(cluster: ConnectOptions, options: BalsaDataSourceOptions = {}) {
     checkNames("BalsaDataSource", options, OPTION_NAMES);

@@ -35,12 +35,12 @@ export async function runTransaction<T>(
   else refuseInside(client, "a transaction");
   const { tracker } = options.call;
   if (tracker === undefined) return runAttempts(client, run, options);
-  const foreignKeys = options.foreignKeys && tracker.keys !== "off";
   const deferring: Run<T> = (tx) => tx.exec("PRAGMA defer_foreign_keys = ON").then(() => run(tx));
   const whole = tracker.defersNext && !options.readOnly ? deferring : run;
-  return tracker.track(!options.readOnly, (tracked) =>
-    runAttempts(client, whole, { ...options, foreignKeys, tracked }),
-  );
+  return tracker.track(options.readOnly ? "snapshot" : "transaction", (tracked) => {
+    const foreignKeys = options.foreignKeys && tracked.keys !== "off";
+    return runAttempts(client, whole, { ...options, foreignKeys, tracked });
+  });
 }
 
 async function runAttempts<T>(

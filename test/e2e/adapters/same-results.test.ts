@@ -138,6 +138,68 @@ test.each(PAIRS)("$name gives the results of its original driver", async (pair) 
   expect(await storedRows(cluster.connect())).toEqual(stored);
 });
 
+const CONCURRENT = [
+  ["PRAGMA foreign_keys = OFF", "DELETE FROM p WHERE id = 1", "PRAGMA foreign_keys = ON"],
+  ["DELETE FROM p WHERE id = 2", "PRAGMA foreign_keys = OFF", "DELETE FROM p WHERE id = 3"],
+  ["PRAGMA foreign_keys = ON", "PRAGMA foreign_keys = OFF", "DELETE FROM p WHERE id = 4"],
+  ["PRAGMA foreign_keys = ON", "DELETE FROM p WHERE id = 5", "SELECT * FROM c"],
+  ["INSERT INTO p VALUES (6)", "SELECT * FROM p", "DELETE FROM p", "SELECT * FROM p"],
+  ["SELECT * FROM c", "DELETE FROM c", "INSERT INTO c VALUES (NULL)", "SELECT * FROM c"],
+];
+
+// The package sqlite3 and libSQL's client keep no order.
+test.each(PAIRS.filter(({ name }) => !/sqlite3|libSQL/.test(name)))(
+  "concurrent calls of $name take effect in the order of issue",
+  async (pair) => {
+    const observe = async (driver: Driver, isConcurrent = true) => {
+      await driver.transaction([
+        "CREATE TABLE p (id INTEGER PRIMARY KEY)",
+        "CREATE TABLE c (p INTEGER REFERENCES p ON DELETE CASCADE)",
+        "INSERT INTO p VALUES (1), (2), (3), (4), (5)",
+        "INSERT INTO c SELECT id FROM p",
+      ]);
+      const send = (sql: string) =>
+        sql.startsWith("SELECT") ? driver.all(sql) : driver.run(sql).then(() => sql);
+      const seen: unknown[] = [];
+      for (const calls of CONCURRENT) {
+if (isConcurrent) seen.push(...(await Promise.all(calls.map(send))));
+else for (const sql of calls) seen.push(await send(sql));
+}
+      await driver.close();
+      return seen;
+    };
+    // On a file, TypeORM's own order depends on which statements it has cached.
+    const expected = await observe(await pair.original(":memory:"), pair.name !== "balsa/typeorm");
+    expect(await observe(await pair.balsa(cluster.endpoints))).toEqual(expected);
+  },
+);
+
+test("a read that a transaction awaits does not wait for a write that waits for the transaction", async () => {
+  const k = knex({ client: knexClient(cluster.connect()) });
+  await k.raw("CREATE TABLE t (n)");
+  const trx = await k.transaction();
+  await trx("t").insert({ n: 1 });
+  const blocked = k("t").insert({ n: 2 }).then();
+  await trx("t").insert({ n: 3 });
+  expect(await k("t")).toEqual([]);
+  await trx.commit();
+  expect(await k("t").pluck("n")).toEqual([1, 3, 2]);
+  await blocked;
+});
+
+test("a statement of TypeORM joins a BEGIN that was not awaited", async () => {
+  const source = await new BalsaDataSource({ endpoints: cluster.endpoints }).initialize();
+  const calls = ["CREATE TABLE t (n)", "BEGIN", "INSERT INTO t VALUES (1)", "ROLLBACK"];
+  await source.query(calls.shift() as string);
+  await Promise.all(calls.map((sql) => source.query(sql)));
+  expect(await source.query("SELECT * FROM t").finally(() => source.destroy())).toEqual([]);
+});
+
+test("the adapters have the names by which libraries recognize the originals", () => {
+  expect(knex({ client: knexClient(cluster.connect()) }).client.driverName).toBe("better-sqlite3");
+  expect(new BalsaDataSource({ endpoints: cluster.endpoints }).constructor.name).toBe("DataSource");
+});
+
 test("Objection recognizes the constraint errors of balsa/knex", async () => {
   const { Model } = (await originals())("objection");
   const k = knex({ client: knexClient(cluster.connect()) });

@@ -89,6 +89,18 @@ const PROGRAMS: Record<string, Program> = {
       );
     });
   },
+  "calls in the callback of exec or wait run before queued calls"(db, note) {
+    const append = (text: string) => `UPDATE t SET name = name || '${text}'`;
+    db.exec(append("1"), () => db.run(append("2")));
+    db.wait(() => db.exec(append("3")));
+    db.run(append("4")).wait(() => db.all("SELECT name FROM t", note("order")));
+  },
+  "code that awaits a statement continues after a queued exec has begun"(db, note) {
+    db.parallelize(() => {
+      void new Promise((resolve) => db.get("SELECT 1", resolve)).then(() => note("continued")());
+      db.wait(note("queued"));
+    });
+  },
 };
 
 let cluster: TestCluster;
@@ -123,6 +135,18 @@ test.each(Object.keys(PROGRAMS))("balsa/sqlite3 behaves like the package: %s", a
   const program = PROGRAMS[name] as Program;
   const expected = await report(new original.Database(join(cluster.dir, `${name}.db`)), program);
   expect(await report(new sqlite3.Database("app.db"), program)).toEqual(expected);
+});
+
+test("calls in the callback of open run before queued calls, and before close", async () => {
+  const observe = ({ Database }: typeof sqlite3, file: string) =>
+    new Promise((resolve) => {
+      const seen: unknown[] = [];
+      const db: Database = new Database(file, () => db.exec(`${SETUP}; PRAGMA foreign_keys = ON`));
+      db.run("INSERT INTO t (boss) VALUES (9)", (error: Error | null) => seen.push(error?.message));
+      db.exec("SELECT 1", () => db.exec("DELETE FROM t", (error) => seen.push(error)));
+      db.close(() => resolve([...seen]));
+    });
+  expect(await observe(sqlite3, "app.db")).toEqual(await observe(original, ":memory:"));
 });
 
 // The package delivers these from another thread, in no fixed order with other callbacks.
