@@ -156,6 +156,12 @@ export class SqlConnection {
     return (await run(this.#db)) as StatementResult<R>;
   }
 
+  /** Executes a script as one request, or as one step of the open transaction: all or nothing. */
+  async exec(script: string): Promise<void> {
+    while (this.#transition !== null) await this.#transition;
+    await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
+  }
+
   /** Executes a whole transaction as one request: all or nothing. Rows are lists of values. */
   async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();

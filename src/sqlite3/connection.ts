@@ -8,10 +8,12 @@ import { type ConnectOptions, connect, type Database } from "../client/index.ts"
 import { resolveConnectOptions } from "../client/options.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { routeOf } from "../client/sql-text.ts";
-import { SqlError } from "../sql/errors.ts";
+import { controlOf } from "../sql/control-statement.ts";
+import { BalsaError, SqlError } from "../sql/errors.ts";
+import { splitStatements } from "../sql/tokenizer.ts";
 import type { Row } from "../sql/value.ts";
 import { driverError } from "./errors.ts";
-import type { Bindings, ParsedStatement } from "./parameters.ts";
+import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { guarded } from "./scheduler.ts";
 
 interface Cluster {
@@ -25,6 +27,7 @@ interface Cluster {
 const clusters = new Map<string, Cluster>();
 
 const QUERY = /^(?:select|with|values)\b/i;
+const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
 const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 
 /**
@@ -110,6 +113,30 @@ export class Connection {
     }
     guarded(() => this.#events.emit("profile", statement.text, performance.now() - start));
     return rows;
+  }
+
+  /** A temporary table exists for one request, so a script that has one is sent whole, without the pragmas at its ends. */
+  async exec(script: string): Promise<void> {
+    const texts = splitStatements(script).map(({ text }) => text);
+    if (this.#isReadOnly || !texts.some((text) => CREATE_TEMP.test(text))) return this.#each(texts);
+    const isOther = (text: string) => !/^pragma\b/i.test(text) || controlOf(text).kind === "defer";
+    const [start, end] = [texts.findIndex(isOther), texts.findLastIndex(isOther) + 1];
+    const whole = texts.slice(start, end);
+    if (whole.some((text) => controlOf(text).kind === "keys")) {
+      const message =
+        "a script with a temporary table is one transaction: move PRAGMA foreign_keys to its beginning or its end";
+      throw new BalsaError("REFUSED", message);
+    }
+    await this.#each(texts.slice(0, start));
+    for (const text of whole) guarded(() => this.#events.emit("trace", text));
+    await this.#sql.exec(whole.join("\n;"));
+    const { rowid, changes } = this.#sql.state;
+    this.#note({ lastInsertRowid: rowid, changes });
+    await this.#each(texts.slice(end));
+  }
+
+  async #each(texts: readonly string[]): Promise<void> {
+    for (const text of texts) await this.execute(new ParsedStatement(text), []);
   }
 
   #note(last: { readonly lastInsertRowid?: unknown; readonly changes?: unknown }): void {

@@ -2,11 +2,9 @@
 
 import { EventEmitter } from "node:events";
 import { BalsaError } from "../sql/errors.ts";
-import { splitStatements } from "../sql/tokenizer.ts";
 import type { Row } from "../sql/value.ts";
 import { Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
-import { ParsedStatement } from "./parameters.ts";
 import { respond, Scheduler } from "./scheduler.ts";
 import {
   type Call,
@@ -116,15 +114,13 @@ export class Database extends EventEmitter {
     return this;
   }
 
-  /** Executes the statements of a script one by one, and stops at the first error. Those before it stay in effect. */
+  /**
+   * Executes the statements of a script one by one, and stops at the first error. Those before it stay in effect, unless the
+   * script creates a temporary table or view, which lasts until its end.
+   */
   exec(sql: string, callback?: DoneCallback): this {
     if (typeof sql !== "string") throw new TypeError("Argument 0 must be a string");
-    return this.#exclusive(callback, async () => {
-      const connection = this.#opened();
-      for (const { text } of splitStatements(sql)) {
-        await connection.execute(new ParsedStatement(text), []);
-      }
-    });
+    return this.#exclusive(callback, () => this.#opened().exec(sql));
   }
 
   /** Each call in the function, or from now on, waits for all earlier calls and for those that their callbacks make. */

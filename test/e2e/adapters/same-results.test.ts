@@ -162,9 +162,9 @@ test.each(PAIRS.filter(({ name }) => !/sqlite3|libSQL/.test(name)))(
         sql.startsWith("SELECT") ? driver.all(sql) : driver.run(sql).then(() => sql);
       const seen: unknown[] = [];
       for (const calls of CONCURRENT) {
-if (isConcurrent) seen.push(...(await Promise.all(calls.map(send))));
-else for (const sql of calls) seen.push(await send(sql));
-}
+        if (isConcurrent) seen.push(...(await Promise.all(calls.map(send))));
+        else for (const sql of calls) seen.push(await send(sql));
+      }
       await driver.close();
       return seen;
     };

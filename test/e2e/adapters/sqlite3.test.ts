@@ -89,6 +89,17 @@ const PROGRAMS: Record<string, Program> = {
       );
     });
   },
+  "a script may use a temporary table, also in a transaction"(db, note) {
+    const copy = `CREATE TEMP TABLE copy AS SELECT name FROM t;
+      INSERT INTO t (name) SELECT name || (SELECT count(*) FROM t) FROM copy; DROP TABLE copy`;
+    db.exec(
+      `PRAGMA foreign_keys = OFF; BEGIN; ${copy}; COMMIT; PRAGMA foreign_keys = ON`,
+      note("alone"),
+    );
+    db.run("INSERT INTO t (boss) VALUES (99)", note("keys"));
+    db.run("BEGIN").exec(copy, note("in a transaction")).run("COMMIT");
+    db.all("SELECT name FROM t", note("rows"));
+  },
   "calls in the callback of exec or wait run before queued calls"(db, note) {
     const append = (text: string) => `UPDATE t SET name = name || '${text}'`;
     db.exec(append("1"), () => db.run(append("2")));
