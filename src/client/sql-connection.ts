@@ -281,8 +281,8 @@ export class SqlConnection {
 
   #end(isCommit: boolean): Promise<void> {
     const ended = this.#finish(isCommit);
-    // A statement that was not awaited in the transaction must not take effect by itself, even after a rollback. One turn later the
-    // query builder has released the connection, which refuses the statement, unless it continues to use it.
+    // A statement that was not awaited in the transaction must not take effect by itself, even after a rollback.
+    // One turn later the query builder has released the connection, which refuses the statement, unless it continues to use it.
     this.#waitFor(Promise.allSettled([ended]).then(() => nextTurn()));
     return ended;
   }
