@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Effect, FileStatement } from "./sql-file.ts";
 
-const HEADER = "PRAGMA foreign_keys=OFF;\n";
+const HEADER = "PRAGMA defer_foreign_keys=ON;\n";
 
 export class PostponedStatements {
   count = 0;

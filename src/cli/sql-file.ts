@@ -21,6 +21,8 @@ export interface FileStatement {
   readonly line: number;
   /** Estimated size in a request. */
   readonly bytes: number;
+  /** It follows a `PRAGMA foreign_keys = OFF`. Set by `balsa load`. */
+  readonly isKeysOff?: boolean;
 }
 
 /**

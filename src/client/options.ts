@@ -8,7 +8,7 @@ import type { IntegerMode } from "../sql/value.ts";
 import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { isToken } from "../tls/token.ts";
 import type { WriteOptions } from "../wire/generated/messages.ts";
-import type { ConnectionTracker, TrackedCall } from "./connection-tracker.ts";
+import { ConnectionTracker, type TrackedCall } from "./connection-tracker.ts";
 
 /** Options of a call. Given to `connect` or `with`, they apply to all calls of that object. */
 export interface CallOptions {
@@ -148,6 +148,11 @@ const TRACKER = Symbol("tracker");
 /** Options for `db.with` that make all calls those of one SQLite connection. For adapters. */
 export function trackedBy(tracker: ConnectionTracker): CallOptions {
   return { [TRACKER]: tracker } as CallOptions;
+}
+
+/** Options for calls that run as on a connection with `PRAGMA foreign_keys = OFF`: rows may be left without a parent. */
+export function withKeysOff(): CallOptions {
+  return trackedBy(new ConnectionTracker({ rowid: null, changes: null, keys: "off" }));
 }
 
 /** Options of a transaction with defaults applied. */

@@ -165,8 +165,7 @@ export class SqlConnection {
   /** Executes a whole transaction as one request: all or nothing. Rows are lists of values. */
   async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();
-    // As in SQLite, PRAGMA foreign_keys has no effect in a transaction.
-    const sent = statements.map((one) => (controlOf(one.sql).kind === "keys" ? NO_EFFECT : one));
+    const sent = statements.map(inTransaction);
     return this.#db.batch<Value[]>(sent, { raw: true });
   }
 
@@ -331,6 +330,11 @@ export async function setForeignKeys(
   const message =
     "PRAGMA foreign_keys = ON has no effect, because they are off in the whole cluster: use balsa setting foreign_keys on";
   throw new BalsaError("REFUSED", message);
+}
+
+/** A statement of a batch that stands for a transaction, in which `PRAGMA foreign_keys` has no effect, as in SQLite. */
+export function inTransaction(statement: StatementInput): StatementInput {
+  return controlOf(statement.sql).kind === "keys" ? NO_EFFECT : statement;
 }
 
 /** As SQLite itself refuses it. */

@@ -40,7 +40,7 @@ import type {
   Value,
 } from "../client/index.ts";
 import { trackedBy } from "../client/options.ts";
-import { setForeignKeys } from "../client/sql-connection.ts";
+import { inTransaction, setForeignKeys } from "../client/sql-connection.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { checkNames } from "../sql/option-names.ts";
 
@@ -196,7 +196,7 @@ class Session<T extends Tables> extends SQLiteSession<
     const args = statements.map(({ sql, params }) => ({ sql, args: params.map(toParameter) }));
     try {
       const results = await client
-        .batch<Value[]>(args, { raw: true, integers: "auto" })
+        .batch<Value[]>(args.map(inTransaction), { raw: true, integers: "auto" })
         .catch(throwAsSqliteError);
       for (const { rows } of results) rows.forEach(this.#parts.toRow);
       return results.map((result, at) => resultOf(queries[at] as PreparedQuery, result));

@@ -184,9 +184,14 @@ export class LibsqlService {
     return client;
   }
 
-  #open(client: Client, { role }: Caller, baton: string | null): SqlStream {
+  #open(client: Client, { user, role }: Caller, baton: string | null): SqlStream {
     const options = { ...this.#call, raw: true, integers: "bigint" } as const;
     const db = new Database(client, options);
-    return new SqlStream({ db, canWrite: includesRole(role, "write"), state: stateOf(baton) });
+    return new SqlStream({
+      db,
+      user,
+      canWrite: includesRole(role, "write"),
+      state: stateOf(baton),
+    });
   }
 }

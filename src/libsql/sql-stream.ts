@@ -7,7 +7,7 @@ import { SqlConnection } from "../client/sql-connection.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import type { ConnectionState } from "../sql/connection.ts";
-import { controlOf } from "../sql/control-statement.ts";
+import { controlOf, readsKeys, ScriptKeys } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { splitStatements } from "../sql/tokenizer.ts";
 import type { Args } from "../sql/value.ts";
@@ -43,6 +43,7 @@ const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
 export interface SqlStreamParts {
   /** Its rows are lists, and its integers bigint. */
   readonly db: Database;
+  readonly user: string;
   /** False: its transactions only read, because the user has no role to write. */
   readonly canWrite: boolean;
   /** Of the stream that it continues. */
@@ -165,17 +166,20 @@ export class SqlStream {
     const needsOneRequest =
       texts.some((text) => CREATE_TEMP.test(text)) && !this.#connection.isInTransaction;
     // A temporary table exists for one request.
-    if (needsOneRequest) {
-      const isKeys = (text = "") => controlOf(text).kind === "keys";
-      const before = isKeys(texts[0]) ? texts.splice(0, 1) : [];
-      const after = isKeys(texts.at(-1)) ? texts.splice(-1) : [];
-      for (const sql of before) await this.#query({ sql, args: [] });
-      await this.#connection.db.exec(texts.join("\n;"));
-      for (const sql of after) await this.#query({ sql, args: [] });
-      return;
-    }
+    if (needsOneRequest) return this.#runAsOneRequest(texts);
     // Each statement takes effect by itself, unless the text has BEGIN and COMMIT.
     for (const sql of texts) await this.#query({ sql, args: [] });
+  }
+
+  /** The stream keeps the script's last `PRAGMA foreign_keys`. */
+  async #runAsOneRequest(texts: string[]): Promise<void> {
+    const before = controlOf(texts[0] ?? "").kind === "keys" ? texts.splice(0, 1) : [];
+    for (const sql of before) await this.#query({ sql, args: [] });
+    await this.#connection.db.exec(texts.join("\n;"));
+    const keys = new ScriptKeys();
+    for (const text of texts) keys.note(controlOf(text));
+    if (keys.isOff === null) return;
+    await this.#query({ sql: `PRAGMA foreign_keys = ${keys.isOff ? "OFF" : "ON"}`, args: [] });
   }
 
   /** `isRestored`: a later statement of the same request will set `PRAGMA foreign_keys` again. */
@@ -187,7 +191,17 @@ export class SqlStream {
       if (this.isClosing && opensSavepoint(sql)) throw lostSavepoint();
       if (!isRestored && controlOf(sql).kind === "keys") await this.#announceKeys(sql);
     }
-    return this.#connection.queryRaw(sql, args);
+    return this.#withUsersKeys(sql, await this.#connection.queryRaw(sql, args));
+  }
+
+  /** A stream that has not set `PRAGMA foreign_keys` shows the user's last value: a caller may save it, and restore it later. */
+  async #withUsersKeys(sql: string, result: Result): Promise<Result> {
+    if (!readsKeys(sql) || this.state.keys !== "unknown") return result;
+    const { db, user } = this.#parts;
+    const pragma = `PRAGMA libsql_foreign_keys('${user.replaceAll("'", "''")}')`;
+    const [isOn] =
+      (await db.with({ consistency: "linearizable" }).prepare(pragma).raw().get()) ?? [];
+    return Number(isOn) === 1 ? result : { ...result, rows: [[0n]] };
   }
 
   /** The client may continue on another stream, so the cluster remembers the pragma (docs/decisions/connections.md). */
@@ -258,7 +272,7 @@ export class SqlStream {
     if (sql === "SELECT 1" && !wantsRows) return [DONE];
     const mayCombine = isAutocommit && !this.#connection.defersNext;
     const whole = mayCombine ? wholeTransaction(steps, outcomes.length, outcomes) : null;
-    if (whole !== null) return this.#runWhole(whole);
+    if (whole?.statements.every((one) => !readsKeys(one.sql))) return this.#runWhole(whole);
     const last = steps.at(-1) as Step;
     const isRestored =
       last !== next && last.condition === null && controlOf(last.statement.sql).kind === "keys";

@@ -1,6 +1,8 @@
 /** Recognizes BEGIN, COMMIT, ROLLBACK and PRAGMA foreign_keys, which clients of SQLite send as statements. */
 
-import { nameAt, splitStatements } from "./tokenizer.ts";
+import { SqlError } from "./errors.ts";
+import { type Pragma, parsePragma, switchValueOf } from "./pragma.ts";
+import { nameAt, type SplitStatement, splitStatements, wordOf } from "./tokenizer.ts";
 
 export type Control =
   | { readonly kind: "begin"; readonly isReadOnly: boolean; readonly isImmediate: boolean }
@@ -15,37 +17,70 @@ const NONE: Control = { kind: "none" };
 /** A fast test first, because most statements are something else. */
 const CANDIDATE = /^[\s;]*(?:begin|commit|end|rollback|pragma|--|\/\*)/i;
 
-/** A text with more statements is `none`: the caller would execute only the first. */
+/** SQLite ignores the name of a transaction. READONLY is libSQL's. */
+const TRANSACTION =
+  /^(?:begin(?: (deferred|immediate|exclusive|readonly))?|commit|end|rollback)(?: transaction(?: (?!to$)([^ ?]+))?)?$/;
+
+/** A malformed statement is `none`, and a node refuses it. So is a text with more statements. */
 export function controlOf(sql: string): Control {
-  if (!CANDIDATE.test(sql)) return NONE;
-  const [first, second] = splitStatements(sql);
-  if (first === undefined || second !== undefined) return NONE;
-  const { text, tokens } = first;
-  const words = tokens.map((token) => nameAt(text, token) ?? text.slice(token.start, token.end));
-  switch (words[0]) {
-    case "begin":
-      return {
-        kind: "begin",
-        isReadOnly: words.includes("readonly"),
-        isImmediate: words.includes("immediate") || words.includes("exclusive"),
-      };
-    case "commit":
-    case "end":
-      return { kind: "commit" };
-    case "rollback":
-      return words.includes("to") ? NONE : { kind: "rollback" };
-    case "pragma":
-      return keysOf(words);
-    default:
-      return NONE;
+  const statement = candidateOf(sql);
+  if (statement === null) return NONE;
+  const pragma = pragmaOf(statement);
+  if (pragma !== null) return keysOf(pragma);
+  const { text, tokens } = statement;
+  const words = tokens.map(
+    (token) => wordOf(text, token) || (nameAt(text, token) === null ? "?" : "name"),
+  );
+  const found = TRANSACTION.exec(words.join(" "));
+  if (found === null) return NONE;
+  if (words[0] !== "begin") return { kind: words[0] === "rollback" ? "rollback" : "commit" };
+  const [, mode, name] = found;
+  return {
+    kind: "begin",
+    isReadOnly: mode === "readonly" || name === "readonly",
+    isImmediate: mode === "immediate" || mode === "exclusive",
+  };
+}
+
+/** Whether it is `PRAGMA foreign_keys` without a value. */
+export function readsKeys(sql: string): boolean {
+  const statement = candidateOf(sql);
+  const pragma = statement && pragmaOf(statement);
+  return pragma?.name === "foreign_keys" && pragma.value === null;
+}
+
+/** Follows `PRAGMA foreign_keys` through the statements of a script. As in SQLite, it has no effect in a transaction. */
+export class ScriptKeys {
+  /** Null: no pragma has set them. */
+  isOff: boolean | null = null;
+  #isInTransaction = false;
+
+  note(control: Control): void {
+    if (control.kind === "begin") this.#isInTransaction = true;
+    else if (control.kind === "commit") this.#isInTransaction = false;
+    else if (control.kind === "keys" && !this.#isInTransaction) this.isOff = control.isOff;
   }
 }
 
-/** PRAGMA [main.]foreign_keys = off | PRAGMA foreign_keys(off) */
-function keysOf(words: readonly string[]): Control {
-  const [name, sign, value = ""] = words.slice(words[1] === "main" && words[2] === "." ? 3 : 1);
+function candidateOf(sql: string): SplitStatement | null {
+  if (!CANDIDATE.test(sql)) return null;
+  const [first, second] = splitStatements(sql);
+  return second === undefined ? (first ?? null) : null;
+}
+
+function pragmaOf({ text, tokens }: SplitStatement): Pragma | null {
+  if (wordOf(text, tokens[0]) !== "pragma") return null;
+  try {
+    return parsePragma(text, tokens.slice(1));
+  } catch (error) {
+    if (error instanceof SqlError) return null;
+    throw error;
+  }
+}
+
+function keysOf(pragma: Pragma): Control {
+  const { name } = pragma;
   const kind = name === "foreign_keys" ? "keys" : name === "defer_foreign_keys" ? "defer" : null;
-  if (kind === null || (sign !== "=" && sign !== "(")) return NONE;
-  if (/^(?:off|0|no|false)$/.test(value)) return { kind, isOff: true };
-  return /^(?:on|1|yes|true)$/.test(value) ? { kind, isOff: false } : NONE;
+  const value = switchValueOf(pragma);
+  return kind === null || value === undefined ? NONE : { kind, isOff: value === "off" };
 }

@@ -44,7 +44,7 @@ test("a request of a huge number of steps is refused, because other clients woul
 });
 
 test("a stream may not store texts without limit, because there may be a thousand streams", async () => {
-  const stream = new SqlStream({ db: { with: () => null } as never, canWrite: false });
+  const stream = new SqlStream({ db: { with: () => null } as never, user: "", canWrite: false });
   const store = (id: number) => {
     return stream.respond({ type: "store_sql", id, sql: "x".repeat(4_999) }, (result) => result);
   };

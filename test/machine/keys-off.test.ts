@@ -165,7 +165,7 @@ describe("DROP TABLE with foreign keys on", () => {
   });
 });
 
-test("a connection with foreign keys off needs a transaction of its own only where the keys would matter", () => {
+test("a connection with foreign keys off needs a transaction of its own only where the keys may matter", () => {
   const leader = boxes();
   leader.connection = { ...NEW_CONNECTION, keys: "off" };
   const isApart = (sql: string) => {
@@ -174,7 +174,7 @@ test("a connection with foreign keys off needs a transaction of its own only whe
   };
   expect(isApart("INSERT INTO box (id) VALUES (3)")).toBe(false);
   expect(isApart("INSERT INTO note (box) VALUES (1)")).toBe(false);
-  expect(isApart("DELETE FROM box WHERE id = 3")).toBe(false);
+  expect(isApart("DELETE FROM box WHERE id = 3")).toBe(true);
   expect(isApart(ORPHAN)).toBe(true);
   expect(isApart("DELETE FROM box")).toBe(true);
   expect(notes(leader)).toBe(4);
@@ -334,4 +334,84 @@ test("a script that turns foreign keys off needs nothing special if the cluster 
   expect(failureOf(leader.batch([{ sql: ON }])).message).toContain("balsa setting foreign_keys on");
   leader.commit();
   leader.follower();
+});
+
+test("with foreign keys off, an action raises no error", () => {
+  const leader = boxes();
+  leader.exec(`
+    CREATE TRIGGER keep BEFORE DELETE ON note BEGIN SELECT RAISE(ROLLBACK, 'no'); END;
+    CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p UNIQUE DEFAULT 0 REFERENCES p ON DELETE SET DEFAULT);
+    INSERT INTO p VALUES (0), (1), (2); INSERT INTO c VALUES (1), (2)`);
+  leader.connection = { ...NEW_CONNECTION, keys: "off" };
+  leader.run("DELETE FROM box");
+  leader.run("DELETE FROM p WHERE id > 0");
+  expect(notes(leader)).toBe(2);
+  expectSameOnFollowers(leader);
+});
+
+describe.each(["default", "off"] as const)("a script on a connection whose keys are %s", (keys) => {
+  const DELETE = "DELETE FROM box WHERE id = 1";
+  const connected = () => Object.assign(boxes(), { connection: { ...NEW_CONNECTION, keys } });
+
+  test.each([
+    `${OFF}; CREATE TABLE x (a); ${ON}; ${DELETE}`,
+    `${DRIZZLE} ${DELETE}`,
+    `${ON}; ${DELETE}; ${DRIZZLE}`,
+    `${ON}; BEGIN; ${OFF}; ${DELETE}; COMMIT`,
+  ])("a statement cascades where SQLite has the keys on: %s", (script) => {
+    const leader = connected();
+    leader.exec(script);
+    expect(notes(leader)).toBe(1);
+    expectSameOnFollowers(leader);
+  });
+
+  test.each([DELETE, ORPHAN])(
+    "a script that needs the keys both off and on is refused: %s",
+    (sql) => {
+      const leader = connected();
+      const failure = failureOf(leader.script(`${OFF}; ${sql}; ${ON}; DELETE FROM box`));
+      expect(failure).toMatchObject({ code: "REFUSED", statementIndex: 1 });
+      expect(notes(leader)).toBe(2);
+    },
+  );
+});
+
+describe("deferred violations in a request that rebuilds their parent", () => {
+  const ALTER = "ALTER TABLE p ALTER COLUMN n TO n TEXT";
+  const REFILL =
+    "DROP TABLE p; CREATE TABLE p (id INTEGER PRIMARY KEY, n); INSERT INTO p VALUES (1, 1)";
+  function deferred(): TestLeader {
+    const leader = new TestLeader();
+    leader.exec(`
+      CREATE TABLE p (id INTEGER PRIMARY KEY, n); CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED);
+      INSERT INTO p VALUES (1, 1); INSERT INTO c VALUES (1)`);
+    return leader;
+  }
+
+  test.each([ALTER, REFILL])("an orphan does not commit: %s", (rebuild) => {
+    const leader = deferred();
+    const failure = failureOf(leader.script(`INSERT INTO c VALUES (9); ${rebuild}`));
+    expect(failure.code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+    leader.exec(rebuild);
+    expectSameOnFollowers(leader);
+  });
+
+  test("a violation that is repaired commits after ALTER COLUMN, and is refused after DROP TABLE", () => {
+    const leader = deferred();
+    const around = (sql: string) =>
+      `INSERT INTO c VALUES (1), (2); ${sql}; INSERT INTO p VALUES (2, 2)`;
+    expect(failureOf(leader.script(around(REFILL))).code).toBe("REFUSED");
+    leader.exec(around(ALTER));
+    expectSameOnFollowers(leader);
+  });
+
+  test("ALTER COLUMN accepts a parent whose rows refer to later ones", () => {
+    const leader = new TestLeader();
+    leader.exec(`
+      CREATE TABLE p (id INTEGER PRIMARY KEY, n, up REFERENCES p); CREATE TABLE c (p REFERENCES p ON DELETE CASCADE);
+      INSERT INTO p VALUES (1, 1, 2), (2, 2, NULL); INSERT INTO c VALUES (2), (2); ${ALTER}`);
+    leader.run("DELETE FROM p");
+    expect(leader.all("SELECT * FROM c")).toEqual([]);
+    expectSameOnFollowers(leader);
+  });
 });

@@ -1,12 +1,14 @@
 /**
- * `balsa load`: runs an SQL file of any size on a running cluster, in few requests. If the file turns foreign keys off, as dumps
- * do, rows that refer to later ones are postponed until those exist.
+ * `balsa load`: runs an SQL file of any size on a running cluster, in few requests. If the file defers foreign keys, as dumps
+ * of D1 do, rows that refer to later ones are postponed until those exist.
  */
 
 import { createReadStream, statSync } from "node:fs";
 import type { Readable } from "node:stream";
 import { type Command, Option } from "commander";
 import { type BatchStatementResult, connect, type Database } from "../../client/index.ts";
+import { withKeysOff } from "../../client/options.ts";
+import { controlOf, ScriptKeys } from "../../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../../sql/limits.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -27,8 +29,8 @@ const STANDARD = "-";
 
 const HELP_END = `
 A file that fits into one request runs as one transaction. A larger one is sent in parts, each a transaction; after an error or
-Ctrl-C, balsa load prints the command that continues. Foreign keys are always checked: rows of a dump that refer to later rows
-are inserted after those.`;
+Ctrl-C, balsa load prints the command that continues. PRAGMA foreign_keys works as in SQLite. After
+PRAGMA defer_foreign_keys, rows that refer to later rows are inserted after those.`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -103,13 +105,10 @@ const PART: PartSize = { statements: 2_000, bytes: 1024 * 1024 };
 /** Rows with a deferred foreign key fail together. They are retried in halves, down to this number. */
 const ROWS_APART = 50;
 
-const KEYS_OFF = { sql: "PRAGMA foreign_keys = OFF" };
+const DEFER = { sql: "PRAGMA defer_foreign_keys = ON" };
 /** Skipped: a request is a transaction, and settings of a connection do not apply. */
 const MARK =
   /^(begin(\s+\w+)?(\s+transaction)?|(commit|end)(\s+transaction)?|pragma\s+auto_vacuum\b.*)$/i;
-const KEYS_SWITCH = /^pragma\s+(defer_)?foreign_keys\b/i;
-const KEYS_OFF_PRAGMA =
-  /^pragma\s+(foreign_keys\s*[=(]\s*'?(off|no|false|0)|defer_foreign_keys\s*[=(]\s*'?(on|yes|true|1))\b/i;
 /** Dumps create virtual tables this way. */
 const SCHEMA_BY_HAND = /^pragma\s+writable_schema\s*=\s*(on|1)/i;
 const VIRTUAL_TABLES =
@@ -120,7 +119,7 @@ const STATISTICS = /^(analyze\s+sqlite_|(delete\s+from|insert\s+into)\s+"?sqlite
 
 const ORPHANS =
   "foreign keys refer to missing rows, or to each other in more rows than fit into one request. " +
-  "Turn foreign keys off while you load the rest (balsa setting foreign_keys off)";
+  "To load them anyway, begin the file with PRAGMA foreign_keys = OFF";
 
 class Load {
   /** Statements that took effect. */
@@ -132,7 +131,7 @@ class Load {
   /** The current file, and its first statement that was neither executed nor postponed. */
   #file: string;
   #next = 1;
-  #keysAreOff = false;
+  #defersKeys = false;
   /** Alternates: a postponed row may refer to the next one or to the previous one. */
   #isBackwards = false;
   #isStopped = false;
@@ -175,7 +174,7 @@ class Load {
     const first = await parts.next();
     const second = await parts.next();
     if (asOne && first.done !== true && second.done === true) {
-      await this.#execute(first.value, this.#keysAreOff ? [KEYS_OFF] : []);
+      await this.#execute(first.value, this.#defersKeys ? [DEFER] : []);
     } else {
       if (first.done !== true) await this.#send(first.value);
       if (second.done !== true) await this.#send(second.value);
@@ -186,6 +185,7 @@ class Load {
 
   /** Drops statements that a cluster does not need, such as BEGIN. */
   async *#select(statements: AsyncIterable<FileStatement>): AsyncGenerator<FileStatement, void> {
+    const keys = new ScriptKeys();
     for await (const statement of statements) {
       const { text, number, line } = statement;
       if (SCHEMA_BY_HAND.test(text) && number >= this.#next) {
@@ -194,26 +194,38 @@ class Load {
           `statement ${number} (line ${line}): ${text}: ${VIRTUAL_TABLES}`,
         );
       }
-      if (KEYS_SWITCH.test(text)) this.#keysAreOff ||= KEYS_OFF_PRAGMA.test(text);
+      const control = controlOf(text);
+      keys.note(control);
+      if (control.kind === "defer") this.#defersKeys ||= !control.isOff;
       else if (STATISTICS.test(text)) this.hadStatistics = true;
-      else if (number >= this.#next && !MARK.test(text)) yield statement;
+      else if (number >= this.#next && control.kind !== "keys" && !MARK.test(text)) {
+        yield { ...statement, isKeysOff: keys.isOff === true };
+      }
     }
   }
 
+  /** Statements with foreign keys on and off go into different requests. */
   async #send(part: readonly FileStatement[]): Promise<void> {
-    if (this.#postponed.count > 0) return this.#sendApart(part);
+    for (const run of groupsOf(part, ({ isKeysOff }) => isKeysOff)) await this.#sendRun(run);
+  }
+
+  async #sendRun(part: readonly FileStatement[]): Promise<void> {
+    if (this.#postponed.count > 0) {
+      if (part[0]?.isKeysOff === true) throw new CliError(EXIT.failed, ORPHANS);
+      return this.#sendApart(part);
+    }
     try {
       await this.#execute(part);
       this.#next = (part.at(-1)?.number ?? 0) + 1;
     } catch (error) {
-      if (!this.#keysAreOff || !isParentMissing(error)) throw error;
+      if (!this.#defersKeys || part[0]?.isKeysOff === true || !isParentMissing(error)) throw error;
       await this.#sendApart(part);
     }
   }
 
   /** Executes what does not depend on postponed rows, and postpones the rest. */
   async #sendApart(part: readonly FileStatement[]): Promise<void> {
-    for (const group of groupsOf(part)) {
+    for (const group of groupsOf(part, ({ effect }) => effect === "rows")) {
       const ready = group.filter((statement) => {
         const isBlocked = this.#postponed.blocks(statement);
         if (isBlocked) this.#postponed.add([statement]);
@@ -251,19 +263,28 @@ class Load {
 
   async #execute(
     statements: readonly FileStatement[],
-    before: readonly { readonly sql: string }[] = [],
+    before: readonly FileStatement["input"][] = [],
     onError: "stop" | "continue" = "stop",
   ): Promise<readonly BatchStatementResult[]> {
     if (this.#isStopped) throw interrupted();
     if (statements.length === 0) return [];
-    const inputs = [...before, ...statements.map(({ input }) => input)];
+    const sent = before.map((input) => ({ input, of: statements[0] }));
+    for (const [at, of] of statements.entries()) {
+      const sql = `PRAGMA foreign_keys = ${of.isKeysOff ? "OFF" : "ON"}`;
+      if (at > 0 && of.isKeysOff !== statements[at - 1]?.isKeysOff)
+        sent.push({ input: { sql }, of });
+      sent.push({ input: of.input, of });
+    }
+    const db = statements[0]?.isKeysOff === true ? this.#db.with(withKeysOff()) : this.#db;
     try {
-      const results = await this.#db.batch(inputs, { onError });
+      const results = await db.batch(
+        sent.map(({ input }) => input),
+        { onError },
+      );
       this.executed += statements.length;
       return results;
     } catch (error) {
-      const at = isFromCluster(error) ? error.statementIndex - before.length : 0;
-      this.#failed = statements[Math.max(0, at)] ?? null;
+      this.#failed = sent[isFromCluster(error) ? error.statementIndex : 0]?.of ?? null;
       throw error;
     }
   }
@@ -305,13 +326,15 @@ function isParentMissing(error: unknown): boolean {
   return /^(no such table: main\.|foreign key mismatch)/.test(error.message);
 }
 
-/** Splits into runs of inserted rows and runs of other statements. */
-function groupsOf(part: readonly FileStatement[]): FileStatement[][] {
+/** Splits into runs of statements with the same key. */
+function groupsOf(
+  part: readonly FileStatement[],
+  keyOf: (statement: FileStatement) => unknown,
+): FileStatement[][] {
   const groups: FileStatement[][] = [];
   for (const statement of part) {
     const group = groups.at(-1);
-    const isSame = (group?.[0]?.effect === "rows") === (statement.effect === "rows");
-    if (group !== undefined && isSame) group.push(statement);
+    if (group?.[0] !== undefined && keyOf(group[0]) === keyOf(statement)) group.push(statement);
     else groups.push([statement]);
   }
   return groups;

@@ -3,7 +3,9 @@
 import { buffer } from "node:stream/consumers";
 import { type Command, Option } from "commander";
 import { connect, type Database, type ExecResult } from "../../client/index.ts";
+import { withKeysOff } from "../../client/options.ts";
 import { routeOf } from "../../client/sql-text.ts";
+import { controlOf } from "../../sql/control-statement.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import type { RunResult } from "../../sql/result.ts";
 import { CONSISTENCIES, type Consistency } from "../../sql/statement.ts";
@@ -60,7 +62,10 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
   const db = connect({ ...clientOptions(options), consistency, ...bound, raw: true });
   try {
     if (kind === "script" || kind === "nothing") {
-      showScript(await db.exec(sql).catch(adviseLoad), options, output);
+      // A dump may have rows without a parent.
+      const first = controlOf(splitStatements(sql)[0]?.text ?? "");
+      const on = first.kind === "keys" && first.isOff ? db.with(withKeysOff()) : db;
+      showScript(await on.exec(sql).catch(adviseLoad), options, output);
     } else if (kind === "write") showResult(await db.prepare(sql).run(), options, output);
     else await showRows(db, sql, options, output);
     return EXIT.ok;

@@ -6,7 +6,7 @@
  */
 
 import type { Database } from "better-sqlite3";
-import { anyName, isOperator, tokenize, wordOf } from "../../sql/tokenizer.ts";
+import { anyName, foldCase, isOperator, tokenize, wordOf } from "../../sql/tokenizer.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
 
 /** A table with a foreign key to another one. */
@@ -37,14 +37,28 @@ export class DroppedTables {
     this.#database = database;
   }
 
-  /** Runs the DROP TABLE of this table. If it throws, the caller must roll back and read the schema again. */
-  drop(table: string, areKeysOn: boolean, run: () => void): void {
-    const children = this.#childrenOf(table);
+  /**
+   * Runs the DROP TABLE of this table. If it throws, the caller must roll back and read the schema again.
+   *
+   * @returns whether keys that refer to it were hidden from SQLite
+   */
+  drop(table: string, areKeysOn: boolean, run: () => void): boolean {
+    return this.#detach(table, this.#childrenOf(table), areKeysOn, run);
+  }
+
+  /** As `drop`, for statements that also create and fill the table again: SQLite's count of violations stays right. */
+  rebuild(table: string, areKeysOn: boolean, run: () => void): void {
+    const others = this.#childrenOf(table).filter(({ name }) => foldCase(name) !== table);
+    this.#detach(table, others, areKeysOn, run);
+  }
+
+  #detach(table: string, children: readonly Child[], areKeysOn: boolean, run: () => void): boolean {
     if (children.length > 0) this.#parents.add(table);
-    if (children.length === 0 || !areKeysOn) return run();
-    this.#rewrite(children, "detached");
+    const isHidden = children.length > 0 && areKeysOn;
+    if (isHidden) this.#rewrite(children, "detached");
     run();
-    this.#rewrite(children, "sql");
+    if (isHidden) this.#rewrite(children, "sql");
+    return isHidden;
   }
 
   schemaChanged(): void {

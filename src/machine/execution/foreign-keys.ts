@@ -6,7 +6,7 @@
  */
 
 import type { Database, Statement } from "better-sqlite3";
-import type { ConnectionState } from "../../sql/connection.ts";
+import type { ConnectionKeys, ConnectionState } from "../../sql/connection.ts";
 import { BalsaError, SqlError } from "../../sql/errors.ts";
 import type { ClusterSettings, Setting } from "../../sql/settings.ts";
 
@@ -52,6 +52,8 @@ export class ForeignKeys {
   #deferrals = 0;
   /** A key may be violated until COMMIT, even if it is not deferred any more. */
   #wasDeferrable = false;
+  #hasUncounted = false;
+  #hasWritten = false;
   /** Null: orphans are not counted at the end. */
   #violationsBefore: Violations | null = null;
 
@@ -78,14 +80,27 @@ export class ForeignKeys {
   /** At the beginning of a request or transaction. `check` and `defer(false)` follow at its end. */
   begin(): void {
     this.#wasDeferrable = false;
+    this.#hasUncounted = false;
+    this.#hasWritten = false;
     this.#violationsBefore = null;
   }
 
-  /** Before a request, and before each step of a transaction. */
-  beginStep(connection: ConnectionState | undefined): void {
+  /** Before a request, and before each step of a transaction. `isMixed`: a script turns the keys off for a part of it. */
+  beginStep(connection: ConnectionState | undefined, isMixed: boolean): void {
     const { areKeysSuspended, current } = this.#settings;
-    if (!areKeysSuspended || !current.foreignKeys || connection?.keys === "off") return;
+    if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
+      return;
     this.#violationsBefore ??= countViolations(this.#database);
+  }
+
+  /** DROP TABLE has left rows without a parent, which SQLite has not counted. It still counts down when they get a parent. */
+  noteUncounted(): void {
+    this.#hasUncounted = true;
+  }
+
+  /** Before an INSERT, UPDATE or DELETE. */
+  noteWrite(): void {
+    this.#hasWritten = true;
   }
 
   /** The schema has deferrable keys. */
@@ -102,10 +117,9 @@ export class ForeignKeys {
     this.#database.exec(`PRAGMA defer_foreign_keys = ${isOn ? "ON" : "OFF"}`);
   }
 
-  /** Whether SQLite's keys are on, but no ON DELETE or ON UPDATE may change a row, because those of the connection may be off. */
-  forbidsActions(connection: ConnectionState | undefined): boolean {
-    if (connection === undefined || this.user === null || !this.areOn) return false;
-    if (connection.keys !== "unknown") return connection.keys === "off";
+  /** Whether SQLite's keys are on, but no ON DELETE or ON UPDATE may change a row, because those of the caller may be off. */
+  forbidsActions(keys: ConnectionKeys): boolean {
+    if (keys !== "unknown" || this.user === null || !this.areOn) return false;
     return this.#settings.current.libsqlKeysOff?.includes(this.user) === true;
   }
 
@@ -156,23 +170,42 @@ export class ForeignKeys {
     this.#database.exec("DROP TABLE temp.balsa_child");
     const after = this.#totalChanges.get();
     this.#database.exec("ROLLBACK TO balsa_probe; RELEASE balsa_probe");
-    if (after === before) return;
-    throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed");
+    if (this.#hasUncounted && this.#hasWritten) this.#checkUncounted(after !== before);
+    else if (after !== before) {
+      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed");
+    }
+  }
+
+  /** SQLite's count may be wrong, so the rows decide. But SQLite commits only if the count is 0. */
+  #checkUncounted(isCounted: boolean): void {
+    const advice =
+      "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
+    const violations = [...countViolations(this.#database, HAS_PARENT_TABLE)];
+    const [table] = violations.find(([, count]) => count > 0) ?? [];
+    if (table !== undefined) {
+      const message = `FOREIGN KEY constraint failed: rows of ${table} have no parent; if that is intended, ${advice}`;
+      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
+    }
+    if (!isCounted) return;
+    const why = "a deferred foreign key was violated in a transaction that drops a parent table";
+    throw new BalsaError("REFUSED", `${why}, so it cannot be checked: ${advice}`);
   }
 }
+
+const HAS_PARENT_TABLE = "parent COLLATE NOCASE IN (SELECT name FROM main.sqlite_schema)";
 
 /** Rows without a parent, by table. */
 type Violations = ReadonlyMap<string, number>;
 
 /** A table whose key does not fit its parent's columns counts as one row: SQLite cannot check it. */
-function countViolations(database: Database): Violations {
+function countViolations(database: Database, where = "1"): Violations {
   const tables = database
     .prepare<unknown[], string>(
       "SELECT DISTINCT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table'",
     )
     .pluck(true);
   const count = database
-    .prepare<unknown[], number>("SELECT count(*) FROM pragma_foreign_key_check(?)")
+    .prepare<unknown[], number>(`SELECT count(*) FROM pragma_foreign_key_check(?) WHERE ${where}`)
     .pluck(true)
     .safeIntegers(false);
   const countIn = (table: string): number => {
@@ -198,12 +231,20 @@ function demandNoMore(before: Violations, after: Violations): void {
   );
 }
 
-function clusterWide({ name, value, statementIndex }: RequestedSwitch): BalsaError {
+export function clusterWide({ name, value, statementIndex }: RequestedSwitch): BalsaError {
   const advice = name === "foreign_keys" && value === "off" ? `, or ${FOR_A_REQUEST}` : "";
   const message =
     `PRAGMA ${name} = ${value.toUpperCase()} would apply to the whole cluster: ` +
     `use balsa setting ${name} ${value}${advice}`;
   return new BalsaError("REFUSED", message, { statementIndex });
+}
+
+/** For a statement that must run with foreign keys off, in a request that needs them on for another. */
+export function keysNeededOff(): BalsaError {
+  const message =
+    "this statement needs PRAGMA foreign_keys = OFF, but others of its script or batch run with the keys on, and one request " +
+    "cannot have both: send the statements between OFF and ON as a request of their own";
+  return new BalsaError("REFUSED", message);
 }
 
 /** For a statement whose foreign key actions have changed rows, where `forbidsActions`. */

@@ -6,6 +6,8 @@
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
+import type { ConnectionKeys } from "../../sql/connection.ts";
+import { controlOf, ScriptKeys } from "../../sql/control-statement.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { quoteName, scriptStatements } from "../../sql/tokenizer.ts";
@@ -53,7 +55,13 @@ import { checksKeysFirst, isReordered, refuseBufferedRows } from "./buffered-ins
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
-import { actionForbidden, ForeignKeys, type KeySettings } from "./foreign-keys.ts";
+import {
+  actionForbidden,
+  clusterWide,
+  ForeignKeys,
+  type KeySettings,
+  keysNeededOff,
+} from "./foreign-keys.ts";
 import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
 import {
   type Broken,
@@ -80,6 +88,8 @@ interface Step {
   readonly args: BoundArgs;
   /** Drops a temporary table at the end of its script, and has no result. */
   readonly isCleanup?: true;
+  /** Only in a request that switches foreign keys, if they affect the statement: what SQLite would have for it. */
+  readonly keys?: ConnectionKeys;
 }
 
 const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
@@ -231,6 +241,7 @@ export class RequestExecutor {
     try {
       checkRequest(batch, batchBytes, bounds.limits);
       steps = this.#classify(batch, bounds.limits);
+      if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
       const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
       if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
       if (this.#needsOwnTransaction(batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
@@ -257,6 +268,7 @@ export class RequestExecutor {
       isRowidLost: transaction?.isRowidLost === true,
       changes: transaction?.changes ?? null,
       connection,
+      keys: "default",
       resultBytes: bounds.limits.resultBytes,
     };
     // SQLite does not undo every statement that fails: see isAtomic in statement-program.ts.
@@ -266,13 +278,15 @@ export class RequestExecutor {
     // At a savepoint, virtual tables write the changes that they buffer, which count as changes.
     if (guarded) this.#savepoint.run();
     if (transaction === null) this.keys.begin();
-    this.keys.beginStep(connection);
+    const needsKeys = steps.some(needsKeysOn);
+    this.keys.beginStep(connection, needsKeys && steps.some(({ keys }) => keys === "off"));
     this.#values.invalidate();
     const outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
     if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
     if (outcome.kind === "done" || connection === undefined) return outcome;
     // A request whose keys are off first runs with them on, together with others. Mostly that makes no difference.
-    const isTrial = connection.keys === "off" && this.keys.areOn && outcome.kind === "failure";
+    const isTrial =
+      connection.keys === "off" && !needsKeys && this.keys.areOn && outcome.kind === "failure";
     if (isTrial && mayBeDueToKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
     return isSqlite(outcome.failure) ? withValues(outcome, progress) : outcome;
   }
@@ -323,16 +337,29 @@ export class RequestExecutor {
     return steps;
   }
 
+  /** Gives each statement the `PRAGMA foreign_keys` that precedes it. */
+  #withKeys({ connection }: BoundBatch, steps: readonly Step[]): Step[] {
+    const script = new ScriptKeys();
+    return steps.map((step, statementIndex) => {
+      script.note(controlOf(step.text));
+      if (!dependsOnKeys(step.classified)) return step;
+      if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
+      if (!script.isOff && !this.keys.areOn) {
+        throw clusterWide({ name: "foreign_keys", value: "on", statementIndex });
+      }
+      return { ...step, keys: script.isOff ? "off" : "default" };
+    });
+  }
+
   #needsOwnTransaction(
     { connection }: BoundBatch,
     steps: readonly Step[],
     transaction: TransactionProgress | null,
   ): boolean {
-    if (connection?.keys === "off" && this.keys.areOn) {
-      const showsKeys = steps.some(
-        ({ classified }) => classified.shape.pragma?.name === "foreign_keys",
-      );
-      if (transaction !== null || showsKeys) return true;
+    const needsKeys = steps.some(needsKeysOn);
+    if (connection?.keys === "off" && !needsKeys && this.keys.areOn) {
+      if (transaction !== null || steps.some(({ classified }) => showsKeys(classified)))
+        return true;
     }
     if (!steps.some(({ classified }) => classified.policy === "switch")) return false;
     const switches = steps.flatMap(({ classified: { policy, shape } }, statementIndex) => {
@@ -343,7 +370,7 @@ export class RequestExecutor {
     this.#current = 0;
     if (transaction !== null && !transaction.isBatch)
       return this.keys.mustSuspend(switches, "transaction");
-    return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request");
+    return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request") && !needsKeys;
   }
 
   /**
@@ -370,6 +397,7 @@ export class RequestExecutor {
         const isCleanup = step.isCleanup === true;
         // If the cleanup fails, the error names the last statement of the script.
         if (!isCleanup) progress.index = at;
+        progress.keys = step.keys ?? progress.connection?.keys ?? "default";
         const { length } = this.#writer;
         if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
         else this.#runStep(step, progress);
@@ -381,7 +409,10 @@ export class RequestExecutor {
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       this.keys.defer(wasDeferring);
-      return this.#undo(this.#reasonOf(error, steps, before), progress, guarded);
+      const isDueToKeys =
+        steps[progress.index]?.keys === "off" && this.keys.areOn && isOfKeys(error);
+      const reason = isDueToKeys ? keysNeededOff() : this.#reasonOf(error, steps, before);
+      return this.#undo(reason, progress, guarded);
     }
     if (progress.transaction === null) this.keys.defer(false);
     // Before the savepoint ends: then FTS5 may write its buffer, depending on when SQLite last committed.
@@ -443,7 +474,8 @@ export class RequestExecutor {
     const table = droppedTable(step.classified.shape);
     if (table === null) return this.#runStatement(step, progress);
     progress.changedSchema = true;
-    this.dropped.drop(table, this.keys.areOn, () => this.#runStatement(step, progress));
+    const run = () => this.#runStatement(step, progress);
+    if (this.dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
   }
 
   /** To the caller it is one statement, which changes no row. */
@@ -451,9 +483,15 @@ export class RequestExecutor {
     const { rowid, changes } = progress;
     const { length } = this.#writer;
     try {
-      for (const text of rebuildStatements(this.#database, change)) {
-        this.#runStep({ text, classified: this.#cache.find(text), args: NO_ARGS }, progress);
-      }
+      const texts = rebuildStatements(this.#database, change);
+      progress.changedSchema = true;
+      this.dropped.rebuild(change.table, this.keys.areOn, () => {
+        for (const text of texts) {
+          this.#runStep({ text, classified: this.#cache.find(text), args: NO_ARGS }, progress);
+        }
+      });
+      this.#cache.clear();
+      this.#schema.invalidate();
     } finally {
       Object.assign(progress, { rowid, changes });
     }
@@ -482,8 +520,14 @@ export class RequestExecutor {
     if (inspects) progress.inspected = true;
     if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
     if (prepared.class === "replicated") progress.wrote = true;
-    const forbidsActions =
-      !facts.plain && countsChanges(prepared) && this.keys.forbidsActions(progress.connection);
+    const usesKeys = !facts.plain && countsChanges(prepared);
+    if (usesKeys) this.keys.noteWrite();
+    if (progress.keys === "off" && this.keys.areOn) {
+      // An action can do more than change rows: fail, or fire a trigger that ends the transaction.
+      const differs = usesKeys ? this.#useOf(prepared).keyActions : showsKeys(prepared);
+      if (differs) throw keysNeededOff();
+    }
+    const forbidsActions = usesKeys && this.keys.forbidsActions(progress.keys);
     const before = forbidsActions ? this.#values.totalChanges : 0;
     const changes = this.#execute(prepared, args, progress, facts);
     // Triggers change further rows too, so this may refuse more than it must.
@@ -686,7 +730,32 @@ function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): strin
   return settingOf(shape.pragma).value;
 }
 
-/** Whether a request might succeed with foreign keys off. Duplicate keys are left out, because they are frequent. */
+function showsKeys({ shape }: ClassifiedStatement): boolean {
+  return shape.pragma?.name === "foreign_keys";
+}
+
+function switchesKeys({ classified }: Step): boolean {
+  return classified.policy === "switch" && showsKeys(classified);
+}
+
+function needsKeysOn({ keys }: Step): boolean {
+  return keys !== undefined && keys !== "off";
+}
+
+/** Whether `PRAGMA foreign_keys` can change the effect of a statement. */
+function dependsOnKeys(classified: ClassifiedStatement): boolean {
+  const { shape, policy } = classified;
+  if (showsKeys(classified)) return policy !== "switch";
+  if (shape.verb === "alter" && shape.names.has("references")) return true;
+  if (shape.verb === "with") return shape.target !== null || shape.names.has("delete");
+  return /^(insert|replace|update|delete)$/.test(shape.verb) || columnChangeOf(shape) !== null;
+}
+
+function isOfKeys(error: unknown): boolean {
+  return error instanceof Error && /^foreign key (constraint failed|mismatch)/i.test(error.message);
+}
+
+/** Whether a request might succeed with foreign keys off. No action has run, so a duplicate key is not due to them. */
 function mayBeDueToKeys({ code }: Failure): boolean {
   return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
 }

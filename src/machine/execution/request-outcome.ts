@@ -1,6 +1,6 @@
 /** The progress and the outcome of a request, and the errors of its limits. */
 
-import type { ConnectionState } from "../../sql/connection.ts";
+import type { ConnectionKeys, ConnectionState } from "../../sql/connection.ts";
 import { BalsaError, type Failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
 import { checksum } from "../../std/crc.ts";
@@ -81,6 +81,8 @@ export interface Progress extends LastValues {
   changedSchema: boolean;
   /** Undefined: the caller has no connection. */
   readonly connection: ConnectionState | undefined;
+  /** `PRAGMA foreign_keys` of the caller for the current statement. */
+  keys: ConnectionKeys;
   /** After a failed insert, last_insert_rowid() is not known, and that of the connection no longer applies. */
   isRowidLost: boolean;
   /** Bound of the rows of one statement, bytes. */

@@ -1,23 +1,14 @@
 /**
- * Parses pragmas, looks them up in allow-lists, and generates their text.
+ * Looks pragmas up in allow-lists, and generates their text.
  *
  * SQLite executes many pragmas while it compiles them, even if a syntax error follows. So it never sees a client's text of one.
  */
 
 import Database from "better-sqlite3";
-import { BalsaError, SqlError } from "../../sql/errors.ts";
+import { BalsaError } from "../../sql/errors.ts";
+import { type Pragma, switchValueOf } from "../../sql/pragma.ts";
 import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../sql/settings.ts";
-import { foldCase, isOperator, nameAt, type Token, unquote } from "../../sql/tokenizer.ts";
-
-/** `PRAGMA [schema.]name [= value | (value)]`. Names are in lower case. */
-export interface Pragma {
-  readonly schema: "main" | "temp" | null;
-  readonly name: string;
-  /** Without quotes, in its original case. */
-  readonly value: string | null;
-  /** `integrity_check(5)` limits the errors, `integrity_check('5')` names a table. */
-  readonly isNumber: boolean;
-}
+import { foldCase } from "../../sql/tokenizer.ts";
 
 /** See StatementClass in statement-policy.ts. */
 export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
@@ -72,6 +63,9 @@ function accepting(values: readonly string[] | null, names: string) {
   return Object.fromEntries(names.split(/\s+/).map((name) => [name, values]));
 }
 
+/** `PRAGMA libsql_foreign_keys('user')` reads the last `PRAGMA foreign_keys` that this user has sent through libSQL. */
+const LIBSQL_PRAGMA = "libsql_foreign_keys";
+
 const OTHER_PRAGMAS = "docs/SQL.md lists the pragmas that read, and those that are replicated";
 
 const PRAGMA_ADVICE: { readonly [name: string]: string } = {
@@ -85,47 +79,6 @@ const PRAGMA_ADVICE: { readonly [name: string]: string } = {
   legacy_alter_table: "ALTER TABLE works as in current SQLite",
 };
 
-/** Parses the tokens after the word PRAGMA. @throws SqlError for a syntax error, in SQLite's words */
-export function parsePragma(text: string, tokens: readonly Token[]): Pragma {
-  let at = 0;
-  const fail = (): never => {
-    const token = tokens[at];
-    const near = token && `near "${text.slice(token.start, token.end)}": syntax error`;
-    throw new SqlError("SQLITE_ERROR", near ?? "incomplete input");
-  };
-  const accept = (...operators: string[]): boolean => {
-    const isFound = operators.some((operator) => isOperator(text, tokens[at], operator));
-    if (isFound) at += 1;
-    return isFound;
-  };
-  const readName = (): string => {
-    if (nameAt(text, tokens[at]) === null) fail();
-    return unquote(text, tokens[at++] as Token);
-  };
-  const readValue = (): string => {
-    if (nameAt(text, tokens[at]) !== null) return readName();
-    const sign = accept("-") ? "-" : "";
-    if (sign === "") accept("+");
-    const token = tokens[at];
-    if (token?.kind !== "number" || unquote(text, token).includes("_")) return fail();
-    at += 1;
-    return sign + unquote(text, token);
-  };
-  const first = foldCase(readName());
-  const [schema, name] = accept(".") ? [first, foldCase(readName())] : [null, first];
-  let value: string | null = null;
-  if (accept("=", "==")) value = readValue();
-  else if (accept("(")) {
-    value = readValue();
-    if (!accept(")")) fail();
-  }
-  if (at < tokens.length) fail();
-  if (schema !== null && schema !== "main" && schema !== "temp") {
-    throw new SqlError("SQLITE_ERROR", `unknown database ${schema}`);
-  }
-  return { schema, name, value, isNumber: tokens.some(({ kind }) => kind === "number") };
-}
-
 /** @throws BalsaError REFUSED, with an alternative, unless an allow-list has the pragma */
 export function classifyPragma(pragma: Pragma): PragmaClass {
   const { schema, name, value } = pragma;
@@ -135,6 +88,7 @@ export function classifyPragma(pragma: Pragma): PragmaClass {
     settingOf(pragma);
     return "switch";
   }
+  if (name === LIBSQL_PRAGMA) return "inspection";
   if (isReadable(name) && (value === null || PRAGMAS_WITH_ARGUMENT.has(name))) {
     return isMain && SHARED_PRAGMAS.has(name) ? "readonly" : "inspection";
   }
@@ -177,7 +131,11 @@ export function pragmaText(pragma: Pragma): string {
 
 /** As `pragmaText`, but the cluster's settings are read from the file, because a reader's connection does not have them. */
 export function readerPragmaText(pragma: Pragma): string {
-  const { name } = pragma;
+  const { name, value } = pragma;
+  if (name === LIBSQL_PRAGMA) {
+    const user = `'${(value ?? "").replaceAll("'", "''")}'`;
+    return `SELECT ${user} NOT IN (SELECT value FROM json_each(settings, '$.libsqlKeysOff')) AS ${name} FROM main.balsa_meta`;
+  }
   if (!isSwitch(name)) return pragmaText(pragma);
   const field = SWITCHES[name];
   const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
@@ -222,21 +180,10 @@ export function isNodePragmaTable(name: string): boolean {
   return !isShared && isKnownToSqlite(pragma);
 }
 
-const SWITCH_VALUES: { readonly [word: string]: "on" | "off" } = {
-  on: "on",
-  yes: "on",
-  true: "on",
-  "1": "on",
-  off: "off",
-  no: "off",
-  false: "off",
-  "0": "off",
-};
-
 /** The setting of a pragma of class `switch`. @throws BalsaError REFUSED unless its value is ON or OFF */
-export function settingOf({ name, value: given }: Pragma): Setting {
-  const word = foldCase(given ?? "");
-  const value = Object.hasOwn(SWITCH_VALUES, word) ? SWITCH_VALUES[word] : undefined;
+export function settingOf(pragma: Pragma): Setting {
+  const { name } = pragma;
+  const value = switchValueOf(pragma);
   if (value !== undefined) return { name, value };
   const message = `PRAGMA ${name} accepts only ON and OFF: SQLite would treat any other word as OFF`;
   throw new BalsaError("REFUSED", message);

@@ -23,7 +23,7 @@ export function transactionMarks(statements: readonly SplitStatement[]): Readonl
   let last: "begin" | "commit" | null = null;
   for (const [at, { text, tokens }] of statements.entries()) {
     if (tokens.length > 3) continue;
-    const words = tokens.map((token) => nameOf(text, token)).join(" ");
+    const words = tokens.map((token) => wordOf(text, token)).join(" ");
     const mark = BEGIN.test(words) ? "begin" : COMMIT.test(words) ? "commit" : null;
     if (mark === null) continue;
     if (mark === last) return new Set();

@@ -1,6 +1,7 @@
 /** Parses a statement's text as far as Balsa needs: its verb, parameters, names and targets. */
 
 import { SqlError } from "../../sql/errors.ts";
+import { type Pragma, parsePragma } from "../../sql/pragma.ts";
 import {
   anyName,
   isOperator,
@@ -10,7 +11,6 @@ import {
   type Token,
   wordOf,
 } from "../../sql/tokenizer.ts";
-import { type Pragma, parsePragma } from "./pragmas.ts";
 
 /** A statement's parameters as SQLite numbers them. */
 export interface ParameterList {

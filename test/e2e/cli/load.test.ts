@@ -67,9 +67,35 @@ test("balsa load runs a file that fits into one request as one transaction", asy
   await expect(count("t")).rejects.toThrow("no such table");
 });
 
-test("balsa load inserts rows of a dump after those that they refer to", async () => {
-  const dump = [
+test.each([3, 12_000])("a dump with %i rows and a row without a parent loads", async (size) => {
+  const child = "CREATE TABLE child(up REFERENCES t(id)); INSERT INTO child VALUES(20000);";
+  const dump = ["PRAGMA foreign_keys=OFF;", "BEGIN;", child, TABLE, ...rows(size), "COMMIT;"];
+  expect(await load(dump)).toMatchObject({ code: 0 });
+  expect([await count("child"), await count("t")]).toEqual([1, size]);
+  if (size > 3) return;
+  await db.exec("DROP TABLE child; DROP TABLE t");
+  expect(await balsa("sql", dump.join(""), ...endpoints())).toMatchObject({ code: 0 });
+  expect(await count("child")).toBe(1);
+});
+
+test.each([3, 12_000])("balsa load cascades after %i rows and foreign_keys=ON", async (size) => {
+  const child = "CREATE TABLE child(up REFERENCES t(id) ON DELETE CASCADE);";
+  const off = [
     "PRAGMA foreign_keys=OFF;",
+    child,
+    TABLE,
+    ...rows(size),
+    "INSERT INTO child VALUES(1);",
+  ];
+  expect(await load([...off, "PRAGMA foreign_keys=ON;", "DELETE FROM t;"])).toMatchObject({
+    code: 0,
+  });
+  expect(await count("child")).toBe(0);
+});
+
+test("with deferred keys, balsa load inserts rows after those that they refer to", async () => {
+  const dump = [
+    "PRAGMA defer_foreign_keys=TRUE;",
     "BEGIN TRANSACTION;",
     "CREATE TABLE child(id INTEGER PRIMARY KEY, code REFERENCES t(code));",
     ...range(6_000).map((id) => `INSERT INTO child VALUES(${id},'c${id}');`),
@@ -90,7 +116,7 @@ test("balsa load inserts rows of a dump after those that they refer to", async (
 
 test("balsa load keeps rows that refer to missing ones in a file, and loads the others", async () => {
   const { code, err } = await load([
-    "PRAGMA foreign_keys=OFF;",
+    "PRAGMA defer_foreign_keys=TRUE;",
     "CREATE TABLE child(id INTEGER PRIMARY KEY, up REFERENCES t(id));",
     "INSERT INTO child VALUES(1, 20000);",
     TABLE,
@@ -124,7 +150,7 @@ test("a failed balsa load prints each command that continues on a line of its ow
   const orphan = "CREATE TABLE child(up REFERENCES t(id)); INSERT INTO child VALUES(20000);";
   const broken = "INSERT INTO nowhere VALUES(1);";
   const { code, err } = await load([
-    ...["PRAGMA foreign_keys=OFF;", TABLE, orphan],
+    ...["PRAGMA defer_foreign_keys=TRUE;", TABLE, orphan],
     ...[...rows(12_000), broken],
   ]);
   expect(code).toBe(1);

@@ -250,6 +250,37 @@ describe("a libSQL client that opens a stream for each statement", () => {
     expect(await items()).toBe(0);
   });
 
+  it("PRAGMA foreign_keys shows the value that was set on an earlier stream", async () => {
+    const client = createClient({ url: urlOf(0) });
+    const read = "PRAGMA foreign_keys";
+    for (const [pragma, value] of [
+      [OFF, 0],
+      [ON, 1],
+    ] as const) {
+      await client.execute(pragma);
+      const tx = await client.transaction("write");
+      const results = [await tx.execute(read)];
+      await tx.commit();
+      results.push(await client.execute(read), ...(await client.batch([read, "SELECT 1 WHERE 0"])));
+      expect(results.flatMap(({ rows }) => rows.map((row) => row[0]))).toEqual([
+        value,
+        value,
+        value,
+      ]);
+    }
+    await expect(client.execute("SELECT * FROM pragma_foreign_keys")).rejects.toThrow(/use PRAGMA/);
+  });
+
+  it("a temporary table does not change where a script has foreign keys on", async () => {
+    const client = createClient({ url: urlOf(0) });
+    await client.executeMultiple(`${OFF}; CREATE TEMP TABLE t (a); ${ON}; ${DELETE}`);
+    expect(await items()).toBe(1);
+    await client.executeMultiple(
+      `BEGIN; ${OFF}; CREATE TEMP TABLE t (a); DELETE FROM post; COMMIT`,
+    );
+    expect(await items()).toBe(0);
+  });
+
   it("last_insert_rowid() works within a script, and is refused on a new stream", async () => {
     const client = createClient({ url: urlOf(0) });
     await client.executeMultiple(
