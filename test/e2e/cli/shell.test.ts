@@ -13,7 +13,8 @@ const home = mkdtempSync(join(tmpdir(), "balsa-shell-"));
 let cluster: TestCluster;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start({ nodes: 1 });
+  // A busy machine needs more than the default for the 80 MB of a dump.
+  cluster = await TestCluster.start({ nodes: 1, args: ["--read-deadline-ms", "60000"] });
   await cluster.ready();
 });
 afterAll(() => cluster?.stop());

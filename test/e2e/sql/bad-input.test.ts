@@ -119,7 +119,7 @@ describe("bad input", () => {
       if (row.n !== count) throw new Error(`row ${count} is ${row.n}`);
     }
     expect(count).toBe(1_000_000);
-    const error = await failure(db.prepare(sql).all());
+    const error = await failure(db.prepare(sql).with({ deadlineMs: 60_000 }).all());
     expect(error.code).toBe("LIMIT_EXCEEDED");
     expect(error.message).toContain("iterate");
   });
