@@ -150,6 +150,7 @@ export class Node implements NodeService {
       metrics: this.metrics,
       gate: this.#gate,
       readers: machine.readers,
+      driver: this.#driver,
       refuseRead: () => this.#refuseRead(),
     });
     this.#formation = this.#createFormation();

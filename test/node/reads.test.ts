@@ -3,8 +3,10 @@
 import { expect, test } from "vitest";
 import { Admission } from "../../src/node/admission.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
+import type { Waiter } from "../../src/node/read/read-gate.ts";
 import { Reads, type ReadsParts } from "../../src/node/read/reads.ts";
 import type { Environment } from "../../src/ports/environment.ts";
+import type { QuerySink } from "../../src/ports/machine.ts";
 import type { Failure } from "../../src/sql/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 
@@ -36,4 +38,39 @@ test("a query without a statement is refused, because a reader would hold a snap
   // The refused query no longer counts towards the limit.
   ask(Uint8Array.of(1));
   expect(admitted).toBe(1);
+});
+
+test("a read fails if a repair has replaced the database by an older one since it was admitted", () => {
+  const environment = { monotonicMs: () => 0, defer: () => {} };
+  const sinks: QuerySink[] = [];
+  const reads = new Reads({
+    readDeadlineMs: 1_000,
+    environment,
+    metrics: new NodeMetrics(environment as unknown as Environment),
+    admission: new Admission(DEFAULT_LIMITS),
+    gate: { admit: (_call: unknown, waiter: Waiter) => waiter.admit(0) },
+    readers: {
+      query: (_statement: unknown, _limits: unknown, sink: QuerySink) => void sinks.push(sink),
+    },
+    driver: { applied: 7 },
+    refuseRead: () => null,
+  } as unknown as ReadsParts);
+  const seen: unknown[] = [];
+  for (const index of [6, 7, 8]) {
+    const call = {
+      statement: Uint8Array.of(1),
+      consistency: "stale",
+      atLeast: 0,
+      maxStalenessMs: 0,
+    } as const;
+    reads.query(
+      { ...call, timeoutMs: 0, window: 0 },
+      {
+        chunk: (_rows, _done, served) => seen.push(served.index),
+        failed: ({ code }) => seen.push(code),
+      },
+    );
+    sinks.at(-1)?.chunk(new Uint8Array(0), true, index);
+  }
+  expect(seen).toEqual(["UNAVAILABLE", 7, 8]);
 });

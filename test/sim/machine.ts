@@ -163,12 +163,10 @@ export class SimMachine implements Machine, ContentReader {
   }
 
   #replace(mark: EntryId, how: "install" | "exchange", done: (error: Error | null) => void): void {
-    this.#reader?.close();
-    this.#reader = null;
     this.#digest?.cancel();
     // A crash may come between the restart of the log and this.
     this.#environment.after(this.#random.next() * 200, () => {
-      this.#writer?.die();
+      this.die();
       this.#store.install(mark);
       this.onReplaced(mark, how);
       this.#applied(mark);

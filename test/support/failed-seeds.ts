@@ -14,6 +14,8 @@ export const FAILED_SEEDS = {
     3106,
     // A snapshot of the simulator's model shared a session object with its source.
     9025,
+    // A reader of the simulator kept the file that a snapshot had replaced.
+    9368, 10256,
     // A repaired node served reads before it had applied later entries.
     2055842874,
     // A follower with a hung disk kept an old leader in office.

@@ -17,12 +17,14 @@ import { failure } from "../../sql/errors.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { Waiter } from "./read-gate.ts";
+import { REPLACED } from "./reads.ts";
 
 export interface ReadTransactionParts {
   readonly id: NodeId;
   readonly user: string;
   readonly environment: Environment;
   readonly readers: Readers;
+  readonly driver: { readonly applied: LogIndex };
   readonly admission: Admission;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
@@ -50,6 +52,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   #state: "waiting" | "open" | "ended" = "waiting";
   #snapshot: RunningQuery | null = null;
   #lagMs = -1;
+  #admittedIndex: LogIndex = 0;
   #end: Failure | null = null;
   /** Steps without an answer, in order. */
   #steps: Step[] = [];
@@ -73,6 +76,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
     if (this.#state === "ended") return;
     const { readers, readDeadlineMs } = this.#parts;
     this.#lagMs = lagMs;
+    this.#admittedIndex = this.#parts.driver.applied;
     // An empty statement holds a snapshot.
     this.#snapshot = readers.query(
       EMPTY,
@@ -110,6 +114,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   /** The first chunk reports that the snapshot is held; each later one answers a step. */
   chunk(bytes: Uint8Array, _done: boolean, index: LogIndex): void {
     if (this.#state === "ended") return;
+    if (index < this.#admittedIndex) return this.#abort(REPLACED);
     if (this.#state === "waiting") return this.#opened(index);
     const step = this.#steps.shift();
     if (step === undefined) return;

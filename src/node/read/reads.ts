@@ -18,6 +18,7 @@ export interface ReadsParts {
   readonly metrics: NodeMetrics;
   readonly gate: Pick<ReadGate, "admit">;
   readonly readers: Readers;
+  readonly driver: { readonly applied: LogIndex };
   /** @returns why this node serves no reads now; null: it does */
   refuseRead(): Failure | null;
 }
@@ -43,6 +44,11 @@ export class Reads {
   }
 }
 
+/** A repair can replace the database by an older snapshot after a read was admitted. */
+export const REPLACED = failure(
+  "UNAVAILABLE",
+  "the node's database was replaced while the read waited; try again",
+);
 const CANCELLED = failure("CANCELLED", "the caller gave up the read");
 
 /** One read: waits at the gate first, then streams its rows from a reader process. */
@@ -59,6 +65,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   #isHeld = false;
   #running: RunningQuery | null = null;
   #lagMs = -1;
+  #admittedIndex: LogIndex = 0;
   #ended = false;
 
   constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
@@ -94,6 +101,7 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   admit(lagMs: number): void {
     if (this.#ended) return;
     this.#lagMs = lagMs;
+    this.#admittedIndex = this.#parts.driver.applied;
     const limits: ReaderLimits = {
       deadlineMs: this.#deadlineMs,
       window: this.#window,
@@ -120,6 +128,10 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
   }
 
   chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void {
+    if (index < this.#admittedIndex) {
+      this.#running?.cancel();
+      return this.failed(REPLACED);
+    }
     this.#deliver(bytes, done, { node: this.#parts.id, index, lagMs: this.#lagMs });
   }
 

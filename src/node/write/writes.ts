@@ -96,7 +96,7 @@ export class Writes {
   }
 
   #read(call: BeginCall, sink: BeginSink): RunningTransaction {
-    const { config, environment, admission, metrics, gate, readers } = this.#parts;
+    const { config, environment, driver, admission, metrics, gate, readers } = this.#parts;
     const { readDeadlineMs } = config;
     const timeoutMs = call.timeoutMs > 0 ? call.timeoutMs : readDeadlineMs;
     const deadlineAtMs = environment.monotonicMs() + timeoutMs;
@@ -105,6 +105,7 @@ export class Writes {
       environment,
       user: call.user,
       readers,
+      driver,
       admission,
       metrics,
       idleMs: atMost(call.idleMs, config.transactionIdleMs),
