@@ -21,7 +21,6 @@ class Pending {
 /** The calls of one callback of the event loop and of its microtasks, such as those in a `Promise.all`. */
 interface Turn {
   readonly reads: Pending;
-  readonly writes: Pending;
 }
 
 export class CallOrder {
@@ -54,10 +53,9 @@ export class CallOrder {
     if (kind === "transaction") this.#transactions += 1;
     try {
       const isWrite = kind === "write" || kind === "transaction";
-      const result = isWrite ? this.#write(turn, prepare()) : this.#read(turn, prepare());
+      const result = isWrite ? this.#write(turn, prepare()) : this.#read(prepare());
       if (kind === "read") turn.reads.add(result);
       if (kind === "write") {
-        turn.writes.add(result);
         this.#writes.add(result);
         if (this.#transactions === 0) this.#unblockedWrites.add(result);
       }
@@ -70,10 +68,9 @@ export class CallOrder {
     }
   }
 
-  #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
+  #read<T>(send: () => Promise<T>): Promise<T> {
     const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
-    if (ended === null && turn.writes.ended === null) return send();
-    return Promise.all([ended, turn.writes.ended]).then(send);
+    return ended === null ? send() : ended.then(send);
   }
 
   #write<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
@@ -86,7 +83,7 @@ export class CallOrder {
 
   #currentTurn(): Turn {
     if (this.#turn !== null) return this.#turn;
-    this.#turn = { reads: new Pending(), writes: new Pending() };
+    this.#turn = { reads: new Pending() };
     // A tick that a microtask requests runs after all microtasks.
     queueMicrotask(() => {
       process.nextTick(() => {

@@ -80,6 +80,7 @@ class BalsaDriver implements Driver {
   readonly #database: Database;
   /** On SQLite, an instance of Kysely is one connection. */
   readonly #tracker = new ConnectionTracker();
+  #issued: Promise<void> = Promise.resolve();
   readonly beginTransaction = send("begin");
   readonly commitTransaction = send("commit");
   readonly rollbackTransaction = send("rollback");
@@ -90,9 +91,20 @@ class BalsaDriver implements Driver {
 
   async init(): Promise<void> {}
 
-  /** Each has its own transaction, and all share the client's connections to the nodes. */
+  /**
+   * Each has its own transaction, and all share the client's connections to the nodes.
+   * A stream reaches its statement later than a query,
+   * so each waits for the first statement of the one before, or for the next turn.
+   */
   async acquireConnection(): Promise<DatabaseConnection> {
-    return new Connection(this.#database, this.#tracker);
+    const before = this.#issued;
+    let onIssued = () => {};
+    this.#issued = new Promise((resolve) => {
+      onIssued = resolve;
+      setImmediate(resolve);
+    });
+    await before;
+    return new Connection(this.#database, this.#tracker, onIssued);
   }
 
   savepoint(connection: DatabaseConnection, name: string): Promise<void> {
@@ -119,8 +131,10 @@ class BalsaDriver implements Driver {
 class Connection implements DatabaseConnection {
   readonly #connection: SqlConnection;
   readonly #toRow: (row: Row) => Row;
+  readonly #onIssued: () => void;
 
-  constructor(database: Database, tracker: ConnectionTracker) {
+  constructor(database: Database, tracker: ConnectionTracker, onIssued: () => void) {
+    this.#onIssued = onIssued;
     this.#connection = new SqlConnection(database, { tracker });
     this.#toRow = database.integers === "bigint" ? (row) => row : withNumbers;
   }
@@ -137,6 +151,7 @@ class Connection implements DatabaseConnection {
   }
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
+    this.#onIssued();
     const { columns, rows, changes, lastInsertRowid } = await this.#connection
       .query(sql, parameters.map(toParameter))
       .catch(throwAsSqliteError);
@@ -149,6 +164,7 @@ class Connection implements DatabaseConnection {
     { sql, parameters }: CompiledQuery,
     chunkSize: number,
   ): AsyncIterableIterator<QueryResult<R>> {
+    this.#onIssued();
     let rows: R[] = [];
     try {
       for await (const row of this.#connection.iterate(sql, parameters.map(toParameter))) {

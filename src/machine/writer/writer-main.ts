@@ -138,6 +138,8 @@ class WriterLoop {
   #settings: ClusterSettings;
   /** Execution time of the jobs since the last COMMIT. */
   #uncommittedMs = 0;
+  /** A write waits for a SQLite transaction of its own, and those behind it must not overtake it. */
+  #isWriteWaiting = false;
 
   constructor(
     { walBytesMax }: ChildArguments,
@@ -171,6 +173,7 @@ class WriterLoop {
       case TO_WRITER.commit: {
         const last = decodeEntryId(payload);
         this.#uncommittedMs = 0;
+        this.#isWriteWaiting = false;
         return engine.commit(last, () => {
           this.#sendSettings();
           channel.send(FROM_WRITER.committed, 0, encodeEntryId(last));
@@ -196,10 +199,12 @@ class WriterLoop {
   }
 
   #execute(job: ExecuteJob, startMs: number): ExecuteOutcome {
-    if (job.action.kind === "batch" && this.#uncommittedMs > UNCOMMITTED_MS_MAX) {
+    const isFirst = job.action.kind === "batch" || job.action.kind === "begin";
+    if (isFirst && (this.#isWriteWaiting || this.#uncommittedMs > UNCOMMITTED_MS_MAX)) {
       return { kind: "needsCommit" };
     }
     const outcome = this.#engine.execute(job);
+    this.#isWriteWaiting ||= outcome.kind === "needsOwnTransaction";
     this.#uncommittedMs += performance.now() - startMs;
     return outcome;
   }

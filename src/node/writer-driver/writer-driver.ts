@@ -589,11 +589,9 @@ export class WriterDriver {
         this.#parts.logger.warn({ index: at.index }, outcome.warning);
       }
       this.#lastWritten = at.index;
-    } else if (outcome.kind === "needsOwnTransaction") this.#waiting.unshift([request.setApart()]);
-    else if (outcome.kind === "needsCommit") {
-      if (request.transaction === null) this.#waiting.putBack(request);
-      else this.#exclusive.block(request);
-    } else if (outcome.kind === "provisional") {
+    } else if (outcome.kind === "needsOwnTransaction") this.#waiting.putBack(request.setApart());
+    else if (outcome.kind === "needsCommit") this.#awaitCommit(request);
+    else if (outcome.kind === "provisional") {
       request.done(outcome.result, this.#lastProposed.index);
     } else {
       proposals.respond(request, outcome, this.#lastProposed);
@@ -603,6 +601,15 @@ export class WriterDriver {
       }
     }
     this.#pump();
+  }
+
+  /** The writer has handed a request back. A begin gives up the writer if earlier writes were handed back too. */
+  #awaitCommit(request: WriteRequest): void {
+    const { transaction, call, id } = request;
+    const isBehind = call.action.kind === "begin" && (this.#waiting.first()?.id ?? id) < id;
+    if (transaction === null || (isBehind && this.#exclusive.release(transaction)))
+      this.#waiting.putBack(request);
+    else this.#exclusive.block(request);
   }
 
   // --- deadlines and memory -----------------------------------------------------------------------------------------

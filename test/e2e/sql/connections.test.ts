@@ -370,3 +370,37 @@ it.each([0, 3])(
     expect((await orm.run(update)).lastInsertRowid).toBe(8);
   },
 );
+
+describe("the order of calls that are not awaited", () => {
+  const append = (value: string) => `INSERT INTO seen VALUES ('${value}')`;
+  const seen = async () => (await db.prepare("SELECT value FROM seen").raw().all()).flat();
+
+  it("writes and transactions do not overtake a write that needs foreign keys off", async () => {
+    const keysOff = (value: string) =>
+      db.exec(`${OFF}; ${DELETE}; ${append(value)}; ${ON}; SELECT 1`);
+    await db.exec("DELETE FROM item");
+    await Promise.all([
+      keysOff("a"),
+      db.exec(append("b")),
+      keysOff("c"),
+      db.exec(append("d")),
+      db.transaction((tx) => tx.exec(append("e"))),
+    ]);
+    expect(await seen()).toEqual([..."abcde"]);
+  });
+
+  it("a stream of Kysely sees the write before it, and not the one after it", async () => {
+    const kysely = new Kysely<{ seen: { value: string } }>({
+      dialect: new BalsaDialect({ database: db }),
+    });
+    const stream = async () => {
+      const values = [];
+      for await (const { value } of kysely.selectFrom("seen").selectAll().stream())
+        values.push(value);
+      return values;
+    };
+    const insert = kysely.insertInto("seen").values({ value: "a" }).execute();
+    const [, values] = await Promise.all([insert, stream(), kysely.deleteFrom("seen").execute()]);
+    expect(values).toEqual(["a"]);
+  });
+});
