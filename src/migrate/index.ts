@@ -6,8 +6,9 @@
  */
 
 import type { Database, Transaction } from "../client/index.ts";
+import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
-import { placedStatements } from "../sql/tokenizer.ts";
+import { placedStatements, splitStatements } from "../sql/tokenizer.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
 
 export interface MigrateOptions {
@@ -32,9 +33,10 @@ interface Applied {
 }
 
 const TABLE = "db_migration";
+const KEYS_OFF = "PRAGMA foreign_keys = OFF";
 /** Statements before those of the migration. The last one is the row that two instances cannot both insert. */
 const HEAD = [
-  "PRAGMA foreign_keys = OFF",
+  KEYS_OFF,
   `CREATE TABLE IF NOT EXISTS ${TABLE}(
      name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`,
 ];
@@ -220,13 +222,21 @@ function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Mi
 async function apply(db: Database, migration: Migration): Promise<boolean> {
   const head = [...HEAD, recordOf(migration)];
   try {
-    await db.exec(head.map(terminated).join("") + migration.sql);
+    await db.exec(head.map(terminated).join("") + withoutKeyPragmas(migration.sql));
     return true;
   } catch (error) {
     if (!isOfStatement(error)) throw error;
     if (error.code === ALREADY_APPLIED && error.statementIndex === HEAD.length) return false;
     throw placed(error, migration, head.length);
   }
+}
+
+/** Foreign keys stay off for the whole migration. Statements keep their numbers, which errors refer to. */
+function withoutKeyPragmas(sql: string): string {
+  const texts = splitStatements(sql).map(({ text }) =>
+    controlOf(text).kind === "keys" ? KEYS_OFF : text,
+  );
+  return texts.map(terminated).join("");
 }
 
 /** @param migration one that is applied now, or was applied before */

@@ -751,8 +751,12 @@ function dependsOnKeys(classified: ClassifiedStatement): boolean {
   return /^(insert|replace|update|delete)$/.test(shape.verb) || columnChangeOf(shape) !== null;
 }
 
+/** SQLite names the schema of a missing table only if it is the parent of a key, or is used by a trigger or view. */
 function isOfKeys(error: unknown): boolean {
-  return error instanceof Error && /^foreign key (constraint failed|mismatch)/i.test(error.message);
+  return (
+    error instanceof Error &&
+    /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
+  );
 }
 
 /** Whether a request might succeed with foreign keys off. No action has run, so a duplicate key is not due to them. */

@@ -199,3 +199,12 @@ test("migrations that Prisma applied are not run again, except those that failed
   expect(await migrate(db, folder)).toEqual(["2_failed"]);
   await db.exec("DROP TABLE _prisma_migrations");
 });
+
+test("foreign keys stay off during a migration that turns them on, as in its trial", async () => {
+  await db.exec(`CREATE TABLE owner (id INTEGER PRIMARY KEY, name); CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE);
+    INSERT INTO owner VALUES (1, 'a'); INSERT INTO pet VALUES (1)`);
+  write("0001_replace.sql", "PRAGMA foreign_keys = ON; REPLACE INTO owner VALUES (1, 'b')");
+  expect(await tryMigrations(db, folder)).toEqual(["0001_replace"]);
+  expect(await migrate(db, folder)).toEqual(["0001_replace"]);
+  expect(await count("pet")).toBe(1);
+});
