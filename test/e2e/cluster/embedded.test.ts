@@ -39,6 +39,8 @@ describe("a node inside an app", () => {
     nodes.push(node);
     await cluster.admin.changeMembers({ steps: [{ kind: "add", id: 4, address: node.address }] });
     await cluster.voter(4);
+    // A voter may not have applied the table yet.
+    await node.barrier();
     return node;
   }
 
