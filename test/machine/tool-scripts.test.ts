@@ -135,6 +135,7 @@ test("a tool that lists the schema does not see Balsa's own tables, and has noth
       'SELECT 1 FROM (SELECT (SELECT 1 FROM sqlite_master)) AS s WHERE s."(SELECT 1 FROM sqlite_master)"',
       1,
     ],
+    ["SELECT name FROM pragma_table_list WHERE arg = 't'", 1],
     ["WITH s AS (SELECT * FROM sqlite_master) SELECT s.sql FROM s", 2],
     ["SELECT p.name FROM sqlite_master AS m JOIN pragma_table_info(m.name) AS p", 1],
   ] as const) {

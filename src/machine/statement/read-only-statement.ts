@@ -59,8 +59,8 @@ function schemaText({ text, verb, names }: StatementShape): string {
     const name = anyName(text, token);
     if (!SHOWN.has(name) || token.kind === "string") continue;
     const schema = isOperator(text, tokens[at - 1], ".") ? tokens[at - 2] : undefined;
-    if (name === TABLE_LIST && (schema !== undefined || isOperator(text, tokens[at + 1], "(")))
-      continue;
+    const hasArgument = isOperator(text, tokens[at + 1], "(") || names.has("arg");
+    if (name === TABLE_LIST && (schema !== undefined || hasArgument)) continue;
     const isTemp = anyName(text, schema) === "temp" && SCHEMA_TABLES.includes(name);
     const shown = isTemp ? "sqlite_temp_schema" : name;
     shadowed.add(shown);
