@@ -40,10 +40,11 @@ interface Stage {
 
 const directory = mkdtempSync(join(tmpdir(), "balsa-image-"));
 const enter = join(directory, "enter.sh");
+// Deleting three installations can take minutes on a busy machine.
 afterAll(() => {
   killAll();
   removeDirectory(directory);
-});
+}, 600_000);
 
 /** Arguments of `unshare` that run a shell script in the stage. */
 function inside({ dir, user, env, folder }: Stage, script: string, ...argv: string[]): string[] {
