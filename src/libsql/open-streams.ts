@@ -10,7 +10,7 @@ import type { SqlStream } from "./sql-stream.ts";
 const STREAMS_MAX = 1_000;
 /** Above the idle time of a transaction (5 s), so that its client learns why it has ended. */
 const IDLE_MS_MAX = 10_000;
-/** Begins the baton of a stream whose whole state is in the baton, so any node can go on with a new one. */
+/** Prefix of a baton that holds a stream's whole state, so that any node can continue the stream. */
 const FRESH = "new.";
 /** Begins the baton of a stream that has only stored texts. */
 const TEXTS = "sql.";

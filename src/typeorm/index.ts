@@ -55,7 +55,7 @@ export class BalsaDataSource extends DataSource {
     // With `driver`, TypeORM does not load better-sqlite3.
     super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
     this.driver = new BalsaDriver(this, cluster);
-    // In a scope of its own, so that only the transaction's function joins it, and not the code that goes on without awaiting it.
+    // A separate scope: only the transaction's function joins the transaction, not a caller that does not await it.
     const { manager } = this;
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
     manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);

@@ -28,7 +28,7 @@ export type Answer =
 
 const REFUSALS = ["REFUSED", "LIMIT_EXCEEDED"];
 
-/** Balsa has refused it with an error of its own, and so has applied nothing of it. */
+/** Whether Balsa refused the request with one of its own errors, and so applied nothing. */
 export function isRefusal(answer: Answer | StatementAnswer | undefined): boolean {
   return answer?.kind === "failed" && REFUSALS.includes(answer.code);
 }
