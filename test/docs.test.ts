@@ -7,6 +7,7 @@ import * as client from "../src/client/index.ts";
 import { checkOptions, type NodeOptions } from "../src/node/config.ts";
 import * as node from "../src/service/index.ts";
 import { BALSA_CODES } from "../src/sql/errors.ts";
+import { PROBLEMS } from "../src/sql/problems.ts";
 import * as testing from "../src/testing/index.ts";
 import { isNode, readSourceFiles, type SyntaxNode, walk } from "./support/source-file.ts";
 
@@ -75,6 +76,16 @@ describe("links", () => {
       });
     });
     expect(broken).toEqual([]);
+  });
+
+  test("every problem of the catalogue has a runbook that names its code", () => {
+    const sections = read("docs/operating/runbooks.md").split(/^## /m);
+    const missing = Object.entries(PROBLEMS).filter(([code, { title }]) => {
+      return !sections.some(
+        (text) => text.startsWith(`${title}\n`) && text.includes(`\`${code}\``),
+      );
+    });
+    expect(missing).toEqual([]);
   });
 
   test("every source file that a document names exists", () => {

@@ -12,6 +12,7 @@ import type { NodeStatus } from "../ports/node-service.ts";
 import type { SnapshotFiles } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
+import { type Problem, problem } from "../sql/problems.ts";
 import { checksum } from "../std/crc.ts";
 import { messageOf } from "../std/error-message.ts";
 import { Archive } from "./archive.ts";
@@ -204,6 +205,13 @@ export class Archiver {
     const gaps = this.#isRead ? this.#gaps : null;
     const problem = this.#problem || this.#bases.problem;
     return { lagMs: this.#age.ageMs(nowMs), archivedIndex, problem, gaps };
+  }
+
+  problems(): Problem[] {
+    const { problem: reason } = this.state;
+    if (reason === "") return [];
+    const message = `node ${this.#parts.status().id} cannot archive: ${reason}`;
+    return [problem("ARCHIVE_FAILING", message, "make the archive writable for this node")];
   }
 
   /** A copy of the database is being uploaded, or old ones are being removed. */

@@ -26,7 +26,7 @@ export class LogCorruptionError extends LogUntrustedError {
   constructor(file: string, offset: number, reason: string, cause?: unknown) {
     super(
       `LOG_CORRUPTED: ${file} at byte ${offset}: ${reason}. Nothing was changed. The other ` +
-        "nodes go on without this one; keep its directory, and see docs/OPERATING.md",
+        "nodes go on without this one; keep its directory, and see docs/operating/runbooks.md#a-disk-fails",
       reason,
       cause,
     );
@@ -48,7 +48,7 @@ export class LogPoisonedError extends LogUntrustedError {
     super(
       `LOG_POISONED: a write or sync of the log in ${directory} failed: ${reason}. It is not repeated, and what ` +
         "is on the disk is not known before the machine restarts. The other nodes go on without this " +
-        "one; check the disk, and see docs/OPERATING.md",
+        "one; check the disk, and see docs/operating/runbooks.md#a-disk-fails",
       reason,
       cause,
     );

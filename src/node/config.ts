@@ -9,6 +9,7 @@ import type { NodeId } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
 import type { Extension } from "../sql/extension.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../sql/limits.ts";
+import type { Problem } from "../sql/problems.ts";
 import { AUTO_VACUUM, type AutoVacuum } from "../sql/settings.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
 
@@ -229,4 +230,6 @@ export interface NodeParts {
   readonly contentReader?: ContentReader;
   /** Log entries that an archive still needs; null: none. undefined: there is no archive. */
   readonly archiveHold?: () => LogHold | null;
+  /** The problems of parts outside the node, such as the archiver. */
+  readonly problems?: () => Problem[];
 }

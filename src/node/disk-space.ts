@@ -8,6 +8,7 @@ import type { Environment, FreeSpace, Logger, Timer } from "../ports/environment
 import type { Log } from "../ports/log.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
 import type { Failure } from "../sql/errors.ts";
+import { type Problem, problem } from "../sql/problems.ts";
 import { bestSuccessor } from "./consensus/handover.ts";
 import type { RaftLoop } from "./consensus/raft-loop.ts";
 import { noSpace } from "./unavailable-errors.ts";
@@ -70,6 +71,14 @@ export class DiskSpace {
   /** For the node's status; empty while the writer works. */
   get unavailableReason(): string {
     return this.#writerFailure?.message ?? "";
+  }
+
+  problems(): Problem[] {
+    const refusal = this.refusal();
+    if (refusal?.code !== "NO_SPACE") return [];
+    return [
+      problem("DISK_FULL", refusal.message, "delete other files on that disk, or enlarge it"),
+    ];
   }
 
   start(): void {

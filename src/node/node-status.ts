@@ -7,6 +7,7 @@ import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.t
 import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
 import { isVoter, memberIds } from "../raft/quorum.ts";
+import { type Problem, problem } from "../sql/problems.ts";
 import { type ClusterSettings, changedSwitches } from "../sql/settings.ts";
 import type { MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
@@ -51,6 +52,11 @@ export function describeNode(state: NodeState): NodeStatus {
     ownMachineVersion: config.machineVersion,
     settings: changedSwitches(settings),
   };
+}
+
+export function notServingProblem(id: NodeId, reason: string): Problem {
+  const fix = `wait if node ${id} is fetching data; otherwise see its log`;
+  return problem("NOT_SERVING", `node ${id} does not serve: ${reason}`, fix);
 }
 
 function membersOf({ config, raft, peers, progress, phase }: NodeState): MemberStatus[] {

@@ -14,6 +14,7 @@ import { memberIds, voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
+import type { Problem } from "../sql/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../sql/settings.ts";
 import type { Users } from "../sql/users.ts";
 import { Admission } from "./admission.ts";
@@ -31,7 +32,7 @@ import { PeerDirectory } from "./membership/peer-directory.ts";
 import { Revocations } from "./membership/revocations.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
 import { NodeMetrics } from "./node-metrics.ts";
-import { describeNode, idleStatus, ReplicaLag } from "./node-status.ts";
+import { describeNode, idleStatus, notServingProblem, ReplicaLag } from "./node-status.ts";
 import { CONFIRM_MS, ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { ContentCheck } from "./repair/content-check.ts";
@@ -601,6 +602,16 @@ export class Node implements NodeService {
       unavailableReason: this.#unavailableReason || this.#disk.unavailableReason,
       settings: this.#settings ?? DEFAULT_SETTINGS,
     });
+  }
+
+  problems(): Problem[] {
+    const { id } = this.#config;
+    const reason = this.#unavailableReason || this.#disk.unavailableReason;
+    return [
+      ...(reason === "" ? [] : [notServingProblem(id, reason)]),
+      ...this.#disk.problems(),
+      ...(this.#parts.problems?.() ?? []),
+    ];
   }
 
   users(): Users | null {

@@ -7,6 +7,7 @@ import type { WriteAction } from "../sql/write-action.ts";
 import type {
   BeginRequest,
   ChangeMembersRequest,
+  Problem,
   QueryRequest,
   SetSettingRequest,
   StatusResponse,
@@ -115,7 +116,7 @@ export interface UpgradeSink {
 export interface SetCall extends SetSettingRequest, Sender {}
 
 /** The part of the status that the node itself knows. A negative `lagMs` is unknown. */
-export type NodeStatus = Omit<StatusResponse, "version" | "pid" | "archiveProblem">;
+export type NodeStatus = Omit<StatusResponse, "version" | "pid" | "problems">;
 
 /** Callbacks run once (chunks: until done), after the call that causes them has returned. */
 export interface NodeService {
@@ -134,6 +135,8 @@ export interface NodeService {
    */
   leaderElsewhere(): string;
   status(): NodeStatus;
+  /** What this node finds wrong now. */
+  problems(): Problem[];
   /** As this node has applied them; null: it has no database yet. */
   users(): Users | null;
   /** By this node's configuration. This node itself counts as a member until it learns of its removal. */

@@ -104,7 +104,9 @@ export async function openNode(
     const archiving = { log, environment, logger, files, status };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
     const archiveHold = archiver?.hold ?? (() => null);
-    const node: Node = new Node(config, { ...own, contentReader: files, archiveHold, ...rest });
+    const problems = () => archiver?.problems() ?? [];
+    const outside = { contentReader: files, archiveHold, problems };
+    const node: Node = new Node(config, { ...own, ...outside, ...rest });
     snapshots.start(machine.snapshots, () => node.status());
     // The method below replaces the node's own.
     const stopNode = node.stop.bind(node);

@@ -198,7 +198,7 @@ export class FakeNode {
       unavailableReason: "",
       pid: 1,
       configurationIndex: 0,
-      archiveProblem: "",
+      problems: [],
       ...this.statusOverrides,
     };
   }

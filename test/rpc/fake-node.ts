@@ -36,6 +36,7 @@ import type {
 import { type Address, formatAddress } from "../../src/rpc/addresses.ts";
 import { type RunningServer, type ServerOptions, startServer } from "../../src/rpc/server.ts";
 import type { BalsaCode, Failure, Outcome } from "../../src/sql/errors.ts";
+import type { Problem } from "../../src/sql/problems.ts";
 import { NO_USERS, type Users } from "../../src/sql/users.ts";
 import type {
   ChangeMembersRequest,
@@ -248,6 +249,10 @@ export class FakeNode implements NodeService {
         seen.cancelled = true;
       },
     };
+  }
+
+  problems(): Problem[] {
+    return [];
   }
 
   status(): NodeStatus {

@@ -517,7 +517,7 @@ test("a status is decoded as it was encoded", () => {
     machineVersion: "engine 1",
     ownMachineVersion: "engine 2",
     settings: ["foreign_keys off"],
-    archiveProblem: "the disk is full",
+    problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
   };
   expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);
   expect(() => StatusResponseCodec.decode(Buffer.from([0xff]))).toThrow(BalsaError);

@@ -46,11 +46,7 @@ async function showStatus(options: StatusOptions, output: Output, hint: string):
   if (options.json !== true) output.out(machineText(status) + settingsText(status));
   if (options.json !== true && tolerance !== null) output.out(describeTolerance(tolerance));
   for (const { status: node } of status.nodes) {
-    const isTroubled = node !== null && node.unavailableReason !== "";
-    if (isTroubled)
-      output.err(`balsa: node ${node.id} does not serve: ${node.unavailableReason}\n`);
-    if (node !== null && node.archiveProblem !== "")
-      output.err(`balsa: node ${node.id} cannot archive: ${node.archiveProblem}\n`);
+    for (const { message } of node?.problems ?? []) output.err(`balsa: ${message}\n`);
   }
   for (const { error } of status.nodes) {
     // Another node or another port will not help.

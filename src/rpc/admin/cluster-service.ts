@@ -44,8 +44,6 @@ const NO_ARCHIVE = "the node has no archive: start all nodes of the cluster with
 
 /** A node's archiver, as clients need it. */
 export interface ServedArchiver {
-  /** `problem`: why nothing is archived at the moment; empty: it works. */
-  readonly state: { readonly problem: string };
   /** Uploads the log at once. Resolves when the archive contains all entries up to `index`. */
   archived(index: number, timeoutMs: number): Promise<void>;
 }
@@ -66,9 +64,8 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
   return {
     status: (_call: UnaryCall, callback: UnaryCallback) => {
       const status = node.status();
-      const archiveProblem = archiver?.state.problem ?? "";
-      const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid, archiveProblem };
-      const shown = { ...status, ...own };
+      const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
+      const shown = { ...status, ...own, problems: node.problems() };
       callback(null, StatusResponseCodec.encode(shown));
     },
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {

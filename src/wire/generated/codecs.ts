@@ -99,8 +99,10 @@ function StatusResponse$encode(m,w,q){
     for(var i=0;i<m.settings.length;++i)
       w.uint32(162).string(m.settings[i])
   }
-  if(m.archiveProblem)
-    w.uint32(170).string(m.archiveProblem)
+  if(m.problems!=null&&m.problems.length){
+    for(var i=0;i<m.problems.length;++i)
+      Problem$encode(m.problems[i],w.uint32(170).fork(),q+1).ldelim()
+  }
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -117,7 +119,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],archiveProblem:""}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],problems:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -206,7 +208,9 @@ function StatusResponse$decode(r,l,e,n){
         break
       }
       case 170:{
-        m.archiveProblem=r.string()
+        if(!(m.problems&&m.problems.length))
+          m.problems=[]
+        m.problems.push(Problem$decode(r,r.uint64(),undefined,n+1))
         break
       }
       default:
@@ -221,6 +225,76 @@ function StatusResponse$decode(r,l,e,n){
   }
   if(m.role===undefined)
     throw missing("StatusResponse.role")
+  return m
+}
+
+export const ProblemCodec: Codec<messages.Problem> = new Codec(Problem$encode, Problem$decode);
+function Problem$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.code)
+    w.uint32(10).string(m.code)
+  if(m.severity!==undefined)
+    w.uint32(16).uint32(tags.PROBLEM_SEVERITY_VALUES.indexOf(m.severity))
+  if(m.message)
+    w.uint32(26).string(m.message)
+  if(m.fix)
+    w.uint32(34).string(m.fix)
+  if(m.runbook)
+    w.uint32(42).string(m.runbook)
+  return w
+}
+function Problem$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={code:"",severity:undefined,message:"",fix:"",runbook:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.code=r.string()
+        break
+      }
+      case 16:{
+        m.severity=tags.PROBLEM_SEVERITY_VALUES[r.uint64()]??unknownValue("ProblemSeverity")
+        break
+      }
+      case 26:{
+        m.message=r.string()
+        break
+      }
+      case 34:{
+        m.fix=r.string()
+        break
+      }
+      case 42:{
+        m.runbook=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.severity===undefined)
+    throw missing("Problem.severity")
   return m
 }
 

@@ -1,5 +1,7 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
+export type ProblemSeverity = "warning" | "critical";
+
 export type NodeRole = "follower" | "candidate" | "leader" | "forming" | "blank" | "halted";
 
 export type MemberRole = "voter" | "learner" | "leaving";
@@ -62,8 +64,21 @@ export interface StatusResponse {
   readonly ownMachineVersion: string;
   /** of the cluster, if not the default, such as "foreign_keys off" */
   readonly settings: readonly string[];
-  /** why this node cannot write the continuous backup; empty: it can, or there is none */
-  readonly archiveProblem: string;
+  /** what this node finds wrong now */
+  readonly problems: readonly Problem[];
+}
+
+/** Something that needs an operator. It is reported until its cause is gone. */
+export interface Problem {
+  /** such as DISK_FULL */
+  readonly code: string;
+  readonly severity: ProblemSeverity;
+  /** what is wrong, with the facts */
+  readonly message: string;
+  /** the command or step that ends it */
+  readonly fix: string;
+  /** path of the documentation, in the repository and the npm package */
+  readonly runbook: string;
 }
 
 /** A member of the cluster, as one node sees it. */

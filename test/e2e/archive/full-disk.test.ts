@@ -35,7 +35,11 @@ async function start(archive: string, dir: string, args: readonly string[] = [])
   const untilProblem = (expected: RegExp) =>
     started.until(`the status does not show ${expected}`, 60_000, async () => {
       const { nodes } = await started.status();
-      return nodes.some(({ status }) => expected.test(status?.archiveProblem ?? "")) || null;
+      return (
+        nodes
+          .flatMap(({ status }) => status?.problems ?? [])
+          .some(({ message }) => expected.test(message)) || null
+      );
     });
   return { db: started.connect(), untilProblem };
 }

@@ -73,11 +73,11 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
     cluster.power?.stopFailing();
     await load.progress(100);
     await load.stop();
-    expect(cluster.logOf(1)).toMatch(/^balsa: node 1 has halted: LOG_POISONED: .*EIO.*OPERATING/m);
+    expect(cluster.logOf(1)).toMatch(/^balsa: node 1 has halted: LOG_POISONED: .*EIO.*runbooks/m);
     expect(JSON.parse(readFileSync(markerOf(1), "utf8"))).toMatchObject({ kind: "failed" });
     const { status, stderr } = startByHand(1);
     expect(status).toBe(1);
-    expect(stderr).toMatch(/^balsa: LOG_POISONED: .*EIO.*OPERATING\.md$/m);
+    expect(stderr).toMatch(/^balsa: LOG_POISONED: .*EIO.*runbooks\.md#a-disk-fails$/m);
     if (restarted === "machine") restartMachine(1);
     await cluster.restart(1);
     await cluster.recovered();
