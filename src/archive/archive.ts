@@ -1,8 +1,12 @@
 /**
  * The archive of one cluster: its objects and their names.
  *
- *   <cluster id>/log/<last>-<first>-<digest>.gz       log entries (log-object.ts)
+ *   <cluster id>/log/<billions>/<millions>/<thousands>/<last>-<first>-<digest>.gz  log entries (log-object.ts)
  *   <cluster id>/base/<index>-<digest>-<node>/manifest.json  copies of the database (base-copy.ts)
+ *   <cluster id>/base/fork-<index>-<node>.json  a second cluster with this id was found
+ *
+ * The folders of the log are digits of `last`, so none has more than about a thousand names. Fork marks sort after the copies,
+ * so the listing that checks the newest copy finds them too.
  */
 
 import type { LogIndex, NodeId } from "../raft/entry.ts";
@@ -29,6 +33,16 @@ export interface StoredLog extends LogRange {
   readonly bytes: number;
 }
 
+/** A node has found that the archive holds another history than its own log: two clusters with one id have used it. */
+export interface ForkMark {
+  /** The archive's entries from this one on may be those of the wrong cluster. */
+  readonly index: LogIndex;
+  /** Id of the node that has found it, and stopped archiving. */
+  readonly node: NodeId;
+  /** The object's full address. Removing the object clears the alarm. */
+  readonly address: string;
+}
+
 /** An object of the archive cannot be used. The message names it. */
 export class ArchiveDamaged extends Error {
   override readonly name = "ArchiveDamaged";
@@ -45,30 +59,42 @@ export class Archive {
 
   // --- log --------------------------------------------------------------------------------------------------------
 
-  /** Objects with entries after `after`, sorted by their last and then by their first entry. */
-  async *logs(after: LogIndex): AsyncGenerator<StoredLog> {
-    const folder = `${this.cluster}/log/`;
+  /**
+   * Objects with entries after `after`, sorted by their last and then by their first entry.
+   * @param until objects that end after this entry may be left out
+   */
+  async *logs(after: LogIndex, until = Number.MAX_SAFE_INTEGER): AsyncGenerator<StoredLog> {
+    const top = `${this.cluster}/log/`;
+    const [from, to] = [after, until].map((index) => logFolder(index).split("/")[0]);
     // "~" sorts after all characters of a name.
-    for await (const { key, bytes } of this.#store.list(folder, `${folder}${indexText(after)}~`)) {
-      const range = parseLogObjectName(key.slice(folder.length));
-      if (range !== null) yield { ...range, bytes };
+    const start = `${top}${logFolder(after)}${indexText(after)}~`;
+    for await (const { key, bytes } of this.#store.list(
+      from === to ? `${top}${from}/` : top,
+      start,
+    )) {
+      const range = parseLogObjectName(key.slice(key.lastIndexOf("/") + 1));
+      if (range !== null && key === this.logKey(range)) yield { ...range, bytes };
     }
   }
 
+  logKey(range: LogRange): string {
+    return `${this.cluster}/log/${logFolder(range.last)}${logObjectName(range)}`;
+  }
+
   async putLog(range: LogRange, content: Uint8Array): Promise<void> {
-    await this.#store.put(`${this.cluster}/log/${logObjectName(range)}`, content);
+    await this.#store.put(this.logKey(range), content);
   }
 
   /** @throws ArchiveDamaged, or an error of the store */
   readLog(range: LogRange): Promise<LogObject> {
-    const key = `${this.cluster}/log/${logObjectName(range)}`;
+    const key = this.logKey(range);
     return this.#read(key, async () => {
       return decodeLogObject(this.cluster, range, await this.#store.get(key));
     });
   }
 
   async removeLog(range: LogRange): Promise<void> {
-    await this.#store.remove(`${this.cluster}/log/${logObjectName(range)}`);
+    await this.#store.remove(this.logKey(range));
   }
 
   // --- copies of the database -------------------------------------------------------------------------------------
@@ -144,6 +170,31 @@ export class Archive {
     return this.#read(folder, () => readPieces(manifest, get, receive));
   }
 
+  // --- forks ------------------------------------------------------------------------------------------------------
+
+  /** Sorted by index; empty: only one cluster is known to have used the archive. */
+  async forks(): Promise<ForkMark[]> {
+    const found: ForkMark[] = [];
+    for await (const { key } of this.baseObjects(`${this.cluster}/base/fork`)) {
+      const mark = this.forkOf(key);
+      if (mark !== null) found.push(mark);
+    }
+    return found;
+  }
+
+  /** The mark, if this is the key of one. The name alone counts, so damage cannot hide it. */
+  forkOf(key: string): ForkMark | null {
+    const [, index, node] = /\/base\/fork-(\d{16})-(\d+)\.json$/.exec(key) ?? [];
+    if (index === undefined) return null;
+    return { index: Number(index), node: Number(node), address: `${this.#store.name}/${key}` };
+  }
+
+  async putFork(index: LogIndex, node: NodeId): Promise<void> {
+    const content = `${JSON.stringify({ balsa: "fork", cluster: this.cluster, index, node })}\n`;
+    const key = `${this.cluster}/base/fork-${indexText(index)}-${node}.json`;
+    await this.#store.put(key, Buffer.from(content));
+  }
+
   /** Adds the object's name to errors about its content. Those of the system have a code, and stay as they are. */
   async #read<T>(key: string, read: () => Promise<T>): Promise<T> {
     try {
@@ -158,4 +209,10 @@ export class Archive {
       });
     }
   }
+}
+
+/** `0000000/001/234/` for the entry 1,234,567. */
+function logFolder(index: LogIndex): string {
+  const digits = indexText(index);
+  return `${digits.slice(0, 7)}/${digits.slice(7, 10)}/${digits.slice(10, 13)}/`;
 }

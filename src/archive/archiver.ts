@@ -9,7 +9,7 @@
 import type { Environment, Logger, Timer } from "../ports/environment.ts";
 import type { Log, LogHold } from "../ports/log.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
-import type { SnapshotFiles } from "../ports/snapshot.ts";
+import type { CopyChecker, SnapshotFiles } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { type Problem, problem } from "../sql/problems.ts";
@@ -18,6 +18,7 @@ import { messageOf } from "../std/error-message.ts";
 import { Archive } from "./archive.ts";
 import type { BaseManifest } from "./base-copy.ts";
 import { BaseUploader } from "./base-uploader.ts";
+import type { Engine } from "./engine.ts";
 import type { KnownArchives } from "./known-archives.ts";
 import { LOG_OBJECT_BYTES, type LogRange } from "./log-object.ts";
 import { collectEntries, hasSameEntries } from "./node-log.ts";
@@ -29,7 +30,7 @@ import { WaitingCalls } from "./waiting-calls.ts";
 export interface ArchiverParts {
   readonly store: ObjectStore;
   readonly log: Pick<Log, "firstIndex" | "term" | "entries" | "tailFrom">;
-  readonly files: Pick<SnapshotFiles, "offer">;
+  readonly files: Pick<SnapshotFiles, "offer"> & CopyChecker;
   readonly environment: Environment;
   readonly logger: Logger;
   status(): NodeStatus;
@@ -40,8 +41,7 @@ export interface ArchiverParts {
   readonly known: Pick<KnownArchives, "path" | "has" | "add">;
   /** Moments of this time can be restored; 0: all since the beginning. */
   readonly keepMs: number;
-  /** Names of the SQLite extensions that the database needs. */
-  readonly extensions: readonly string[];
+  readonly engine: Engine;
 }
 
 /** For monitoring. */
@@ -517,7 +517,10 @@ export class Archiver {
     if (base === null || this.#bases.isBusy || this.#bases.uploaded !== null) return false;
     const ageMs = Math.abs(this.#parts.environment.wallMs() - base.madeAtMs);
     const isOld = ageMs >= BASE_MS || appliedIndex - base.index >= BASE_ENTRIES;
-    return (isOld || machineVersion !== base.machineVersion) && appliedIndex > base.index;
+    return (
+      (isOld || (machineVersion || this.#parts.engine.machineVersion) !== base.machineVersion) &&
+      appliedIndex > base.index
+    );
   }
 
   /** The manifest comes last, and only when the archive has the log up to the copy, or the copy begins a new part. */

@@ -10,6 +10,7 @@ import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import type { OutgoingSnapshot } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
+import type { Engine } from "./engine.ts";
 import { indexText } from "./log-object.ts";
 
 const VERSION = 1;
@@ -26,7 +27,8 @@ export interface MissingEntries {
   readonly reason: string;
 }
 
-export interface BaseManifest {
+/** Its engine is the one that executed the entries after the copy. A change of the engine starts a new copy. */
+export interface BaseManifest extends Engine {
   readonly balsa: "base";
   readonly version: number;
   readonly cluster: string;
@@ -45,10 +47,10 @@ export interface BaseManifest {
   /** SHA-256 of the database file and of each piece, hex. */
   readonly sha256: string;
   readonly pieces: readonly string[];
-  /** The SQLite that executed the cluster's writes; empty: unknown. */
-  readonly machineVersion: string;
-  /** Names of the SQLite extensions that the database needs. */
-  readonly extensions: readonly string[];
+  /** Size of each stored piece, so that a listing reveals one that was truncated. */
+  readonly pieceBytes: readonly number[];
+  /** Digest of the stored values: `readFileContent(path).digest` of the copy, or of any database as of `index`. */
+  readonly contentDigest: string;
   /** Null: the archive has all entries between the copy before and this one. */
   readonly missing: MissingEntries | null;
 }
@@ -56,7 +58,7 @@ export interface BaseManifest {
 /** Facts that the copy itself does not have. */
 export type BaseFacts = Pick<
   BaseManifest,
-  "cluster" | "node" | "entryChecksum" | "madeAtMs" | "machineVersion" | "extensions" | "missing"
+  "cluster" | "node" | "entryChecksum" | "madeAtMs" | "contentDigest" | "missing" | keyof Engine
 >;
 
 export function baseFolder({
@@ -80,12 +82,15 @@ export async function writePieces(
   const { index, term, bytes, digest: sha256, timeMs = 0 } = copy.manifest;
   const folder = baseFolder({ index, sha256, node: facts.node });
   const pieces: string[] = [];
+  const pieceBytes: number[] = [];
   for (let from = 0; from < bytes; from += PIECE_BYTES) {
     const piece = await readPiece(copy, from, Math.min(PIECE_BYTES, bytes - from));
-    await put(folder, pieceName(pieces.length), await compress(piece, { level: 1 }));
+    const stored = await compress(piece, { level: 1 });
+    await put(folder, pieceName(pieces.length), stored);
+    pieceBytes.push(stored.length);
     pieces.push(createHash("sha256").update(piece).digest("hex"));
   }
-  const rest = { index, term, timeMs, bytes, sha256, pieces };
+  const rest = { index, term, timeMs, bytes, sha256, pieces, pieceBytes };
   return { balsa: "base", version: VERSION, ...rest, ...facts };
 }
 

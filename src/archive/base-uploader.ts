@@ -2,18 +2,18 @@
 
 import type { Environment, Logger } from "../ports/environment.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
-import type { OutgoingSnapshot, SnapshotFiles } from "../ports/snapshot.ts";
+import type { CopyChecker, CopyFacts, OutgoingSnapshot, SnapshotFiles } from "../ports/snapshot.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, type MissingEntries, writePieces } from "./base-copy.ts";
+import type { Engine } from "./engine.ts";
 
 export interface BaseUploaderParts {
-  readonly files: Pick<SnapshotFiles, "offer">;
+  readonly files: Pick<SnapshotFiles, "offer"> & CopyChecker;
   readonly environment: Environment;
   readonly logger: Logger;
-  /** Names of the SQLite extensions that the database needs. */
-  readonly extensions: readonly string[];
+  readonly engine: Engine;
   /** Null if the log does not hold the entry. */
   checksumOf(index: LogIndex): number | null;
 }
@@ -97,10 +97,10 @@ export class BaseUploader {
 
   async #copy(
     archive: Archive,
-    { id: node, clusterId: cluster, appliedIndex, machineVersion }: NodeStatus,
+    { id: node, clusterId: cluster, appliedIndex }: NodeStatus,
     missing: MissingEntries | null,
   ): Promise<void> {
-    const { files, environment, extensions, checksumOf } = this.#parts;
+    const { files, environment, engine, checksumOf } = this.#parts;
     await archive.removeIncomplete(node);
     const copy = await new Promise<OutgoingSnapshot>((resolve, reject) => {
       files.offer(appliedIndex, "", (error, made) =>
@@ -110,7 +110,13 @@ export class BaseUploader {
     try {
       const madeAtMs = environment.wallMs();
       const entryChecksum = checksumOf(copy.manifest.index);
-      const own = { cluster, node, madeAtMs, machineVersion, extensions };
+      const checked = await new Promise<CopyFacts>((resolve, reject) => {
+        files.checkCopy(copy.manifest.id, (error, found) =>
+          found === null ? reject(error) : resolve(found),
+        );
+      });
+      const machineVersion = checked.machineVersion || engine.machineVersion;
+      const own = { cluster, node, madeAtMs, ...engine, ...checked, machineVersion };
       const facts = { ...own, entryChecksum, missing };
       this.#uploaded = await writePieces(copy, facts, async (folder, name, content) => {
         // Lets the node do something else.

@@ -232,7 +232,9 @@ function demandExtensions(
   { extensions: needed }: BaseManifest,
   given: readonly KnownExtension[],
 ): void {
-  const missing = needed.filter((name) => !given.some((extension) => extension.name === name));
+  const missing = needed
+    .map(({ name }) => name)
+    .filter((name) => !given.some((extension) => extension.name === name));
   if (missing.length === 0) return;
   const message = `the cluster loads SQLite extensions that the restore needs too: name ${missing.join(", ")} with --extension`;
   throw new BalsaError("INVALID_ARGUMENT", message);

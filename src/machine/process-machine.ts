@@ -9,7 +9,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "../ports/environment.ts";
 import type { FileCheck, Machine, Readers, Writer, WriterEvents } from "../ports/machine.ts";
-import type { Compactor, Completion, SnapshotFiles } from "../ports/snapshot.ts";
+import type { Compactor, Completion, CopyChecker, SnapshotFiles } from "../ports/snapshot.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { KnownExtension } from "../sql/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
@@ -116,7 +116,7 @@ export class ProcessMachine implements Machine, Compactor {
     return this.#pool;
   }
 
-  get snapshots(): SnapshotFiles {
+  get snapshots(): SnapshotFiles & CopyChecker {
     return this.#snapshots;
   }
 

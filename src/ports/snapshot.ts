@@ -89,6 +89,19 @@ export interface SnapshotFiles {
   digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest;
 }
 
+/** What the check of an intact copy has read in it. */
+export interface CopyFacts {
+  /** As `ContentDigests.content`. */
+  readonly contentDigest: string;
+  /** The cluster's machine version; empty: none was set yet. */
+  readonly machineVersion: string;
+}
+
+export interface CopyChecker {
+  /** Runs SQLite's integrity check on a copy from `offer` that is not released yet. Fails if the copy is damaged. */
+  checkCopy(id: string, done: Completion<CopyFacts>): void;
+}
+
 /** Reads the whole content of a node's database while the node goes on. */
 export type ContentReader = Pick<SnapshotFiles, "digest">;
 

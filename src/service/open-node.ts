@@ -4,6 +4,7 @@ import { statfs } from "node:fs";
 import { totalmem } from "node:os";
 import { join } from "node:path";
 import { Archiver, type ArchiverParts } from "../archive/archiver.ts";
+import { ownEngine } from "../archive/engine.ts";
 import { KnownArchives } from "../archive/known-archives.ts";
 import { openStore } from "../archive/open-store.ts";
 import type { ArchiveCredentials } from "../archive/s3-credentials.ts";
@@ -101,7 +102,8 @@ export async function openNode(
     const { logger } = parts;
     const files = machine.snapshots;
     const status = () => node.status();
-    const archiving = { log, environment, logger, files, status };
+    const engine = { ...ownEngine(extensions), machineVersion: config.machineVersion };
+    const archiving = { log, environment, logger, files, status, engine };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
     const archiveHold = archiver?.hold ?? (() => null);
     const problems = () => archiver?.problems() ?? [];
@@ -128,12 +130,11 @@ export async function openNode(
 }
 
 function createArchiver(
-  { dir, archive: { intervalMs, holdBytes, keepMs }, extensions }: NodeConfig,
-  parts: Omit<ArchiverParts, "known" | "intervalMs" | "holdBytes" | "keepMs" | "extensions">,
+  { dir, archive: { intervalMs, holdBytes, keepMs } }: NodeConfig,
+  parts: Omit<ArchiverParts, "known" | "intervalMs" | "holdBytes" | "keepMs">,
 ): Archiver {
-  const names = extensions.map(({ name }) => name);
   const known = new KnownArchives(join(dir, "archives.json"));
-  return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs, extensions: names });
+  return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs });
 }
 
 /**

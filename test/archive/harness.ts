@@ -7,11 +7,12 @@ import { join } from "node:path";
 import { Archive } from "../../src/archive/archive.ts";
 import { Archiver } from "../../src/archive/archiver.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
+import { ownEngine } from "../../src/archive/engine.ts";
 import { KnownArchives } from "../../src/archive/known-archives.ts";
 import { planRestore, type RestoreTarget, restoreDatabase } from "../../src/archive/restore.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
-import { copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
+import { checkCopy, copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { NodeStatus } from "../../src/ports/node-service.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
@@ -132,6 +133,7 @@ export class ArchivingNode {
         tailFrom: () => this.firstIndex,
       },
       files: {
+        checkCopy: (id, done) => done(null, checkCopy(cluster.copyPaths.get(id) ?? "")),
         offer: (_atLeast, _id, done) => {
           cluster.copy().then(
             (copy) => {
@@ -149,7 +151,7 @@ export class ArchivingNode {
       holdBytes: 1_000_000,
       keepMs: cluster.keepMs,
       known: new KnownArchives(join(cluster.dir, `known-${this.id}.json`)),
-      extensions: [],
+      engine: cluster.engine,
     });
   }
 
@@ -182,7 +184,10 @@ export class ArchivingCluster {
   /** Error of the wall clock. */
   wallOffsetMs = 0;
   keepMs = 0;
+  engine = ownEngine([]);
   #copies = 0;
+  /** Files of the copies of the database, by their id. */
+  readonly copyPaths = new Map<string, string>();
   /** SHA-256 of the content after each entry, by index. */
   readonly digests = new Map<number, string>();
 
@@ -237,6 +242,7 @@ export class ArchivingCluster {
     this.#copies += 1;
     const path = `${this.writer.path}-copy${this.#copies}`;
     const manifest = describe(await copyDatabase(this.writer.path, path), path, `${path}.hashes`);
+    this.copyPaths.set(manifest.id, path);
     const bytes = readFileSync(path);
     return {
       manifest,

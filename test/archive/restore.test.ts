@@ -40,7 +40,11 @@ function propose(payload: Uint8Array): number {
 
 async function logFiles(): Promise<string[]> {
   const folder = join(cluster.dir, CLUSTER, "log");
-  return (await readdir(folder)).map((name) => join(folder, name));
+  const names = await readdir(folder, { recursive: true });
+  return names
+    .filter((name) => name.endsWith(".gz"))
+    .sort()
+    .map((name) => join(folder, name));
 }
 
 describe("a moment", () => {
@@ -174,11 +178,11 @@ describe("checks", () => {
     const whole = await readFile(path);
     const latest = () => cluster.restore({ kind: "latest" });
     await truncate(path, whole.length - 9);
-    await expect(latest()).rejects.toThrow(/log\/0+2-0+2-.*cannot be used/);
+    await expect(latest()).rejects.toThrow(/log\/.*\/0+2-0+2-.*cannot be used/);
     const changed = Buffer.from(whole);
     changed[30] = (changed[30] ?? 0) ^ 1;
     await writeFile(path, changed);
-    await expect(latest()).rejects.toThrow(/log\/0+2-0+2-.*cannot be used/);
+    await expect(latest()).rejects.toThrow(/log\/.*\/0+2-0+2-.*cannot be used/);
     await rm(path);
     await expect(latest()).rejects.toThrow(/lacks the log entries 2 to 2/);
     await writeFile(path, whole);

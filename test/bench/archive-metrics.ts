@@ -3,14 +3,15 @@
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Archive } from "../../src/archive/archive.ts";
 import { writePieces } from "../../src/archive/base-copy.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
+import { ownEngine } from "../../src/archive/engine.ts";
 import { LogObjectWriter, parseLogObjectName } from "../../src/archive/log-object.ts";
-import { copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
+import { checkCopy, copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -96,7 +97,12 @@ class ArchiveWriter {
       release() {},
     };
     const own = { cluster: CLUSTER, node: 1, entryChecksum: null, madeAtMs: Date.now() };
-    const facts = { ...own, machineVersion: "", extensions: [], missing: null };
+    const facts = {
+      ...own,
+      ...ownEngine([]),
+      contentDigest: checkCopy(path).contentDigest,
+      missing: null,
+    };
     const base = await writePieces(copy, facts, (folder, name, content) =>
       this.#archive.putPiece(folder, name, content),
     );
@@ -210,8 +216,10 @@ async function delayOf(bed: Bed, dir: string, durationMs: number): Promise<numbe
 function lastArchived(dir: string): number {
   const [cluster = ""] = readdirSync(dir);
   const folder = join(dir, cluster, "log");
-  const names = existsSync(folder) ? readdirSync(folder) : [];
-  return Math.max(0, ...names.map((name) => parseLogObjectName(name)?.last ?? 0));
+  const names = existsSync(folder)
+    ? readdirSync(folder, { recursive: true, encoding: "utf8" })
+    : [];
+  return Math.max(0, ...names.map((name) => parseLogObjectName(basename(name))?.last ?? 0));
 }
 
 /** Restores a database of `--mib`, and a million log entries after it, with the built command. */

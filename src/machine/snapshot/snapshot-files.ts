@@ -10,6 +10,8 @@ import type { Logger } from "../../ports/environment.ts";
 import type {
   Compactor,
   Completion,
+  CopyChecker,
+  CopyFacts,
   DigestEvents,
   IncomingSnapshot,
   OutgoingSnapshot,
@@ -57,7 +59,7 @@ interface Copy {
   expiry: NodeJS.Timeout | null;
 }
 
-export class ProcessSnapshotFiles implements SnapshotFiles, Compactor {
+export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyChecker {
   readonly #options: SnapshotFilesOptions;
   readonly #copies = new Set<Copy>();
   /** The copy that is being written; concurrent requests wait for it. */
@@ -98,6 +100,16 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor {
       this.#making = null;
     });
     return this.#use(await this.#making);
+  }
+
+  checkCopy(id: string, done: Completion<CopyFacts>): void {
+    notify(this.#checkCopy(id), done);
+  }
+
+  async #checkCopy(id: string): Promise<CopyFacts> {
+    const copy = [...this.#copies].find(({ manifest }) => manifest.id === id);
+    if (copy === undefined) throw new Error("the copy of the database was removed");
+    return (await this.#run({ kind: "checkCopy", path: copy.path })) as CopyFacts;
   }
 
   #use(copy: Copy): OutgoingSnapshot {

@@ -5,7 +5,7 @@ import { closeSync, openSync, readSync, rmSync, statfsSync, statSync, writeSync 
 import { dirname } from "node:path";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
-import type { SnapshotManifest } from "../../ports/snapshot.ts";
+import type { CopyFacts, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import type { Extension } from "../../sql/extension.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -17,6 +17,7 @@ import {
   SNAPSHOT_CHUNK_BYTES,
   SNAPSHOT_PAGE_BYTES,
 } from "../../wire/snapshot-sizes.ts";
+import { readContent } from "../content/content-digest.ts";
 import { runDigestTask } from "../content/digest-main.ts";
 import { findDamage, vacuumInto } from "../content/whole-file.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
@@ -27,6 +28,8 @@ import {
   FROM_SNAPSHOT,
   type SnapshotFacts,
 } from "../ipc/pipe-messages.ts";
+import { isSqliteError } from "../machine-fault.ts";
+import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
 /** SQLite pages copied before the event loop turns. */
 const COPY_PAGES = 4_096;
@@ -55,6 +58,8 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
         return done(compactDatabase(path, task.to, given.extensions));
       case "inspect":
         return done(inspectDatabase(path, given.extensions));
+      case "checkCopy":
+        return done(checkCopy(task.path, given.extensions));
       case "check":
         checkSnapshot(task.path, task.expected, given.extensions);
         return done({});
@@ -171,6 +176,36 @@ export function checkSnapshot(
   if (digest.digest("hex") !== expected.digest) throw new Error("the digest differs");
   checkDatabase(path, expected, extensions);
   syncPathNow(path);
+}
+
+/** Checks a copy, also its indexes, and reads all of its values. @throws Error if it is damaged */
+export function checkCopy(path: string, extensions: readonly Extension[] = []): CopyFacts {
+  const database = new Database(path, { readonly: true });
+  try {
+    loadExtensions(database, extensions);
+    const damage = firstDamage(database);
+    if (damage !== undefined) throw new Error(`this node's database is damaged: ${damage}`);
+    const settings = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
+    const { machineVersion } = decodeSettings(settings.pluck().get() ?? "{}");
+    return { contentDigest: readContent(database).digest, machineVersion };
+  } finally {
+    database.close();
+    for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
+  }
+}
+
+function firstDamage(database: Database.Database): string | undefined {
+  try {
+    const [damage] = findDamage(database, "integrity_check");
+    return damage;
+  } catch (error) {
+    if (!isSqliteError(error)) throw error;
+    if (error.code.startsWith("SQLITE_CORRUPT")) return error.message;
+    if (error.code !== "SQLITE_ERROR") throw error;
+    // An index whose expression cannot be evaluated must not prevent every backup.
+    const [damage] = findDamage(database, "quick_check");
+    return damage;
+  }
 }
 
 /** @returns the last applied entry @throws Error if the database is damaged */

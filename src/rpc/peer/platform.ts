@@ -5,6 +5,7 @@
  */
 
 import { createRequire } from "node:module";
+import { processorAndLibrary } from "../../std/processor.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
@@ -20,7 +21,7 @@ let own: Omit<Platform, "extensions"> | null = null;
 
 export function ownPlatform(extensions: readonly string[] = []): Platform {
   own ??= {
-    machine: `${process.arch} ${cLibrary()}`,
+    machine: processorAndLibrary(),
     engine: `better-sqlite3 ${bindingVersion()}`,
   };
   return { ...own, extensions };
@@ -35,12 +36,6 @@ export function platformConflict(mine: Platform, other: Platform): string | null
     );
   }
   return extensionConflict(mine.extensions, other.extensions);
-}
-
-function cLibrary(): string {
-  if (process.platform !== "linux") return process.platform;
-  const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } };
-  return header.glibcVersionRuntime === undefined ? "musl" : "glibc";
 }
 
 function bindingVersion(): string {
