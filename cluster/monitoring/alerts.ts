@@ -1,4 +1,6 @@
-/** Alert rules for Prometheus, written into alerts.yml by generate.ts. */
+/** Alert rules for Prometheus: one for each problem of the catalogue, and some for trends. generate.ts writes alerts.yml. */
+
+import { PROBLEMS, type ProblemCode, runbookOf } from "../../src/sql/problems.ts";
 
 export interface Alert {
   readonly name: string;
@@ -8,47 +10,49 @@ export interface Alert {
   readonly severity: "critical" | "warning";
   readonly summary: string;
   readonly description: string;
+  /** Path in the repository and in the npm package. */
+  readonly runbook: string;
 }
 
 const MIB = 1024 * 1024;
-const DAY_S = 86_400;
 const p99 = (metric: string) =>
   `histogram_quantile(0.99, sum by (job, instance, le) (rate(${metric}_bucket[5m])))`;
 
+/** Problems that no single node can see. */
+const SEEN_FROM_OUTSIDE: { readonly [code in ProblemCode]?: string | null } = {
+  // A scrape fails as a client does, so BalsaNodeDown fires.
+  CLIENTS_REFUSED: null,
+  ARCHIVE_NOT_ON_ALL_NODES:
+    "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds",
+};
+
+function alertOf(code: ProblemCode): Alert[] {
+  const expr = SEEN_FROM_OUTSIDE[code];
+  if (expr === null) return [];
+  const words = code.split("_").map((word) => word.charAt(0) + word.slice(1).toLowerCase());
+  const alert = {
+    name: `Balsa${words.join("")}`,
+    expr: expr ?? `balsa_problem{code="${code}"} > 0`,
+    // Longer than an election.
+    for: "5s",
+    severity: PROBLEMS[code].severity,
+    summary: `${PROBLEMS[code].title} (seen at {{ $labels.instance }})`,
+    description: "`balsa status` shows the facts, and the fix.",
+    runbook: runbookOf(code),
+  };
+  return [alert];
+}
+
 export const ALERTS: readonly Alert[] = [
+  ...(Object.keys(PROBLEMS) as ProblemCode[]).flatMap(alertOf),
   {
     name: "BalsaNodeDown",
     expr: 'up{job="balsa"} == 0',
-    for: "1m",
+    for: "5s",
     severity: "critical",
     summary: "Node {{ $labels.instance }} does not answer",
     description: "Restart it. The cluster serves while a majority of the nodes runs.",
-  },
-  {
-    name: "BalsaNoLeader",
-    expr: "balsa_has_leader == 0",
-    for: "1m",
-    severity: "critical",
-    summary: "Node {{ $labels.instance }} knows no leader",
-    description:
-      "Without a leader there are no writes. Check which nodes run, and the network between them.",
-  },
-  {
-    name: "BalsaNotServing",
-    expr: "balsa_is_serving == 0",
-    for: "5m",
-    severity: "critical",
-    summary: "Node {{ $labels.instance }} serves no requests",
-    description: "`balsa status` shows the reason.",
-  },
-  {
-    name: "BalsaDiskFull",
-    expr: `balsa_disk_free_bytes < ${128 * MIB}`,
-    for: "1m",
-    severity: "critical",
-    summary: "The disk of {{ $labels.instance }} is nearly full",
-    description:
-      "With less than 64 MiB (--min-free-bytes) the node takes no writes. Free some space.",
+    runbook: "docs/operating/runbooks.md#a-node-does-not-answer",
   },
   {
     name: "BalsaDiskNearlyFull",
@@ -58,15 +62,7 @@ export const ALERTS: readonly Alert[] = [
     summary: "The disk of {{ $labels.instance }} has no space for a second copy of the database",
     description:
       "Nodes need a second copy while they send or receive the database, and for backups.",
-  },
-  {
-    name: "BalsaNodeBehind",
-    expr: "balsa_staleness_seconds > 30",
-    for: "2m",
-    severity: "warning",
-    summary: "Node {{ $labels.instance }} is far behind its leader",
-    description:
-      "Reads there are old or wait. The node may be overloaded, or receive a copy of the database.",
+    runbook: "docs/operating/runbooks.md#a-disk-is-full",
   },
   {
     name: "BalsaArchiveBehind",
@@ -76,6 +72,7 @@ export const ALERTS: readonly Alert[] = [
     summary: "Writes of the last {{ $value | humanizeDuration }} are not in the continuous backup",
     description:
       "The log of {{ $labels.instance }} names the reason. The cluster keeps the log for some time (--archive-hold-bytes).",
+    runbook: "docs/operating/runbooks.md#the-archive-cannot-be-written",
   },
   {
     name: "BalsaArchiveGap",
@@ -84,14 +81,7 @@ export const ALERTS: readonly Alert[] = [
     severity: "critical",
     summary: "Some moments of the last hours cannot be restored from the continuous backup",
     description: "`balsa archive status` shows which. The backup has continued with a new copy.",
-  },
-  {
-    name: "BalsaCertificateExpires",
-    expr: `balsa_certificate_expires_timestamp_seconds - time() < ${14 * DAY_S}`,
-    for: "1h",
-    severity: "warning",
-    summary: "A TLS certificate of {{ $labels.instance }} expires within 14 days",
-    description: "Renew it with `balsa cert` and copy the files to the node. It needs no restart.",
+    runbook: "docs/operating/runbooks.md#the-archive-cannot-be-written",
   },
   {
     name: "BalsaWriterRestarts",
@@ -101,6 +91,7 @@ export const ALERTS: readonly Alert[] = [
     summary: "The writer process of {{ $labels.instance }} restarts repeatedly",
     description:
       "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline.",
+    runbook: "docs/operating/runbooks.md#memory-is-short",
   },
   {
     name: "BalsaCommitSlow",
@@ -110,6 +101,7 @@ export const ALERTS: readonly Alert[] = [
     summary: "Writes take {{ $value | humanizeDuration }} to reach a majority",
     description:
       "Compare balsa_log_sync_seconds (disks) with balsa_peer_round_trip_seconds (network).",
+    runbook: "docs/operating/runbooks.md#writes-are-slow",
   },
   {
     name: "BalsaLogSyncSlow",
@@ -118,6 +110,7 @@ export const ALERTS: readonly Alert[] = [
     severity: "warning",
     summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write",
     description: "A slow disk delays commits, and can cost a node its leadership.",
+    runbook: "docs/operating/runbooks.md#writes-are-slow",
   },
   {
     name: "BalsaLeaderChanges",
@@ -127,14 +120,7 @@ export const ALERTS: readonly Alert[] = [
     summary: "Node {{ $labels.instance }} saw more than five new leaders within an hour",
     description:
       "Look for slow disks, an overloaded machine or a bad network. Raising --election-ms can help.",
-  },
-  {
-    name: "BalsaClockOffset",
-    expr: "abs(balsa_clock_offset_seconds) > 0.5",
-    for: "5m",
-    severity: "warning",
-    summary: "The clock of {{ $labels.instance }} differs by {{ $value | humanizeDuration }}",
-    description: "Run NTP on all machines.",
+    runbook: "docs/operating/runbooks.md#writes-are-slow",
   },
   {
     name: "BalsaDigestMismatch",
@@ -143,5 +129,6 @@ export const ALERTS: readonly Alert[] = [
     severity: "critical",
     summary: "The data of {{ $labels.instance }} differed from the other nodes'",
     description: "The node repairs itself. If this happens again, check its disk and memory.",
+    runbook: "docs/operating/runbooks.md#a-nodes-data-differs",
   },
 ];

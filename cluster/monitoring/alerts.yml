@@ -2,37 +2,140 @@
 groups:
   - name: balsa
     rules:
+      - alert: BalsaNoLeader
+        expr: "balsa_problem{code=\"NO_LEADER\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster has no leader (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#the-cluster-has-no-leader"
+
+      - alert: BalsaNoSpareVoter
+        expr: "balsa_problem{code=\"NO_SPARE_VOTER\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster cannot lose a node (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#the-cluster-cannot-lose-a-node"
+
+      - alert: BalsaTwoClusters
+        expr: "balsa_problem{code=\"TWO_CLUSTERS\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes belong to two clusters (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#nodes-belong-to-two-clusters"
+
+      - alert: BalsaNodeUnreachable
+        expr: "balsa_problem{code=\"NODE_UNREACHABLE\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A node does not answer (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-node-does-not-answer"
+
+      - alert: BalsaNodeBehind
+        expr: "balsa_problem{code=\"NODE_BEHIND\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A node is behind (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-node-is-behind"
+
+      - alert: BalsaNotServing
+        expr: "balsa_problem{code=\"NOT_SERVING\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A node does not serve (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-node-does-not-serve"
+
+      - alert: BalsaDiskFull
+        expr: "balsa_problem{code=\"DISK_FULL\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A disk is full (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
+
+      - alert: BalsaArchiveNotOnAllNodes
+        expr: "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "Only some nodes have an archive (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#only-some-nodes-have-an-archive"
+
+      - alert: BalsaArchiveFailing
+        expr: "balsa_problem{code=\"ARCHIVE_FAILING\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "The archive cannot be written (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
+
+      - alert: BalsaCertificateInvalid
+        expr: "balsa_problem{code=\"CERTIFICATE_INVALID\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A certificate is not valid (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-certificate-is-not-valid"
+
+      - alert: BalsaCertificateWrongHost
+        expr: "balsa_problem{code=\"CERTIFICATE_WRONG_HOST\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A certificate is for another host (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-certificate-is-for-another-host"
+
+      - alert: BalsaCertificateExpiring
+        expr: "balsa_problem{code=\"CERTIFICATE_EXPIRING\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate expires soon (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-certificate-expires-soon"
+
+      - alert: BalsaCertificateNotLoaded
+        expr: "balsa_problem{code=\"CERTIFICATE_NOT_LOADED\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A changed certificate was not loaded (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-changed-certificate-was-not-loaded"
+
+      - alert: BalsaClockSkew
+        expr: "balsa_problem{code=\"CLOCK_SKEW\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A clock is wrong (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-clock-is-wrong"
+
       - alert: BalsaNodeDown
         expr: "up{job=\"balsa\"} == 0"
-        for: 1m
+        for: 5s
         labels: { severity: critical }
         annotations:
           summary: "Node {{ $labels.instance }} does not answer"
           description: "Restart it. The cluster serves while a majority of the nodes runs."
-
-      - alert: BalsaNoLeader
-        expr: "balsa_has_leader == 0"
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "Node {{ $labels.instance }} knows no leader"
-          description: "Without a leader there are no writes. Check which nodes run, and the network between them."
-
-      - alert: BalsaNotServing
-        expr: "balsa_is_serving == 0"
-        for: 5m
-        labels: { severity: critical }
-        annotations:
-          summary: "Node {{ $labels.instance }} serves no requests"
-          description: "`balsa status` shows the reason."
-
-      - alert: BalsaDiskFull
-        expr: "balsa_disk_free_bytes < 134217728"
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: "With less than 64 MiB (--min-free-bytes) the node takes no writes. Free some space."
+          runbook_url: "docs/operating/runbooks.md#a-node-does-not-answer"
 
       - alert: BalsaDiskNearlyFull
         expr: "balsa_disk_free_bytes < balsa_database_bytes + 268435456"
@@ -41,14 +144,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has no space for a second copy of the database"
           description: "Nodes need a second copy while they send or receive the database, and for backups."
-
-      - alert: BalsaNodeBehind
-        expr: "balsa_staleness_seconds > 30"
-        for: 2m
-        labels: { severity: warning }
-        annotations:
-          summary: "Node {{ $labels.instance }} is far behind its leader"
-          description: "Reads there are old or wait. The node may be overloaded, or receive a copy of the database."
+          runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
       - alert: BalsaArchiveBehind
         expr: "balsa_archive_lag_seconds > 300"
@@ -57,6 +153,7 @@ groups:
         annotations:
           summary: "Writes of the last {{ $value | humanizeDuration }} are not in the continuous backup"
           description: "The log of {{ $labels.instance }} names the reason. The cluster keeps the log for some time (--archive-hold-bytes)."
+          runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
 
       - alert: BalsaArchiveGap
         expr: "delta(balsa_archive_gaps[1h]) > 0"
@@ -65,14 +162,7 @@ groups:
         annotations:
           summary: "Some moments of the last hours cannot be restored from the continuous backup"
           description: "`balsa archive status` shows which. The backup has continued with a new copy."
-
-      - alert: BalsaCertificateExpires
-        expr: "balsa_certificate_expires_timestamp_seconds - time() < 1209600"
-        for: 1h
-        labels: { severity: warning }
-        annotations:
-          summary: "A TLS certificate of {{ $labels.instance }} expires within 14 days"
-          description: "Renew it with `balsa cert` and copy the files to the node. It needs no restart."
+          runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
 
       - alert: BalsaWriterRestarts
         expr: "sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~\"leadership|long_write\"}[10m])) > 3"
@@ -81,6 +171,7 @@ groups:
         annotations:
           summary: "The writer process of {{ $labels.instance }} restarts repeatedly"
           description: "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline."
+          runbook_url: "docs/operating/runbooks.md#memory-is-short"
 
       - alert: BalsaCommitSlow
         expr: "histogram_quantile(0.99, sum by (job, instance, le) (rate(balsa_commit_seconds_bucket[5m]))) > 0.25"
@@ -89,6 +180,7 @@ groups:
         annotations:
           summary: "Writes take {{ $value | humanizeDuration }} to reach a majority"
           description: "Compare balsa_log_sync_seconds (disks) with balsa_peer_round_trip_seconds (network)."
+          runbook_url: "docs/operating/runbooks.md#writes-are-slow"
 
       - alert: BalsaLogSyncSlow
         expr: "histogram_quantile(0.99, sum by (job, instance, le) (rate(balsa_log_sync_seconds_bucket[5m]))) > 0.5"
@@ -97,6 +189,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write"
           description: "A slow disk delays commits, and can cost a node its leadership."
+          runbook_url: "docs/operating/runbooks.md#writes-are-slow"
 
       - alert: BalsaLeaderChanges
         expr: "increase(balsa_leader_changes_total[1h]) > 5"
@@ -105,14 +198,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} saw more than five new leaders within an hour"
           description: "Look for slow disks, an overloaded machine or a bad network. Raising --election-ms can help."
-
-      - alert: BalsaClockOffset
-        expr: "abs(balsa_clock_offset_seconds) > 0.5"
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: "The clock of {{ $labels.instance }} differs by {{ $value | humanizeDuration }}"
-          description: "Run NTP on all machines."
+          runbook_url: "docs/operating/runbooks.md#writes-are-slow"
 
       - alert: BalsaDigestMismatch
         expr: "increase(balsa_digest_mismatches_total[1h]) > 0"
@@ -121,3 +207,4 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differed from the other nodes'"
           description: "The node repairs itself. If this happens again, check its disk and memory."
+          runbook_url: "docs/operating/runbooks.md#a-nodes-data-differs"

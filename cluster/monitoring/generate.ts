@@ -23,7 +23,8 @@ function alertRules(): string {
         labels: { severity: ${alert.severity} }
         annotations:
           summary: ${JSON.stringify(alert.summary)}
-          description: ${JSON.stringify(alert.description)}`,
+          description: ${JSON.stringify(alert.description)}
+          runbook_url: ${JSON.stringify(alert.runbook)}`,
   );
   return `# Alert rules for Prometheus. Written by \`npm run monitoring\`; change alerts.ts.
 groups:

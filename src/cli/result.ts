@@ -17,6 +17,8 @@ export const EXIT = {
   usage: 2,
   /** No node answers, or none leads. */
   noCluster: 3,
+  /** `balsa status` has found warnings, but no critical problem. */
+  warnings: 4,
 } as const;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];

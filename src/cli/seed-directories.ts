@@ -77,7 +77,9 @@ export function demandEmpty(places: Places): void {
   for (const dir of places.values()) {
     const [found] = existsSync(dir) ? readdirSync(dir) : [];
     if (found === undefined) continue;
-    const message = `${resolve(dir)} is not empty (${found}); a new cluster needs an empty or a new directory for each node`;
+    const message =
+      `${resolve(dir)} is not empty (${found}); a new cluster needs an empty or a new directory for each node. ` +
+      "If a node has run there, stop it, and move the files away";
     throw new CliError(EXIT.failed, message);
   }
 }

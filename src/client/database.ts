@@ -163,7 +163,13 @@ export class Database {
     }
   }
 
-  /** The status of every known node; one that cannot be reached is listed with the error. */
+  /**
+   * The status of every known node, and the cluster's problems. A node that cannot be reached is listed with the error.
+   *
+   * @example
+   * const { problems } = await db.status();
+   * for (const { severity, code, message, fix } of problems) console.log(severity, code, message, fix);
+   */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
     return this.#client.status(resolveCallOptions(this.#options, options));
   }

@@ -13,7 +13,12 @@ export {
   type Value,
 } from "../sql/value.ts";
 export type { TlsOptions } from "../tls/credentials.ts";
-export type { MemberStatus, SlowStatement, UserToken } from "../wire/generated/messages.ts";
+export type {
+  MemberStatus,
+  Problem,
+  SlowStatement,
+  UserToken,
+} from "../wire/generated/messages.ts";
 export {
   ClusterAdmin,
   type ClusterAdminOptions,

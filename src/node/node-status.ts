@@ -55,7 +55,7 @@ export function describeNode(state: NodeState): NodeStatus {
 }
 
 export function notServingProblem(id: NodeId, reason: string): Problem {
-  const fix = `wait if node ${id} is fetching data; otherwise see its log`;
+  const fix = `do what the reason says, or wait while node ${id} repairs itself`;
   return problem("NOT_SERVING", `node ${id} does not serve: ${reason}`, fix);
 }
 

@@ -28,6 +28,7 @@ import { AdminRequests } from "./membership/admin-requests.ts";
 import { Formation } from "./membership/formation.ts";
 import { MachineVersions } from "./membership/machine-versions.ts";
 import { Membership } from "./membership/membership.ts";
+import { OtherClusters } from "./membership/other-clusters.ts";
 import { PeerDirectory } from "./membership/peer-directory.ts";
 import { Revocations } from "./membership/revocations.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
@@ -77,6 +78,7 @@ export class Node implements NodeService {
   readonly #formation: Formation;
   readonly #membership: Membership;
   readonly #revocations: Revocations;
+  readonly #others: OtherClusters;
   readonly #versions: MachineVersions;
   readonly #admin: AdminRequests;
   // Storage.
@@ -162,6 +164,7 @@ export class Node implements NodeService {
       status: () => this.#raft.status(),
       identity: () => this.#identity,
     });
+    this.#others = this.#createOtherClusters();
     this.#versions = this.#createMachineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -249,6 +252,19 @@ export class Node implements NodeService {
       identity: () => this.#identity,
       notLeader: () => this.#notLeader(),
       setUnavailable: (reason) => this.#setUnavailable(reason),
+    });
+  }
+
+  #createOtherClusters(): OtherClusters {
+    return new OtherClusters({
+      id: this.#config.id,
+      clusterId: () => (this.#identity.phase === "formed" ? this.#identity.clusterId : ""),
+      isMember: (id) => this.isMember(id),
+      changed: () => {
+        const reason = this.#others.unavailableReason;
+        if (reason !== "") this.#parts.logger.error({}, reason);
+        this.#notify();
+      },
     });
   }
 
@@ -403,6 +419,7 @@ export class Node implements NodeService {
       peers: this.#peers,
       formation: this.#formation,
       revocations: this.#revocations,
+      others: this.#others,
       failover: this.#failover,
       raft: this.#raft,
       identity: () => this.#identity,
@@ -564,20 +581,30 @@ export class Node implements NodeService {
 
   /** @returns why this node takes no writes now; null: it does */
   #refuseWrite(): Failure | null {
-    if (this.#repair.isDiverged || this.#stopped) return this.#notServing();
+    if (this.#isOutOfService) return this.#notServing();
     if (this.#leadingTerm === null && !this.#handover.isUndecided) return this.#notLeader();
     return this.#versions.refusal() ?? this.#disk.refusal();
   }
 
   /** @returns why this node serves no reads now; null: it does */
   #refuseRead(): Failure | null {
-    const { isRemoved } = this.#membership;
-    if (this.#repair.isDiverged || isRemoved || this.#stopped) return this.#notServing();
+    if (this.#isOutOfService || this.#membership.isRemoved) return this.#notServing();
     return this.#raft.isStarted ? null : notReady(this.#unavailableReason);
   }
 
+  get #isOutOfService(): boolean {
+    return this.#repair.isDiverged || this.#stopped || this.#others.unavailableReason !== "";
+  }
+
+  /** Why this node does not serve; empty: it does. */
+  get #reason(): string {
+    return (
+      this.#others.unavailableReason || this.#unavailableReason || this.#disk.unavailableReason
+    );
+  }
+
   #notServing(): Failure {
-    return notServing(this.#unavailableReason, this.#stopped && !this.#halted);
+    return notServing(this.#reason, this.#stopped && !this.#halted);
   }
 
   #notLeader(): Failure {
@@ -599,16 +626,19 @@ export class Node implements NodeService {
       databaseBytes: this.#parts.machine.readers.databaseBytes(),
       peers: this.#peers,
       progress: this.#raft.progress(),
-      unavailableReason: this.#unavailableReason || this.#disk.unavailableReason,
+      unavailableReason: this.#reason,
       settings: this.#settings ?? DEFAULT_SETTINGS,
     });
   }
 
   problems(): Problem[] {
     const { id } = this.#config;
-    const reason = this.#unavailableReason || this.#disk.unavailableReason;
+    const reason = this.#reason;
+    const nowMs = this.#parts.environment.monotonicMs();
     return [
       ...(reason === "" ? [] : [notServingProblem(id, reason)]),
+      ...this.#others.problems(),
+      ...this.#clock.problems(nowMs),
       ...this.#disk.problems(),
       ...(this.#parts.problems?.() ?? []),
     ];

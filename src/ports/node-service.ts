@@ -116,7 +116,10 @@ export interface UpgradeSink {
 export interface SetCall extends SetSettingRequest, Sender {}
 
 /** The part of the status that the node itself knows. A negative `lagMs` is unknown. */
-export type NodeStatus = Omit<StatusResponse, "version" | "pid" | "problems">;
+export type NodeStatus = Omit<
+  StatusResponse,
+  "version" | "pid" | "problems" | "archiveProblem" | "archive"
+>;
 
 /** Callbacks run once (chunks: until done), after the call that causes them has returned. */
 export interface NodeService {

@@ -13,15 +13,20 @@ import {
 } from "@grpc/grpc-js";
 import { service } from "grpc-health-check";
 import type { NodeService } from "../ports/node-service.ts";
-import { isServing } from "./admin/cluster-service.ts";
+import { isServing } from "./http/health-checks.ts";
 
 const SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
+/** Some problems begin without an event, such as the expiry of a certificate. */
+const REFRESH_MS = 1_000;
 
 type Request = { readonly service: string };
 type Response = { readonly status: string };
 
 /** @returns a function that ends it: then no service is SERVING */
-export function addHealth(grpc: Server, node: Pick<NodeService, "status" | "watch">): () => void {
+export function addHealth(
+  grpc: Server,
+  node: Pick<NodeService, "status" | "problems" | "watch">,
+): () => void {
   const watchers = new Set<ServerWritableStream<Request, Response>>();
   let current: Response = { status: "" };
   const report = (serving: boolean) => {
@@ -30,7 +35,8 @@ export function addHealth(grpc: Server, node: Pick<NodeService, "status" | "watc
     current = { status: next };
     for (const watcher of watchers) watcher.write(current);
   };
-  report(isServing(node.status()));
+  const refresh = () => report(isServing(node) && node.status().leader !== 0);
+  refresh();
   grpc.addService(service, {
     check({ request }: ServerUnaryCall<Request, Response>, answer: sendUnaryData<Response>) {
       if (SERVICES.includes(request.service)) answer(null, current);
@@ -49,8 +55,10 @@ export function addHealth(grpc: Server, node: Pick<NodeService, "status" | "watc
       answer(null, { statuses: Object.fromEntries(SERVICES.map((name) => [name, current])) });
     },
   });
-  const forget = node.watch((now) => report(isServing(now)));
+  const forget = node.watch(refresh);
+  const timer = setInterval(refresh, REFRESH_MS).unref();
   return () => {
+    clearInterval(timer);
     forget();
     report(false);
   };

@@ -4,6 +4,7 @@ import { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { createServer, type SecureContext, type Server, type TLSSocket } from "node:tls";
 import type { Logger } from "../ports/environment.ts";
+import { type Problem, problem } from "../sql/problems.ts";
 import { messageOf } from "../std/error-message.ts";
 import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { roleOf } from "../tls/identity.ts";
@@ -13,13 +14,15 @@ import { ConnectionLog } from "./connection-log.ts";
 export interface NodeTlsOptions {
   readonly id: number;
   readonly files: TlsOptions;
+  /** Name or IP address at which others reach this node. Absent: the certificate is not checked for it. */
+  readonly host?: string;
   /** Connections without TLS are accepted too, and opened to nodes that do not use it: while a cluster moves to TLS. */
   readonly allowsPlain: boolean;
   readonly logger: Logger;
 }
 
 /** Time between two checks of the files. */
-const RELOAD_MS = 5_000;
+const RELOAD_MS = 2_000;
 const HANDSHAKE_MS_MAX = 10_000;
 const DAY_MS = 86_400_000;
 const WARN_BEFORE_DAYS = 14;
@@ -29,6 +32,8 @@ export class NodeTls {
   readonly credentials: TlsCredentials;
   /** Addresses of nodes that do not use TLS, as the last connection showed. */
   readonly plainNodes = new Set<string>();
+  readonly #id: number;
+  readonly #host: string;
   readonly #logger: Logger;
   readonly #server: Server;
   /** By the client's address and port: a TLS socket does not show the one below it. */
@@ -42,10 +47,12 @@ export class NodeTls {
   #reloadError = "";
 
   /** @throws BalsaError INVALID_ARGUMENT if the files cannot be used, or are another node's */
-  constructor({ id, files, allowsPlain, logger }: NodeTlsOptions) {
+  constructor({ id, files, host, allowsPlain, logger }: NodeTlsOptions) {
+    this.#id = id;
+    this.#host = host ?? "";
     this.allowsPlain = allowsPlain;
     this.#logger = logger;
-    this.credentials = new TlsCredentials(files, { node: id });
+    this.credentials = new TlsCredentials(files, { node: id, host });
     this.#served = this.credentials.context;
     this.#server = createServer({
       ...this.credentials.contextOptions,
@@ -69,6 +76,31 @@ export class NodeTls {
     });
     this.#warnOfExpiry();
     setInterval(() => this.#reload(), RELOAD_MS).unref();
+  }
+
+  problems(): Problem[] {
+    const { timeFault, hostFault, expiresMs } = this.credentials;
+    const id = this.#id;
+    const subject = `the certificate of node ${id}`;
+    const copy = `copy node-${id}.pem and node-${id}.key over the node's files`;
+    const renew = `run balsa cert --renew, and ${copy}`;
+    const problems: Problem[] = [];
+    if (timeFault !== "") {
+      const fix = `check the node's clock; ${renew}`;
+      problems.push(problem("CERTIFICATE_INVALID", `${subject} ${timeFault}`, fix));
+    } else if (expiresMs - Date.now() <= WARN_BEFORE_DAYS * DAY_MS) {
+      const message = `${subject} or its CA expires at ${new Date(expiresMs).toISOString()}`;
+      problems.push(problem("CERTIFICATE_EXPIRING", message, renew));
+    }
+    if (hostFault !== "") {
+      const fix = `run balsa cert --replace --nodes ${id}=${this.#host}, and ${copy}`;
+      problems.push(problem("CERTIFICATE_WRONG_HOST", `${subject} ${hostFault}`, fix));
+    }
+    if (this.#reloadError !== "") {
+      const message = `node ${id} keeps its former certificates: ${this.#reloadError}`;
+      problems.push(problem("CERTIFICATE_NOT_LOADED", message, `before a restart, ${copy}`));
+    }
+    return problems;
   }
 
   /** Completes the handshake on a connection whose first bytes are unread. */
@@ -155,7 +187,7 @@ export class NodeTls {
     if (days > WARN_BEFORE_DAYS || days === this.#warnedDays) return;
     this.#warnedDays = days;
     const expires = new Date(this.credentials.expiresMs).toISOString();
-    const renew = "renew it with balsa cert and replace the file; no restart is needed";
+    const renew = "renew it with balsa cert --renew and replace the file; no restart is needed";
     const facts = { expires, certificate: "of this node or its CA" };
     if (days > 0) this.#logger.warn(facts, `a certificate expires soon: ${renew}`);
     else this.#logger.error(facts, `a certificate has expired, so others refuse it: ${renew}`);

@@ -29,6 +29,7 @@ import type { Transport } from "../ports/transport.ts";
 import type { EntryId, NodeId } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
+import type { Problem } from "../sql/problems.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { Histogram } from "../std/metrics.ts";
 import { demandLocalDisk } from "./local-disk.ts";
@@ -53,6 +54,14 @@ export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges
   stop(): Promise<void>;
 }
 
+interface NetworkParts {
+  readonly transport: Transport;
+  readonly snapshots: SnapshotTransport;
+  readonly logger: Logger;
+  /** Such as an expired certificate. */
+  readonly problems?: () => Problem[];
+}
+
 /**
  * Opens `options.dir` and starts the node. Resolves once its files are open; it may still wait for its peers.
  *
@@ -61,11 +70,7 @@ export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges
  */
 export async function openNode(
   options: ArchivingNodeOptions,
-  parts: {
-    readonly transport: Transport;
-    readonly snapshots: SnapshotTransport;
-    readonly logger: Logger;
-  },
+  parts: NetworkParts,
 ): Promise<RunningNode> {
   const limits = { memoryBytes: defaultMemoryBytes(), ...options.limits };
   const config = checkOptions({ machineVersion: ownMachineVersion(), ...options, limits });
@@ -106,9 +111,9 @@ export async function openNode(
     const archiving = { log, environment, logger, files, status, engine };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
     const archiveHold = archiver?.hold ?? (() => null);
-    const problems = () => archiver?.problems() ?? [];
+    const problems = () => [...(archiver?.problems() ?? []), ...(parts.problems?.() ?? [])];
     const outside = { contentReader: files, archiveHold, problems };
-    const node: Node = new Node(config, { ...own, ...outside, ...rest });
+    const node: Node = new Node(config, { ...own, ...rest, ...outside });
     snapshots.start(machine.snapshots, () => node.status());
     // The method below replaces the node's own.
     const stopNode = node.stop.bind(node);

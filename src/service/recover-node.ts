@@ -17,6 +17,7 @@ import { StateMachine } from "../machine/state-machine/state-machine.ts";
 import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
 import type { Identity } from "../ports/log.ts";
 import { type EntryId, votersOnly } from "../raft/entry.ts";
+import { successorId } from "../sql/cluster-id.ts";
 import { BalsaError } from "../sql/errors.ts";
 
 export interface RecoveredNode {
@@ -78,7 +79,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     } finally {
       engine.close();
     }
-    const clusterId = randomBytes(16).toString("hex");
+    const clusterId = successorId(log.identity.clusterId, randomBytes(8).toString("hex"));
     const identity: Identity = { ...log.identity, clusterId, members: [id], votesFrom: 0 };
     await new Promise<void>((resolve, reject) => {
       log.onFailure = reject;

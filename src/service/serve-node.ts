@@ -86,7 +86,9 @@ export async function serveNode(
 ): Promise<ServedNode> {
   const { id, peers, extensions = [] } = options;
   const tls =
-    files === undefined ? null : new NodeTls({ id, files, allowsPlain: insecure, logger });
+    files === undefined
+      ? null
+      : new NodeTls({ id, files, host: advertise.host, allowsPlain: insecure, logger });
   // The port first: a second process must not touch the files.
   const listener = await Listener.bind({ listen, logger, tls });
   const platform = ownPlatform(describeExtensions(extensions));
@@ -96,7 +98,12 @@ export async function serveNode(
   let node: RunningNode | null = null;
   try {
     const given = { ...options, advertise: formatAddress(advertise) };
-    node = await openNode(given, { transport, snapshots, logger });
+    node = await openNode(given, {
+      transport,
+      snapshots,
+      logger,
+      problems: () => tls?.problems() ?? [],
+    });
   } catch (error) {
     await listener.close();
     throw error;

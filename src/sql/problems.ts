@@ -10,7 +10,7 @@ import type { Problem } from "../wire/generated/messages.ts";
 export type { Problem };
 
 interface ProblemKind {
-  /** `critical`: requests fail, or data or its backup is in danger now. `warning`: that follows if nothing is done. */
+  /** `critical`: requests or backups fail now, or will with the next failure of a node. `warning`: there is time. */
   readonly severity: Problem["severity"];
   /** The title of the alert, and the heading of the runbook in docs/operating/runbooks.md. */
   readonly title: string;
@@ -18,6 +18,11 @@ interface ProblemKind {
 
 export const PROBLEMS = {
   // Nodes and members.
+  NO_LEADER: { severity: "critical", title: "The cluster has no leader" },
+  NO_SPARE_VOTER: { severity: "critical", title: "The cluster cannot lose a node" },
+  TWO_CLUSTERS: { severity: "critical", title: "Nodes belong to two clusters" },
+  NODE_UNREACHABLE: { severity: "warning", title: "A node does not answer" },
+  NODE_BEHIND: { severity: "warning", title: "A node is behind" },
   NOT_SERVING: { severity: "critical", title: "A node does not serve" },
 
   // Disks and data directories.
@@ -26,9 +31,16 @@ export const PROBLEMS = {
   // Requests.
 
   // Continuous backup.
+  ARCHIVE_NOT_ON_ALL_NODES: { severity: "warning", title: "Only some nodes have an archive" },
   ARCHIVE_FAILING: { severity: "critical", title: "The archive cannot be written" },
 
   // Certificates and clocks.
+  CLIENTS_REFUSED: { severity: "critical", title: "Clients cannot connect to a node" },
+  CERTIFICATE_INVALID: { severity: "critical", title: "A certificate is not valid" },
+  CERTIFICATE_WRONG_HOST: { severity: "critical", title: "A certificate is for another host" },
+  CERTIFICATE_EXPIRING: { severity: "warning", title: "A certificate expires soon" },
+  CERTIFICATE_NOT_LOADED: { severity: "warning", title: "A changed certificate was not loaded" },
+  CLOCK_SKEW: { severity: "warning", title: "A clock is wrong" },
 } as const satisfies Record<string, ProblemKind>;
 
 export type ProblemCode = keyof typeof PROBLEMS;

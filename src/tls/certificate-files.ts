@@ -1,12 +1,20 @@
 /** Writes the files of `balsa cert`: a CA, and certificates of nodes and clients. */
 
 import { X509Certificate } from "node:crypto";
-import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { BalsaError } from "../sql/errors.ts";
 import { createAuthority, issueCertificate, type KeyPair } from "./certificate.ts";
 import type { TlsOptions } from "./credentials.ts";
-import { clientRole, nodeRole } from "./identity.ts";
+import { clientRole, hostsOf, nodeRole, roleOf } from "./identity.ts";
 
 export interface CertificateOrder {
   /** Created if it is missing. */
@@ -56,6 +64,43 @@ export function writeCertificates({
   }
   for (const name of clients) issue(`client-${name}`, [], clientRole(name));
   return written;
+}
+
+/**
+ * The nodes and clients that have a certificate in `dir`, by what the certificates say. Hosts are without the loopback.
+ *
+ * @throws BalsaError INVALID_ARGUMENT for a file whose name does not match its certificate
+ */
+export function readCertificates(dir: string): Pick<CertificateOrder, "nodes" | "clients"> {
+  const nodes = new Map<number, readonly string[]>();
+  const clients: string[] = [];
+  const names = existsSync(dir) ? readdirSync(dir).sort() : [];
+  for (const name of names.filter((one) => /^(node|client)-.*\.pem$/.test(one))) {
+    const path = join(dir, name);
+    const certificate = parseCertificate(path);
+    const role = roleOf(certificate.subjectAltName);
+    if (role.kind === "node" && role.id !== null && name === `node-${role.id}.pem`) {
+      nodes.set(
+        role.id,
+        hostsOf(certificate).filter((host) => !LOOPBACK.includes(host)),
+      );
+    } else if (role.kind === "client" && name === `client-${role.name}.pem`) {
+      clients.push(role.name);
+    } else {
+      const message = `${path} contains the certificate of another node or client: move it out of ${dir}`;
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
+  }
+  return { nodes, clients };
+}
+
+function parseCertificate(path: string): X509Certificate {
+  const text = readFileSync(path);
+  try {
+    return new X509Certificate(text);
+  } catch (cause) {
+    throw new BalsaError("INVALID_ARGUMENT", `${path} is not a certificate: remove it`, { cause });
+  }
 }
 
 function openAuthority(dir: string): KeyPair {

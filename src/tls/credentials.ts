@@ -2,10 +2,15 @@
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { createSecureContext, type SecureContext, type SecureContextOptions } from "node:tls";
+import {
+  checkServerIdentity,
+  createSecureContext,
+  type SecureContext,
+  type SecureContextOptions,
+} from "node:tls";
 import { BalsaError } from "../sql/errors.ts";
 import { messageOf } from "../std/error-message.ts";
-import { mismatchOf, roleOf } from "./identity.ts";
+import { hostsOf, mismatchOf, roleOf } from "./identity.ts";
 
 /** Each is the path of a file, or PEM text. */
 export interface TlsOptions {
@@ -32,6 +37,7 @@ export type ChannelTls = Pick<TlsCredentials, "token" | "context" | "reload">;
 export class TlsCredentials {
   readonly #options: TlsOptions;
   readonly #node: number | null;
+  readonly #host: string | null;
   #pem: Pem;
   #context: SecureContext;
 
@@ -39,15 +45,21 @@ export class TlsCredentials {
   readonly token: string | null;
 
   /**
-   * @param owner `node`: id of the node that they belong to, whose certificate other nodes must accept
+   * @param owner `node`: id of the node that they belong to, whose certificate other nodes must accept; `host`: the
+   * name or address at which others reach that node
    * @throws BalsaError INVALID_ARGUMENT that names the file and the problem
    */
   constructor(
     options: TlsOptions,
-    owner: { readonly node?: number; readonly token?: string | undefined } = {},
+    owner: {
+      readonly node?: number;
+      readonly host?: string | undefined;
+      readonly token?: string | undefined;
+    } = {},
   ) {
     this.#options = options;
     this.#node = owner.node ?? null;
+    this.#host = owner.host ?? null;
     this.token = owner.token ?? null;
     this.#pem = readPem(options);
     this.#context = this.#contextOf(this.#pem);
@@ -86,25 +98,73 @@ export class TlsCredentials {
     return { ...this.#pem, minVersion: "TLSv1.3" };
   }
 
-  /** When the first certificate expires, of the own one and the CA's. */
+  /** When the first certificate expires, of the own one and its CA's. */
   get expiresMs(): number {
-    const { ca, cert = "" } = this.#pem;
-    // Of several CAs, old ones may expire: the last one to do so counts.
-    const ends = (text: string) => certificatesIn(text).map(({ validTo }) => Date.parse(validTo));
-    return Math.min(Math.max(...ends(ca)), ...ends(cert));
+    return validityOf(this.#pem).toMs;
+  }
+
+  /** Why others refuse the own certificate at this time; empty: they do not. */
+  get timeFault(): string {
+    return timeFault(this.#pem);
+  }
+
+  /** Why clients refuse the own certificate at the node's address; empty: they do not. */
+  get hostFault(): string {
+    return hostFault(this.#pem, this.#host);
   }
 
   /**
    * Reads the files again; makes a new context if they have changed. While they are replaced they may not fit together: then
-   * the former ones stay in use. @throws BalsaError INVALID_ARGUMENT
+   * the former ones stay in use. A node also keeps them if the new ones would lock clients out.
+   *
+   * @throws BalsaError INVALID_ARGUMENT
    */
   reload(): void {
     const pem = readPem(this.#options);
     const { ca, cert, key } = this.#pem;
     if (pem.ca === ca && pem.cert === cert && pem.key === key) return;
-    this.#context = this.#contextOf(pem);
+    const context = this.#contextOf(pem);
+    const faults = (one: Pem) => [timeFault(one), hostFault(one, this.#host)];
+    const before = faults(this.#pem);
+    const added = faults(pem).find((fault, at) => fault !== "" && before[at] === "");
+    if (this.#node !== null && added !== undefined) {
+      throw invalid(`${nameOf(this.#options.cert ?? "")} ${added}`);
+    }
+    this.#context = context;
     this.#pem = pem;
   }
+}
+
+/** The period in which the own certificates and their CA are all valid. */
+function validityOf({ ca, cert = "" }: Pem): { readonly fromMs: number; readonly toMs: number } {
+  const own = certificatesIn(cert);
+  const [first, ...others] = own;
+  // While a CA is replaced, the file has several. Only those that have signed the own certificate count.
+  const signers = certificatesIn(ca).filter(
+    (one) => first === undefined || isSigned(first, others, [one]),
+  );
+  const starts = (list: X509Certificate[]) => list.map(({ validFrom }) => Date.parse(validFrom));
+  const ends = (list: X509Certificate[]) => list.map(({ validTo }) => Date.parse(validTo));
+  const authorities = signers.length > 0 ? signers : certificatesIn(ca);
+  return {
+    fromMs: Math.max(Math.min(...starts(authorities)), ...starts(own)),
+    toMs: Math.min(Math.max(...ends(authorities)), ...ends(own)),
+  };
+}
+
+function timeFault(pem: Pem): string {
+  const { fromMs, toMs } = validityOf(pem);
+  const nowMs = Date.now();
+  if (nowMs > toMs) return `or its CA expired at ${new Date(toMs).toISOString()}`;
+  return nowMs < fromMs ? `or its CA is not valid before ${new Date(fromMs).toISOString()}` : "";
+}
+
+function hostFault({ cert = "" }: Pem, host: string | null): string {
+  const [own] = certificatesIn(cert);
+  if (own === undefined || host === null) return "";
+  // The same check as a client's.
+  if (checkServerIdentity(host, own.toLegacyObject()) === undefined) return "";
+  return `is for ${hostsOf(own).join(", ")}, not for ${host}, where others reach the node`;
 }
 
 function readPem({ ca, cert, key }: TlsOptions): Pem {

@@ -4,7 +4,7 @@ const UNKNOWN_CA = "it comes from an unknown CA";
 
 /** OpenSSL's texts, and Node's codes for them. */
 const REASONS: readonly [pattern: RegExp, reason: string][] = [
-  [/certificate has expired|CERT_HAS_EXPIRED/i, "it has expired; renew it with balsa cert"],
+  [/certificate has expired|CERT_HAS_EXPIRED/i, "it has expired; renew it with balsa cert --renew"],
   [/not yet valid|CERT_NOT_YET_VALID/i, "it is not valid yet; check the clocks of both machines"],
   [/self.signed.cert|unable to (get|verify)|UNABLE_TO_|SELF_SIGNED/i, UNKNOWN_CA],
   [

@@ -1,5 +1,6 @@
 /** Identifies the other end of a connection by its certificate, and decides whether it may connect. */
 
+import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { explainCertificate } from "./explain.ts";
@@ -55,6 +56,15 @@ export function roleOf(names: string | undefined): Identity {
   return /^[1-9][0-9]{0,14}$/.test(name)
     ? { kind: "node", id: Number(name) }
     : { kind: "client", name: "" };
+}
+
+/** The host names and IP addresses for which a certificate is valid. */
+export function hostsOf({ subjectAltName = "" }: X509Certificate): string[] {
+  return subjectAltName.split(", ").flatMap((name) => {
+    const [, kind, host = ""] = /^(DNS|IP Address):(.*)$/.exec(name) ?? [];
+    if (kind === undefined) return [];
+    return host.includes(":") ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
+  });
 }
 
 /**

@@ -192,7 +192,7 @@ describe("without a cluster", () => {
   test("balsa status --json contains the error of a node that does not answer", async () => {
     const { status, out } = await run("status", "--json", ...absent);
     expect(status).toBe(EXIT.noCluster);
-    const [node] = JSON.parse(out);
+    const [node] = JSON.parse(out).nodes;
     expect(node).toMatchObject({ endpoint: "127.0.0.1:1", error: { code: "UNAVAILABLE" } });
   });
 

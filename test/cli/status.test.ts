@@ -13,7 +13,7 @@ function clusterOf(
     const status = { id: at + 1, ownMachineVersion, machineVersion, appliedIndex } as NodeStatus;
     return { endpoint: "", status, error: null };
   });
-  return { leader: { id: leader, address: "" }, nodes };
+  return { leader: { id: leader, address: "" }, nodes, problems: [], canLose: 1 };
 }
 
 test("balsa status shows a leader that has not applied an upgrade yet as one of the new version", () => {
@@ -38,6 +38,6 @@ test("balsa status --json prints null as the lag of a node that has not caught u
     const status = { id: 1, lagMs, members: [] as const, clusterId: "" } as unknown as NodeStatus;
     return { endpoint: "", status, error: null };
   });
-  const printed = JSON.parse(formatJson({ leader: null, nodes }));
-  expect(printed).toMatchObject([{ lagMs: null }, { lagMs: 7 }]);
+  const printed = JSON.parse(formatJson({ leader: null, nodes, problems: [], canLose: 0 }));
+  expect(printed.nodes).toMatchObject([{ lagMs: null }, { lagMs: 7 }]);
 });

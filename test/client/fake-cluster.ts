@@ -199,6 +199,7 @@ export class FakeNode {
       pid: 1,
       configurationIndex: 0,
       problems: [],
+      archiveProblem: "",
       ...this.statusOverrides,
     };
   }

@@ -2,6 +2,7 @@
 
 import { afterEach, expect, test, vi } from "vitest";
 import { connect } from "../../src/client/index.ts";
+import { successorId } from "../../src/sql/cluster-id.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 const clusters: FakeCluster[] = [];
@@ -44,6 +45,24 @@ test("a client goes on if a node of its cluster is replaced by one of another", 
   while (opened.mock.calls.length < 2) await db.status();
   await db.prepare("INSERT INTO t VALUES (1)").run();
   expect(own.executed).toHaveLength(1);
+  await db.close();
+});
+
+test("a client stops using its cluster once it has reached a node that was recovered from it", async () => {
+  const id = "0123456789abcdef".repeat(2);
+  const own = await start(id, 2);
+  const db = connect({ endpoints: own.endpoints });
+  await db.prepare("SELECT 1").all();
+  await until(() => own.nodes.every(({ streams }) => streams.size === 1));
+  const { port } = own.node(1);
+  own.node(1).kill();
+  await start(successorId(id, "f".repeat(16)), 1, [port]);
+  await vi.waitFor(async () => {
+    await db.status();
+    await expect(db.prepare("SELECT 1").all()).rejects.toThrow(/balsa recover has replaced/);
+  }, 20_000);
+  await expect(db.exec("DELETE FROM t")).rejects.toMatchObject({ code: "WRONG_CLUSTER" });
+  expect(own.executed).toEqual([]);
   await db.close();
 });
 

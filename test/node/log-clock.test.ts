@@ -21,7 +21,7 @@ class Bench {
     this.configuration = configuration;
     const logger: Logger = { ...silent, warn: (facts) => this.warnings.push(facts) };
     const environment = { wallMs: () => this.trueMs + this.ownOffMs } as Environment;
-    const raft = new FakeRaft(() => ({ configuration: this.configuration }));
+    const raft = new FakeRaft(() => ({ role: "leader", configuration: this.configuration }));
     this.clock = new LogClock({ id: 1, environment, logger, raft });
   }
 
@@ -135,5 +135,24 @@ describe("log time", () => {
     bench.ownOffMs = HOUR_MS;
     bench.pass(0.3);
     expect(Number.isInteger(bench.clock.timeMs(bench.nowMs))).toBe(true);
+  });
+});
+
+describe("clock skew", () => {
+  const messages = ({ clock, nowMs }: Bench) => clock.problems(nowMs).map(({ message }) => message);
+
+  test("the leader names the node whose clock differs, also if it is its own", () => {
+    const bench = new Bench(votersOnly([1, 2, 3])).peers(0, -5_000);
+    expect(messages(bench)).toEqual([
+      "the clock of node 3 is 5.0 s behind the other nodes' clocks",
+    ]);
+    bench.ownOffMs = 9_000;
+    expect(messages(bench.peers(0, 0))).toEqual([expect.stringMatching(/node 1 is 9.0 s ahead/)]);
+  });
+
+  test("a slow message is not reported as a wrong clock, but four seconds of them are", () => {
+    const bench = new Bench(votersOnly([1, 2, 3])).peers(0, 0);
+    expect(messages(bench.pass(3_000).peers(0, -3_000))).toEqual([]);
+    expect(messages(bench.pass(2_000).peers(0, -3_000))).toHaveLength(1);
   });
 });

@@ -14,6 +14,7 @@ import {
 } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { expect, vi } from "vitest";
+import { notServingProblem } from "../../src/node/node-status.ts";
 import type { RunningQuery } from "../../src/ports/machine.ts";
 import type { Monitor } from "../../src/ports/monitor.ts";
 import type {
@@ -251,8 +252,11 @@ export class FakeNode implements NodeService {
     };
   }
 
+  otherProblems: Problem[] = [];
+
   problems(): Problem[] {
-    return [];
+    const { id, unavailableReason: reason } = this.status();
+    return [...(reason === "" ? [] : [notServingProblem(id, reason)]), ...this.otherProblems];
   }
 
   status(): NodeStatus {

@@ -12,6 +12,7 @@ import { HealthChecks } from "../../src/rpc/http/health-checks.ts";
 import type { HttpHandler, HttpRequest } from "../../src/rpc/http/http-handler.ts";
 import { Listener } from "../../src/rpc/listener.ts";
 import { NodeTls } from "../../src/rpc/node-tls.ts";
+import { PROBLEMS, type ProblemCode, problem } from "../../src/sql/problems.ts";
 import { certificateOf, writeCertificates } from "../../src/tls/certificate-files.ts";
 import { FakeNode, failure, MONITOR, serve } from "./fake-node.ts";
 import { closeEverything, closeLater, dial, readAll, SILENT } from "./loopback.ts";
@@ -69,7 +70,7 @@ test("a request without TLS is refused if its Host is not a name of the node", a
 });
 
 describe("health checks", () => {
-  test("/livez passes whatever the state of the node", async () => {
+  test("/livez fails only for a node that has halted", async () => {
     const node = new FakeNode();
     node.become({ role: "blank", leader: 0, unavailableReason: "secret", lagMs: -1 });
     const { address } = await serve(node);
@@ -77,6 +78,20 @@ describe("health checks", () => {
       status: 200,
       text: "[+]process ok\n",
     });
+    node.become({ role: "halted" });
+    expect((await fetchText(address, "/livez")).status).toBe(503);
+  });
+
+  test("of all problems, only those with which a node serves no client fail a probe", () => {
+    const node = new FakeNode();
+    const health = new HealthChecks(node);
+    const failing = (Object.keys(PROBLEMS) as ProblemCode[]).filter((code) => {
+      node.otherProblems = [problem(code, "secret", "secret")];
+      const checks = [...health.live(), ...health.ready()];
+      expect(JSON.stringify(checks)).not.toContain("secret");
+      return checks.some((check) => check.problem !== "");
+    });
+    expect(failing).toEqual(["NOT_SERVING", "CERTIFICATE_INVALID"]);
   });
 
   test("/readyz fails while the node does not serve, without the reason", async () => {

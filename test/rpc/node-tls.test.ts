@@ -38,8 +38,8 @@ function write(home: string, days = 365): void {
   writeCertificates({ dir: home, nodes: new Map([[1, []]]), clients: ["app"], days });
 }
 
-function open(id = 1, name = "node-1"): NodeTls {
-  return new NodeTls({ id, files: certificateOf(dir, name), allowsPlain: false, logger });
+function open(id = 1, name = "node-1", host = "localhost"): NodeTls {
+  return new NodeTls({ id, host, files: certificateOf(dir, name), allowsPlain: false, logger });
 }
 
 describe("the certificate of a node", () => {
@@ -85,6 +85,39 @@ describe("the certificate of a node", () => {
     vi.advanceTimersByTime(20_000);
     expect(tls.credentials.context).not.toBe(first);
     expect(lines.slice(1)).toEqual(["info: loaded the changed certificates"]);
+  });
+
+  const codes = (tls: NodeTls) => tls.problems().map(({ code }) => code);
+  const writeFor = (host: string, days = 365) =>
+    writeCertificates({ dir, nodes: new Map([[1, [host]]]), clients: [], days });
+
+  test.each([
+    ["is for another host", "db-1", "db-4", 365, /is for db-4, .* not for db-1/],
+    ["is for another IP address", "2001:db8::1", "2001:db8::4", 365, /not for 2001:db8::1/],
+    ["has expired", "db-1", "db-1", -0.01, /expired at/],
+  ])("a node keeps its certificate if the new one %s", (_what, own, host, days, message) => {
+    writeFor(own);
+    const tls = open(1, "node-1", own);
+    const first = tls.credentials.context;
+    expect(codes(tls)).toEqual([]);
+    writeFor(host, days);
+    vi.advanceTimersByTime(10_000);
+    expect(tls.credentials.context).toBe(first);
+    const refused = { code: "CERTIFICATE_NOT_LOADED", message: expect.stringMatching(message) };
+    expect(tls.problems()).toMatchObject([refused]);
+    writeFor(own);
+    vi.advanceTimersByTime(10_000);
+    expect(codes(tls)).toEqual([]);
+  });
+
+  test("a node reports that its certificate is for another host, expires soon, or has expired", () => {
+    writeFor("db-4", 20);
+    const tls = open(1, "node-1", "db-1");
+    expect(codes(tls)).toEqual(["CERTIFICATE_WRONG_HOST"]);
+    vi.setSystemTime(Date.now() + 10 * DAY_MS);
+    expect(codes(tls)).toEqual(["CERTIFICATE_EXPIRING", "CERTIFICATE_WRONG_HOST"]);
+    vi.setSystemTime(Date.now() + 11 * DAY_MS);
+    expect(codes(tls)).toEqual(["CERTIFICATE_INVALID", "CERTIFICATE_WRONG_HOST"]);
   });
 
   test("a certificate is reported each day from 14 days before it expires, until it is renewed", () => {

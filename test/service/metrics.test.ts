@@ -10,6 +10,7 @@ import { METRICS, type MetricSources } from "../../src/service/metrics/metric-li
 import { ProcessUsageReader } from "../../src/service/metrics/process-usage.ts";
 import { formatMetric } from "../../src/service/metrics/text-format.ts";
 import { failure } from "../../src/sql/errors.ts";
+import { PROBLEMS, problem } from "../../src/sql/problems.ts";
 import { EventCounter, Histogram } from "../../src/std/metrics.ts";
 import { Clock } from "../node/fakes.ts";
 import { FakeNode } from "../rpc/fake-node.ts";
@@ -25,6 +26,7 @@ function makeSources(): MetricSources {
   if (member === undefined) throw new Error("the fake has a member");
   return {
     status: { ...status, members: [member, { ...member, id: 2, matchIndex: 9 }] },
+    problems: [],
     requests: new NodeMetrics(clock.environment),
     gauges: { pending: { writes: 1, reads: 2, bytes: 3 }, clockOffsetMs: -250 },
     leaderChanges: 4,
@@ -124,6 +126,19 @@ test("alerts.yml and dashboard.json are current", () => {
     const path = new URL(`../../cluster/monitoring/${name}`, import.meta.url);
     expect(readFileSync(path, "utf8"), "run npm run monitoring").toBe(text);
   }
+});
+
+test("balsa_problem is 1 for the current problems, and 0 for all others", () => {
+  const sources = { ...makeSources(), problems: [problem("DISK_FULL", "", "")] };
+  const values = Object.entries(valuesOf(sources, "balsa_problem"));
+  expect(values).toHaveLength(Object.keys(PROBLEMS).length);
+  expect(values.filter(([, value]) => value !== 0)).toEqual([
+    ["code=DISK_FULL severity=critical", 1],
+  ]);
+});
+
+test("no two alerts have the same name", () => {
+  expect(new Set(ALERTS.map(({ name }) => name)).size).toBe(ALERTS.length);
 });
 
 test("alerts and panels use only metrics that exist", () => {

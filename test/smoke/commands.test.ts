@@ -224,7 +224,7 @@ describe("one cluster", () => {
   async function startNew(id: number): Promise<{ node: RunningCommand; flags: string[] }> {
     const address = `127.0.0.1:${await freePorts(1)}`;
     const made = await balsa("cert", "--dir", certificates, "--nodes", `${id}=localhost`);
-    expect(made.out).toMatch(new RegExp(`node-${id}\\.pem +\\d{4}-\\d\\d-\\d\\d\n$`));
+    expect(made.out).toMatch(new RegExp(`node-${id}\\.pem +localhost +\\d{4}-\\d\\d-\\d\\d\n$`));
     const tls = tlsFlags(certificates, `node-${id}`);
     const own = ["--id", `${id}`, "--dir", join(home, `node${id}`), "--listen", address];
     const node = new RunningCommand(["serve", "--join", ...own, ...tls]);
@@ -292,7 +292,7 @@ test("balsa cluster reports an election and a killed node with the command that 
   // The new leader may lose another election on a slow machine; then the status is 3 for a moment.
   await vi.waitFor(async () => {
     const status = await balsa("status", "--endpoints", endpoints);
-    expect(status).toMatchObject({ code: 0, out: expect.stringMatching(/no answer: UNAVAILABLE/) });
+    expect(status).toMatchObject({ code: 1, out: expect.stringMatching(/no answer: UNAVAILABLE/) });
   }, 15_000);
 
   const [, command = ""] = /^-- to restart it, run: balsa (.*)$/m.exec(cluster.out) ?? [];
@@ -330,7 +330,7 @@ test("balsa serve ends with one line that says why it cannot start", async () =>
   await fails(1, /^balsa: the data directory .* is in use.*\n$/, ...serve(1, "first", port + 1));
   await fails(
     2,
-    /^balsa: peers must include this node.*7=HOST:PORT.*\n$/,
+    /^balsa: node 7 is not in --peers.*7=HOST:PORT.*\n$/,
     ...serve(7, "other", port + 1),
   );
   await fails(2, /unknown option '--jsn'/, "status", "--jsn");

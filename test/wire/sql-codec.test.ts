@@ -517,6 +517,8 @@ test("a status is decoded as it was encoded", () => {
     machineVersion: "engine 1",
     ownMachineVersion: "engine 2",
     settings: ["foreign_keys off"],
+    archiveProblem: "the disk is full",
+    archive: { archivedIndex: 5, lagMs: 6 },
     problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
   };
   expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);

@@ -1,24 +1,40 @@
 /** `balsa cert`: makes and renews the certificates of nodes and clients. */
 
+import { existsSync, readdirSync } from "node:fs";
 import { isIP } from "node:net";
+import { basename, join } from "node:path";
 import { type Command, InvalidArgumentError, Option } from "commander";
-import { writeCertificates } from "../../tls/certificate-files.ts";
+import {
+  type CertificateOrder,
+  readCertificates,
+  writeCertificates,
+} from "../../tls/certificate-files.ts";
 import { parseId, parseWhole } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
+interface NodeList {
+  /** Names and addresses by id. */
+  readonly hosts: ReadonlyMap<number, readonly string[]>;
+  /** Some ids were left out, and follow from the order. */
+  readonly isPositional: boolean;
+}
+
 interface CertOptions {
   readonly dir: string;
-  readonly nodes?: ReadonlyMap<number, readonly string[]>;
+  readonly nodes?: NodeList;
   readonly client?: readonly string[];
   readonly days: number;
+  readonly renew?: boolean;
+  readonly replace?: boolean;
 }
 
 const HELP_END = `
-Example: balsa cert --nodes db-1,db-2+10.0.0.2,db-3 --client app
-The nodes get the ids 1, 2 and 3. For other ids write 4=db-4. Give a node all names and addresses that others use, joined by +.
+Example: balsa cert --nodes 1=db-1,2=db-2+10.0.0.2,3=db-3 --client app
+Give a node all names and addresses that others use, joined by +.
 
-Run the command again to renew the certificates; the CA stays. Nodes and clients load changed files by themselves.
+balsa cert --renew renews all certificates in the directory, with the same ids and names; the CA stays.
+Nodes and clients load changed files by themselves.
 Copy to node 1: ca.pem, node-1.pem and node-1.key. Keep ca.key away from the nodes: it can make certificates for anybody.`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -26,7 +42,9 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .description("make or renew the TLS certificates of nodes and clients")
     .option("--dir <dir>", "directory for the files", "certs")
     .addOption(
-      new Option("--nodes <list>", "host names of the nodes: NAME,NAME,…").argParser(parseNodes),
+      new Option("--nodes <list>", "ids and host names of the nodes: ID=NAME,ID=NAME,…").argParser(
+        parseNodes,
+      ),
     )
     .addOption(
       new Option("--client <name>", "a client; can be repeated, or a list").argParser(parseClients),
@@ -36,31 +54,97 @@ export function define(command: Command, output: Output, finish: Finish): void {
         .argParser(parseWhole(1, 3_650))
         .default(365),
     )
+    .addOption(
+      new Option("--renew", "renew all certificates in the directory").conflicts([
+        "nodes",
+        "client",
+        "replace",
+      ]),
+    )
+    .option("--replace", "overwrite the existing certificates of these nodes and clients")
     .addHelpText("after", HELP_END)
-    .action(async (options) => finish(await makeCertificates(options, output)));
+    .action((options) => {
+      try {
+        finish(makeCertificates(options, output));
+      } catch (error) {
+        failLocally(error);
+      }
+    });
 }
 
-async function makeCertificates(options: CertOptions, output: Output): Promise<ExitCode> {
-  const { dir, nodes = new Map(), client: clients = [], days } = options;
-  if (nodes.size + clients.length === 0) {
-    throw new CliError(EXIT.usage, "name the nodes with --nodes, or a client with --client");
+function makeCertificates(options: CertOptions, output: Output): ExitCode {
+  const { dir, days } = options;
+  const isNewAuthority = !existsSync(join(dir, "ca.pem")) && !existsSync(join(dir, "ca.key"));
+  const wanted = options.renew === true ? allToRenew(dir) : requested(options, isNewAuthority);
+  const hasOthers = existsSync(dir) && readdirSync(dir).some((name) => OWN_FILE.test(name));
+  if (isNewAuthority && hasOthers) {
+    const message = `${dir} has certificates, but not their CA: copy ca.pem and ca.key into it, or choose another --dir`;
+    throw new CliError(EXIT.usage, message);
   }
-  const files = await new Promise<ReturnType<typeof writeCertificates>>((resolve) => {
-    resolve(writeCertificates({ dir, nodes, clients, days }));
-  }).catch(failLocally);
-  const rows = files.map(({ path, expires }) => [path, expires.toISOString().slice(0, 10)]);
-  output.out(formatTable([{ title: "CERTIFICATE" }, { title: "EXPIRES" }], rows));
-  output.err("Each has its key beside it (.key). Keep ca.key away from the nodes.\n");
+  const files = writeCertificates({ dir, days, ...wanted });
+  const hosts = new Map([...wanted.nodes].map(([id, all]) => [`node-${id}.pem`, all.join("+")]));
+  const rows = files.map(({ path, expires }) => {
+    return [path, hosts.get(basename(path)) ?? "", expires.toISOString().slice(0, 10)];
+  });
+  output.out(
+    formatTable([{ title: "CERTIFICATE" }, { title: "HOSTS" }, { title: "EXPIRES" }], rows),
+  );
+  output.err(
+    isNewAuthority
+      ? `Created a new CA in ${dir}. The nodes of an existing cluster do not accept its certificates.\n`
+      : `Used the existing CA in ${dir}.\n`,
+  );
+  output.err("Each certificate has its key beside it (.key). Keep ca.key away from the nodes.\n");
   return EXIT.ok;
+}
+
+const OWN_FILE = /^(node|client)-.*\.pem$/;
+
+type Wanted = Pick<CertificateOrder, "nodes" | "clients">;
+
+/** @throws CliError */
+function allToRenew(dir: string): Wanted {
+  const found = readCertificates(dir);
+  if (found.nodes.size + found.clients.length > 0) return found;
+  const message = `${dir} has no certificates to renew: name the directory of the first balsa cert with --dir`;
+  throw new CliError(EXIT.usage, message);
+}
+
+/** @throws CliError */
+function requested(options: CertOptions, isNewAuthority: boolean): Wanted {
+  const { dir, client: clients = [] } = options;
+  const nodes: NodeList["hosts"] = options.nodes?.hosts ?? new Map();
+  if (nodes.size + clients.length === 0) {
+    const message =
+      "name the nodes with --nodes or a client with --client, or renew all with --renew";
+    throw new CliError(EXIT.usage, message);
+  }
+  // Members change, so a position is a node's id only in the first list of a new cluster.
+  if (options.nodes?.isPositional === true && !isNewAuthority) {
+    const message = `${dir} has a CA already, so each node needs its id, as in --nodes 4=db-4. To renew, use --renew`;
+    throw new CliError(EXIT.usage, message);
+  }
+  const names = [
+    ...[...nodes.keys()].map((id) => `node-${id}`),
+    ...clients.map((name) => `client-${name}`),
+  ];
+  const existing = names.map((name) => join(dir, `${name}.pem`)).filter((path) => existsSync(path));
+  if (existing.length > 0 && options.replace !== true) {
+    const message = `refusing to overwrite ${existing.join(", ")}: renew with --renew, or change the names with --replace`;
+    throw new CliError(EXIT.usage, message);
+  }
+  return { nodes, clients };
 }
 
 const HOST_NAME = /^[A-Za-z0-9_*]([A-Za-z0-9._-]*[A-Za-z0-9])?$/;
 
-/** Accepts `db-1,db-2+10.0.0.2,7=db-7`; a node without an id gets its place in the list. */
-function parseNodes(text: string): Map<number, readonly string[]> {
+/** Accepts `1=db-1,2=db-2+10.0.0.2`; a node without an id gets its place in the list. */
+function parseNodes(text: string): NodeList {
+  let isPositional = false;
   const nodes = new Map<number, readonly string[]>();
   for (const [at, part] of text.split(",").entries()) {
     const [, given, list = ""] = /^(?:([0-9]+)=)?(.*)$/.exec(part.trim()) ?? [];
+    isPositional ||= given === undefined;
     const id = given === undefined ? at + 1 : parseId(given);
     const hosts = list.split("+");
     const wrong = hosts.find((host) => !HOST_NAME.test(host) && isIP(host) === 0);
@@ -72,7 +156,7 @@ function parseNodes(text: string): Map<number, readonly string[]> {
     if (nodes.has(id)) throw new InvalidArgumentError(`Node ${id} is listed twice.`);
     nodes.set(id, hosts);
   }
-  return nodes;
+  return { hosts: nodes, isPositional };
 }
 
 function parseClients(text: string, before: readonly string[] = []): string[] {

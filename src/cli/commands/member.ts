@@ -1,9 +1,10 @@
 /** `balsa member`: lists, adds, promotes and removes the nodes of a running cluster. */
 
 import { type Command, Option } from "commander";
+import { healthOf } from "../../client/admin/health.ts";
 import type { ClusterAdmin, MemberStatus, NodeStatus } from "../../client/index.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { describeTolerance, faultToleranceOf } from "../fault-tolerance.ts";
+import { healthText, problemText } from "../health-text.ts";
 import { parseHostPort, parseId } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
@@ -53,6 +54,7 @@ export function define(member: Command, output: Output, finish: Finish): void {
 }
 
 const POLL_MS = 200;
+const MEMBER_PROBLEMS = ["NO_SPARE_VOTER", "NODE_UNREACHABLE"];
 
 const COLUMNS: readonly Column[] = [
   { title: "ID", align: "right" },
@@ -70,8 +72,9 @@ async function listMembers(
   return withAdmin(options, async (admin) => {
     const leader = await admin.leader();
     const { members, configurationIndex } = leader;
+    const { problems, canLose } = await admin.status();
     if (options.json === true) {
-      const facts = { configurationIndex, leader: leader.id, ...faultToleranceOf(leader), members };
+      const facts = { configurationIndex, leader: leader.id, canLose, problems, members };
       output.out(`${JSON.stringify(facts, null, 2)}\n`);
     } else {
       output.out(
@@ -80,7 +83,7 @@ async function listMembers(
           members.map((member) => rowOf(member, leader)),
         ),
       );
-      output.out(describeTolerance(faultToleranceOf(leader)));
+      output.out(healthText({ problems, canLose }));
     }
     return EXIT.ok;
   });
@@ -163,6 +166,13 @@ async function removeMember(options: MemberOptions, output: Output): Promise<Exi
     output.out(
       `node ${id} is removed from the cluster; you can stop it and delete its data directory\n`,
     );
+    // The wrong node may have been removed, while another one is down. If the leader was removed, there is none yet.
+    const { nodes } = await admin.status();
+    const others = nodes.flatMap(({ status }) =>
+      status === null || status.id === id ? [] : status,
+    );
+    const left = healthOf(others, []).problems.filter(({ code }) => MEMBER_PROBLEMS.includes(code));
+    output.err(left.map(problemText).join(""));
     return EXIT.ok;
   });
 }

@@ -179,6 +179,10 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const insecure = options.insecure ?? isYes("BALSA_INSECURE");
   const { listen, advertise, allowedHosts } = options;
   const listed = options.peers?.get(options.id);
+  if (options.peers !== undefined && listed === undefined && options.join !== true) {
+    const message = `node ${options.id} is not in --peers: add ${options.id}=HOST:PORT to the list`;
+    throw new CliError(EXIT.usage, message);
+  }
   const network = checkNetwork({
     listen,
     advertise,

@@ -1,7 +1,7 @@
-/** `balsa status`: shows the state of each node, or the slowest statements, as a table or as JSON. */
+/** `balsa status`: shows the nodes and the problems of a cluster, or the slowest statements, as a table or as JSON. */
 
 import type { Command } from "commander";
-import { HOPELESS } from "../../client/connection/retry.ts";
+import { summarize } from "../../client/admin/status.ts";
 import type {
   ClusterStatus,
   EndpointStatus,
@@ -17,7 +17,7 @@ import {
   withAdmin,
   withDatabase,
 } from "../connection-options.ts";
-import { clusterTolerance, describeTolerance } from "../fault-tolerance.ts";
+import { healthExitCode, healthText } from "../health-text.ts";
 import { EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
 
@@ -26,36 +26,68 @@ interface StatusOptions extends ConnectionOptions {
   readonly slow?: boolean;
 }
 
+const HELP_END = `
+Exit status: 0 healthy, 4 only warnings, 1 a critical problem, 3 no leader or no answer.`;
+
 export function define(command: Command, output: Output, finish: Finish): void {
   connectionOptions(command, "for the answer of a node", 2_000);
   command
-    .option("--json", "print a JSON array with one object for each node, or each statement")
+    .option("--json", "print the problems and nodes, or the statements, as JSON")
     .option("--slow", "show the slowest statements of all nodes since their start")
+    .addHelpText("after", HELP_END)
     .action(async (options: StatusOptions) => {
       const show = options.slow === true ? showSlowStatements : showStatus;
-      finish(await show(options, output, startHint(command)));
+      finish(await show(options, output, command));
     });
 }
 
-/** @returns `noCluster` if no node answers, or none leads */
-async function showStatus(options: StatusOptions, output: Output, hint: string): Promise<ExitCode> {
-  const status = await withDatabase(options, (db) => db.status());
-  const answered = status.nodes.filter((node) => node.status !== null);
+async function showStatus(options: StatusOptions, output: Output, command: Command) {
+  const found = await withDatabase(options, (db) => db.status());
+  const isDefault = command.getOptionValueSource("endpoints") === "default";
+  const status = isDefault ? withoutUnusedPorts(found) : found;
+  const isAnswered = status.nodes.some((node) => node.status !== null);
   output.out(options.json === true ? formatJson(status) : formatNodes(status.nodes));
-  const tolerance = clusterTolerance(status);
-  if (options.json !== true) output.out(machineText(status) + settingsText(status));
-  if (options.json !== true && tolerance !== null) output.out(describeTolerance(tolerance));
-  for (const { status: node } of status.nodes) {
-    for (const { message } of node?.problems ?? []) output.err(`balsa: ${message}\n`);
+  if (isAnswered && options.json !== true) {
+    output.out(machineText(status) + settingsText(status) + backupText(status));
+    output.out(healthText(status));
   }
-  for (const { error } of status.nodes) {
-    // Another node or another port will not help.
-    if (error !== null && HOPELESS.has(error.code)) output.err(`balsa: ${error.message}\n`);
-  }
-  if (status.leader !== null) return EXIT.ok;
-  if (answered.length > 0) return EXIT.noCluster;
-  output.err(`balsa: no node answers at ${options.endpoints.join(", ")}${hint}\n`);
-  return EXIT.noCluster;
+  if (!isAnswered) output.err(noAnswerText(status, options, command));
+  return healthExitCode(status);
+}
+
+/** The default endpoints are a guess. Those at which nothing listens are no problem, unless a member has the address. */
+function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
+  const members = cluster.nodes.flatMap(({ status }) => status?.members ?? []);
+  if (members.length === 0) return cluster;
+  const used = cluster.nodes.filter(({ endpoint, error }) => {
+    return error?.code !== "UNAVAILABLE" || members.some(({ address }) => address === endpoint);
+  });
+  return summarize(
+    used,
+    used.map(({ endpoint }) => endpoint),
+  );
+}
+
+function noAnswerText({ problems }: ClusterStatus, options: StatusOptions, command: Command) {
+  const refusals = problems.filter(({ code }) => code === "CLIENTS_REFUSED");
+  const lines = refusals.map(({ message }) => `balsa: ${message}\n`).join("");
+  const tlsHint =
+    options.tlsCa === undefined
+      ? "\nOn the machine of a node, load its variables first: set -a; . /etc/balsa/node.env"
+      : "";
+  const hint = refusals.length > 0 ? tlsHint : startHint(command);
+  return `${lines}balsa: no node answers at ${options.endpoints.join(", ")}${hint}\n`;
+}
+
+/** The age of the continuous backup, by the node that knows its newest entry. */
+export function backupText({ nodes }: ClusterStatus): string {
+  const found = nodes.flatMap(({ status }) => status?.archive ?? []);
+  const [best] = found.sort((a, b) => b.archivedIndex - a.archivedIndex || b.lagMs - a.lagMs);
+  if (best === undefined) return "no continuous backup\n";
+  if (nodes.some(({ status }) => status?.archiveProblem)) return "continuous backup: see below\n";
+  if (best.archivedIndex === 0) return "continuous backup: nothing is archived yet\n";
+  const age = best.lagMs === 0 ? "" : `, ${Math.ceil(best.lagMs / 1_000)} s behind`;
+  return `continuous backup: up to log entry ${best.archivedIndex}${age}\n`;
 }
 
 /** The machine version of the cluster, and nodes that run another one. */
@@ -123,17 +155,18 @@ function formatBytes(bytes: number): string {
 /** `balsa member list` shows these; JSON omits undefined members. */
 const WITHOUT_MEMBERS = { members: undefined, configurationIndex: undefined };
 
-/** Nodes that did not answer have only `endpoint` and `error`; facts about the cluster are in each of the others. */
+/** Nodes that did not answer have only `endpoint` and `error`. */
 export function formatJson(cluster: ClusterStatus): string {
-  const tolerance = clusterTolerance(cluster);
-  const items = cluster.nodes.map(({ endpoint, status, error }) => {
+  const nodes = cluster.nodes.map(({ endpoint, status, error }) => {
     if (status !== null) {
       const lagMs = status.lagMs === LAG_NEVER ? null : status.lagMs;
-      return { endpoint, ...status, lagMs, ...WITHOUT_MEMBERS, ...tolerance };
+      return { endpoint, ...status, lagMs, ...WITHOUT_MEMBERS };
     }
     return { endpoint, error: { code: error.code, message: error.message } };
   });
-  return `${JSON.stringify(items, null, 2)}\n`;
+  const { problems, canLose, leader } = cluster;
+  const healthy = problems.length === 0;
+  return `${JSON.stringify({ healthy, problems, canLose, leader, nodes }, null, 2)}\n`;
 }
 
 /** A statement with the nodes that executed it slowly. */

@@ -2,6 +2,7 @@
 
 import { BalsaError } from "../../sql/errors.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
+import { type Health, healthOf } from "./health.ts";
 
 /**
  * One node's view of itself and of the cluster. `role` is `leader`, `follower`, `candidate`, `forming`, `blank` or
@@ -14,7 +15,8 @@ export type EndpointStatus =
   | { readonly endpoint: string; readonly status: NodeStatus; readonly error: null }
   | { readonly endpoint: string; readonly status: null; readonly error: BalsaError };
 
-export interface ClusterStatus {
+/** `problems` and `canLose` cover all members, unless the client has `discover: false`. */
+export interface ClusterStatus extends Health {
   /** The leader of the latest term that a node claims to be, if any. */
   readonly leader: { readonly id: number; readonly address: string } | null;
   /** One for each endpoint, in the order given to `connect`, then discovered nodes. */
@@ -37,6 +39,12 @@ export function twoClusters(one: SeenCluster, other: SeenCluster): BalsaError {
 /** The node at this address was one of the client's cluster, and is now another's. */
 export function replacedCluster(endpoint: string): BalsaError {
   const message = `${endpoint} belongs to another cluster than before, perhaps after a restore: restart this client`;
+  return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
+}
+
+/** `balsa recover` has made the node at this address a new cluster, so the client's cluster is given up. */
+export function recoveredCluster(endpoint: string): BalsaError {
+  const message = `balsa recover has replaced this client's cluster by the one at ${endpoint}: restart this client`;
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
 }
 
@@ -65,5 +73,7 @@ export function summarize(
     term = status.term;
     leader = { id: status.id, address: status.address || endpoint };
   }
-  return { leader, nodes };
+  const statuses = nodes.flatMap(({ status }) => status ?? []);
+  const silences = nodes.filter((node) => node.error !== null);
+  return { leader, nodes, ...healthOf(statuses, silences) };
 }

@@ -5,9 +5,15 @@
  * until that one resigns or fails, or another node reports a later term.
  */
 
+import { isSuccessor } from "../../sql/cluster-id.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
-import { replacedCluster, type SeenCluster, twoClusters } from "../admin/status.ts";
+import {
+  recoveredCluster,
+  replacedCluster,
+  type SeenCluster,
+  twoClusters,
+} from "../admin/status.ts";
 import { type ClientOptions, isAddress } from "../options.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
 import { HOPELESS, pauseMs } from "./retry.ts";
@@ -441,13 +447,16 @@ export class Router implements ConnectionOwner {
       return true;
     }
     // If the node was replaced by another cluster's, or was only discovered, the client goes on with the others.
-    let error = replacedCluster(address);
+    const own = this.#cluster ?? cluster;
+    let conflict: BalsaError | null = null;
     if (!member.isOwn && this.#options.endpoints.includes(address)) {
-      error = twoClusters(this.#cluster ?? cluster, cluster);
-      this.#conflict = error;
-      this.#owner.hopeless(error);
+      conflict = twoClusters(own, cluster);
+    } else if (isSuccessor(clusterId, own.id)) conflict = recoveredCluster(address);
+    if (conflict !== null) {
+      this.#conflict = conflict;
+      this.#owner.hopeless(conflict);
     }
-    connection.close(error);
+    connection.close(conflict ?? replacedCluster(address));
     return false;
   }
 

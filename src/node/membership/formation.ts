@@ -180,7 +180,8 @@ export class Formation {
     } else if (this.#mayForm && peer.phase !== "formed" && peer.seed !== seed) {
       this.#parts.setUnavailable(
         `${sender} begins with ${describeSeed(peer.seed)}, this one with ${describeSeed(seed)}: a cluster forms only when ` +
-          "all founders were prepared by balsa import from the same file, or none was",
+          "all founders were prepared by balsa import from the same file, or none was. Stop the node that differs, " +
+          "empty its directory, and prepare it like the others",
       );
     }
   }

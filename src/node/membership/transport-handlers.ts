@@ -11,6 +11,7 @@ import type { Finding } from "../../wire/generated/messages.ts";
 import type { Failover } from "../consensus/failover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Formation } from "./formation.ts";
+import type { OtherClusters } from "./other-clusters.ts";
 import type { PeerDirectory } from "./peer-directory.ts";
 import type { Revocations } from "./revocations.ts";
 
@@ -18,6 +19,7 @@ export interface TransportHandlersParts {
   readonly peers: PeerDirectory;
   readonly formation: Formation;
   readonly revocations: Revocations;
+  readonly others: OtherClusters;
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
@@ -35,6 +37,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     hello: (peer, route) => {
       if (peers.hello(peer, route)) raft.step({ kind: "peerReset", peer: peer.id });
       formation.hello(peer);
+      if (route !== undefined) parts.others.reached(peer);
     },
     messages: (from, messages, facts) => {
       const identity = parts.identity();
@@ -61,6 +64,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     },
     disconnected: (peer) => {
       peers.gone(peer);
+      parts.others.gone(peer);
       raft.step({ kind: "unreachable", peer });
       failover.disconnected(peer);
     },

@@ -6,12 +6,22 @@
 
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { NodeId } from "../../raft/entry.ts";
-import { quorumValue } from "../../raft/quorum.ts";
+import { memberIds, quorumValue } from "../../raft/quorum.ts";
+import { type Problem, problem } from "../../sql/problems.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 /** Far more than synchronized clocks differ, or messages take. */
 export const CLOCK_TOLERANCE_MS = 1_000;
 const COMPARE_MS = 50;
+/** A peer's clock is judged by its fastest message in the last two periods of this length. */
+const PERIOD_MS = 2_000;
+
+/** The highest offsets of a peer, which are those of its fastest messages. */
+interface RecentOffsets {
+  sinceMs: number;
+  current: number;
+  previous: number;
+}
 
 export interface LogClockParts {
   readonly id: NodeId;
@@ -24,6 +34,7 @@ export class LogClock {
   readonly #parts: LogClockParts;
   /** By peer: its wall clock minus our monotonic clock. Kept when the peer is gone. */
   readonly #offsets = new Map<NodeId, number>();
+  readonly #recent = new Map<NodeId, RecentOffsets>();
   #compareAtMs = Number.NEGATIVE_INFINITY;
   /** The majority's wall clock minus our monotonic clock; not finite until it is known. */
   #offset = Number.NaN;
@@ -35,7 +46,36 @@ export class LogClock {
 
   /** `clockMs`: the peer's wall clock when it sent; 0: unknown. A slow message makes it seem behind. */
   peerReported(peer: NodeId, clockMs: number, nowMs: number): void {
-    if (clockMs > 0) this.#offsets.set(peer, clockMs - nowMs);
+    if (clockMs <= 0) return;
+    const offset = clockMs - nowMs;
+    this.#offsets.set(peer, offset);
+    const recent = this.#recent.get(peer);
+    if (recent !== undefined && nowMs - recent.sinceMs < PERIOD_MS) {
+      recent.current = Math.max(recent.current, offset);
+    } else {
+      const previous = recent?.current ?? offset;
+      this.#recent.set(peer, { sinceMs: nowMs, current: offset, previous });
+    }
+  }
+
+  /** Only the leader receives the clocks of all members, so it reports every wrong one. */
+  problems(nowMs: number): Problem[] {
+    const { id, raft, environment } = this.#parts;
+    const { role, configuration } = raft.status();
+    if (role !== "leader") return [];
+    const offsets = new Map([[id, environment.wallMs() - nowMs]]);
+    for (const [peer, { sinceMs, current, previous }] of this.#recent) {
+      if (nowMs - sinceMs < 2 * PERIOD_MS) offsets.set(peer, Math.max(current, previous));
+    }
+    const unknown = Number.NEGATIVE_INFINITY;
+    const majority = quorumValue(configuration, (voter) => offsets.get(voter) ?? unknown);
+    return memberIds(configuration).flatMap((member) => {
+      const offMs = (offsets.get(member) ?? Number.NaN) - majority;
+      if (!Number.isFinite(offMs) || Math.abs(offMs) <= CLOCK_TOLERANCE_MS) return [];
+      const how = `${(Math.abs(offMs) / 1_000).toFixed(1)} s ${offMs > 0 ? "ahead of" : "behind"}`;
+      const message = `the clock of node ${member} is ${how} the other nodes' clocks`;
+      return problem("CLOCK_SKEW", message, "run NTP on all machines: timedatectl set-ntp true");
+    });
   }
 
   /** Milliseconds since 1970. `nowMs`: the monotonic clock. */

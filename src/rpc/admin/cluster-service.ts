@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
 import type { Monitor } from "../../ports/monitor.ts";
-import type { NodeService, NodeStatus } from "../../ports/node-service.ts";
+import type { NodeService } from "../../ports/node-service.ts";
 import type { SnapshotFiles } from "../../ports/snapshot.ts";
 import { BalsaError, type Failure } from "../../sql/errors.ts";
 import { NO_USERS, type Users } from "../../sql/users.ts";
@@ -24,7 +24,11 @@ import {
   UsersResponseCodec,
   VacuumResponseCodec,
 } from "../../wire/generated/codecs.ts";
-import type { ChangeMembersRequest } from "../../wire/generated/messages.ts";
+import type {
+  ArchiveProgress,
+  ChangeMembersRequest,
+  Problem,
+} from "../../wire/generated/messages.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { Access } from "../access/access.ts";
 import { formatAddress, parseAddress } from "../addresses.ts";
@@ -44,6 +48,7 @@ const NO_ARCHIVE = "the node has no archive: start all nodes of the cluster with
 
 /** A node's archiver, as clients need it. */
 export interface ServedArchiver {
+  readonly state: ArchiveProgress;
   /** Uploads the log at once. Resolves when the archive contains all entries up to `index`. */
   archived(index: number, timeoutMs: number): Promise<void>;
 }
@@ -65,7 +70,8 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     status: (_call: UnaryCall, callback: UnaryCallback) => {
       const status = node.status();
       const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
-      const shown = { ...status, ...own, problems: node.problems() };
+      const problems = node.problems();
+      const shown = { ...status, ...own, problems, ...archiveFacts(archiver, problems) };
       callback(null, StatusResponseCodec.encode(shown));
     },
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
@@ -127,6 +133,14 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
   };
 }
 
+function archiveFacts(archiver: ServedArchiver | null, problems: readonly Problem[]) {
+  if (archiver === null) return { archiveProblem: "" };
+  const { archivedIndex, lagMs } = archiver.state;
+  const own = problems.filter(({ code }) => code.startsWith("ARCHIVE_"));
+  const archiveProblem = own.map(({ message }) => message).join("; ");
+  return { archiveProblem, archive: { archivedIndex, lagMs: Math.ceil(lagMs) } };
+}
+
 function archiveMethod(archiver: ServedArchiver | null) {
   return (call: UnaryCall, callback: UnaryCallback): void => {
     answer(callback, () => {
@@ -182,11 +196,6 @@ function checkChange(request: ChangeMembersRequest): ChangeMembersRequest {
 
 function invalid(message: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message);
-}
-
-/** True when clients should be sent here: it knows a leader and nothing keeps it from serving. */
-export function isServing(status: NodeStatus): boolean {
-  return status.unavailableReason === "" && status.leader !== 0;
 }
 
 function packageVersion(): string {

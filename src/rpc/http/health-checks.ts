@@ -4,6 +4,7 @@
  */
 
 import type { NodeService, NodeStatus } from "../../ports/node-service.ts";
+import type { ProblemCode } from "../../sql/problems.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 
 export interface HealthCheck {
@@ -17,14 +18,23 @@ const READ_MS = 2_000;
 /** Roles of a node that belongs to no running cluster. */
 const OUTSIDE: readonly NodeStatus["role"][] = ["blank", "forming", "halted"];
 
+/** Problems with which a node serves no client. Others, such as a full disk or an old backup, fail no probe. */
+const NOT_READY: readonly string[] = ["NOT_SERVING", "CERTIFICATE_INVALID"] satisfies ProblemCode[];
+
+/** Whether this node can serve at least stale reads. */
+export function isServing(node: Pick<NodeService, "status" | "problems">): boolean {
+  if (OUTSIDE.includes(node.status().role)) return false;
+  return !node.problems().some(({ code }) => NOT_READY.includes(code));
+}
+
 export class HealthChecks {
-  readonly #node: Pick<NodeService, "status" | "query">;
+  readonly #node: Pick<NodeService, "status" | "problems" | "query">;
   readonly #unsubscribe: () => void;
   #hasCaughtUp = false;
   /** The read that runs now. Its result answers all who ask meanwhile. */
   #read: Promise<HealthCheck> | null = null;
 
-  constructor(node: Pick<NodeService, "status" | "query" | "watch">) {
+  constructor(node: Pick<NodeService, "status" | "problems" | "query" | "watch">) {
     this.#node = node;
     this.#unsubscribe = node.watch((status) => this.#observe(status));
   }
@@ -33,9 +43,10 @@ export class HealthChecks {
     this.#unsubscribe();
   }
 
-  /** Passes while the process answers. It never depends on other nodes, because a restart would not help. */
+  /** Fails only for a node that has halted. A restart helps with no other problem. */
   live(): HealthCheck[] {
-    return [check("process", "")];
+    const isHalted = this.#node.status().role === "halted";
+    return [check("process", isHalted ? "this node has halted; see its log" : "")];
   }
 
   /**
@@ -43,11 +54,9 @@ export class HealthChecks {
    * Nor must the node be up to date now: under load it never quite is.
    */
   ready(): HealthCheck[] {
-    const status = this.#node.status();
-    this.#observe(status);
-    const isServing = status.unavailableReason === "" && !OUTSIDE.includes(status.role);
+    this.#observe(this.#node.status());
     return [
-      check("serving", isServing ? "" : "this node does not serve; see balsa status"),
+      check("serving", isServing(this.#node) ? "" : "this node does not serve; see balsa status"),
       check("caught_up", this.#hasCaughtUp ? "" : "not yet since the start of this node"),
     ];
   }

@@ -5,6 +5,7 @@ import type { NodeGauges } from "../../node/node.ts";
 import type { NodeMetrics, RequestKind } from "../../node/node-metrics.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { NodeId } from "../../raft/entry.ts";
+import { PROBLEMS, type Problem } from "../../sql/problems.ts";
 import { CONSISTENCIES } from "../../sql/statement.ts";
 import type { EventCounter, Histogram } from "../../std/metrics.ts";
 import type { ProcessUsage } from "./process-usage.ts";
@@ -13,6 +14,8 @@ import type { MetricFamily, Sample } from "./text-format.ts";
 /** Everything from which the metrics are read. */
 export interface MetricSources {
   readonly status: NodeStatus;
+  /** Those of the node, and those of the cluster that it can see. */
+  readonly problems: readonly Problem[];
   readonly requests: NodeMetrics;
   readonly gauges: NodeGauges;
   readonly leaderChanges: number;
@@ -40,6 +43,14 @@ export interface Metric extends MetricFamily {
 const REQUEST_KINDS: readonly RequestKind[] = ["write", "read", "transaction"];
 
 export const METRICS: readonly Metric[] = [
+  {
+    ...family("gauge", "balsa_problem", "1 while the node sees this problem; see balsa status."),
+    read: ({ problems }) =>
+      Object.entries(PROBLEMS).map(([code, { severity }]) => ({
+        labels: { code, severity },
+        value: Number(problems.some((problem) => problem.code === code)),
+      })),
+  },
   gauge("balsa_has_leader", "1 if the node knows a leader, else 0.", ({ status }) =>
     Number(status.leader !== 0),
   ),

@@ -2,8 +2,10 @@
 
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
+import { healthOf } from "../../client/admin/health.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { SlowStatement } from "../../wire/generated/messages.ts";
+import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningNode } from "../open-node.ts";
 import { METRICS, type MetricSources } from "./metric-list.ts";
 import { ProcessUsageReader } from "./process-usage.ts";
@@ -57,8 +59,11 @@ export class NodeMonitor implements Monitor {
       sizeOfFolder(join(dir, "log")),
       freeBytes(),
     ]);
+    const status = node.status();
+    const own = { ...status, lagMs: lagOnWire(status.lagMs), problems: node.problems() };
     return {
-      status: node.status(),
+      status,
+      problems: healthOf([own], []).problems,
       requests: node.metrics,
       gauges: node.gauges(),
       leaderChanges: this.#leaderChanges,

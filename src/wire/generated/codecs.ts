@@ -103,6 +103,10 @@ function StatusResponse$encode(m,w,q){
     for(var i=0;i<m.problems.length;++i)
       Problem$encode(m.problems[i],w.uint32(170).fork(),q+1).ldelim()
   }
+  if(m.archiveProblem)
+    w.uint32(178).string(m.archiveProblem)
+  if(m.archive!==undefined)
+    ArchiveProgress$encode(m.archive,w.uint32(186).fork(),q+1).ldelim()
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -119,7 +123,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],problems:[]}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -213,6 +217,14 @@ function StatusResponse$decode(r,l,e,n){
         m.problems.push(Problem$decode(r,r.uint64(),undefined,n+1))
         break
       }
+      case 178:{
+        m.archiveProblem=r.string()
+        break
+      }
+      case 186:{
+        m.archive=ArchiveProgress$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -225,6 +237,56 @@ function StatusResponse$decode(r,l,e,n){
   }
   if(m.role===undefined)
     throw missing("StatusResponse.role")
+  return m
+}
+
+export const ArchiveProgressCodec: Codec<messages.ArchiveProgress> = new Codec(ArchiveProgress$encode, ArchiveProgress$decode);
+function ArchiveProgress$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.archivedIndex)
+    w.uint32(8).uint64(m.archivedIndex)
+  if(m.lagMs)
+    w.uint32(16).uint64(m.lagMs)
+  return w
+}
+function ArchiveProgress$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={archivedIndex:0,lagMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.archivedIndex=r.uint64()
+        break
+      }
+      case 16:{
+        m.lagMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 

@@ -66,6 +66,18 @@ export interface StatusResponse {
   readonly settings: readonly string[];
   /** what this node finds wrong now */
   readonly problems: readonly Problem[];
+  /** the messages of its problems with the archive; empty: none */
+  readonly archiveProblem: string;
+  /** absent: the node has no archive */
+  readonly archive?: ArchiveProgress | undefined;
+}
+
+/** How far the continuous backup is, as one node knows it. */
+export interface ArchiveProgress {
+  /** last archived log entry; 0: none, or not known yet */
+  readonly archivedIndex: number;
+  /** age of the oldest write that is not archived; 0: all are */
+  readonly lagMs: number;
 }
 
 /** Something that needs an operator. It is reported until its cause is gone. */

@@ -26,3 +26,12 @@ test("systemd accepts the unit without a warning, and warns of a misspelt settin
   expect(complaints(text)).toBe("");
   expect(complaints(text.replace("KillMode", "KillMod"))).toMatch(/KillMod/);
 });
+
+test("the unit may write to the archive directory that the documents use", () => {
+  const writable = [...readFileSync(UNIT, "utf8").matchAll(/^ReadWritePaths=-?(.*)$/gm)];
+  for (const page of ["docs/guides/three-machines.md", "docs/operating/reference.md"]) {
+    const text = readFileSync(new URL(`../../../${page}`, import.meta.url), "utf8");
+    const used = [...text.matchAll(/(?:--archive |BALSA_ARCHIVE=)file:\/\/(\/[\w/]+)/g)];
+    expect([...new Set(used.map(([, path]) => path))]).toEqual(writable.map(([, path]) => path));
+  }
+});

@@ -1,0 +1,35 @@
+/** A cluster's health as text and as exit status. */
+
+import type { Health } from "../client/admin/health.ts";
+import type { Problem } from "../client/index.ts";
+import { EXIT, type ExitCode } from "./result.ts";
+
+/** Each problem with its fix, and a last line with the verdict. */
+export function healthText({ problems, canLose }: Health): string {
+  const critical = problems.filter(({ severity }) => severity === "critical").length;
+  const survives =
+    canLose > 0
+      ? `the cluster survives the loss of ${count(canLose, "more node")}`
+      : "the cluster has a single voter, and stops if that node fails";
+  if (problems.length === 0) return `${survives}\n`;
+  const warnings = count(problems.length - critical, "warning");
+  const verdict =
+    critical > 0
+      ? `NOT HEALTHY: ${count(critical, "critical problem")}, ${warnings}`
+      : `${warnings}; ${survives}`;
+  return `\n${problems.map(problemText).join("")}\n${verdict}\n`;
+}
+
+export function problemText({ severity, code, message, fix, runbook }: Problem): string {
+  return `${severity.toUpperCase()} ${code}: ${message}\n  fix: ${fix}\n  see: ${runbook}\n`;
+}
+
+export function healthExitCode({ problems }: Health): ExitCode {
+  if (problems.some(({ code }) => code === "NO_LEADER")) return EXIT.noCluster;
+  if (problems.some(({ severity }) => severity === "critical")) return EXIT.failed;
+  return problems.length > 0 ? EXIT.warnings : EXIT.ok;
+}
+
+function count(number: number, noun: string): string {
+  return `${number} ${noun}${number === 1 ? "" : "s"}`;
+}

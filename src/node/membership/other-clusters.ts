@@ -1,0 +1,62 @@
+/**
+ * Notices that a node of another cluster runs at the address of a member.
+ * If `balsa recover` made that cluster from this one, this node stops serving: its writes would be lost.
+ */
+
+import type { PeerHello } from "../../ports/transport.ts";
+import type { NodeId } from "../../raft/entry.ts";
+import { isSuccessor } from "../../sql/cluster-id.ts";
+import { type Problem, problem } from "../../sql/problems.ts";
+
+export interface OtherClustersParts {
+  readonly id: NodeId;
+  /** Empty until this node's cluster is formed. */
+  clusterId(): string;
+  isMember(id: NodeId): boolean;
+  /** Called when `unavailableReason` has changed. */
+  changed(): void;
+}
+
+export class OtherClusters {
+  readonly #parts: OtherClustersParts;
+  /** The last hello of each. A successor stays after it disconnects, because it may still take writes. */
+  readonly #foreign = new Map<NodeId, PeerHello>();
+  /** Empty unless this cluster has a successor. */
+  unavailableReason = "";
+
+  constructor(parts: OtherClustersParts) {
+    this.#parts = parts;
+  }
+
+  /** Only for connections that this node has opened: a copy of a node on another machine must not stop the cluster. */
+  reached(peer: PeerHello): void {
+    const own = this.#parts.clusterId();
+    if (own === "" || peer.phase !== "formed" || peer.clusterId === own) {
+      this.#foreign.delete(peer.id);
+    } else if (this.#parts.isMember(peer.id)) this.#foreign.set(peer.id, peer);
+    const successor = [...this.#foreign.values()].find((one) => isSuccessor(one.clusterId, own));
+    const reason =
+      successor === undefined
+        ? ""
+        : `WRONG_CLUSTER: balsa recover has replaced this cluster by the one of node ${successor.id} at ` +
+          `${successor.address}. Stop this node, and restart its clients`;
+    if (reason === this.unavailableReason) return;
+    this.unavailableReason = reason;
+    this.#parts.changed();
+  }
+
+  gone(peer: NodeId): void {
+    const clusterId = this.#foreign.get(peer)?.clusterId ?? "";
+    if (!isSuccessor(clusterId, this.#parts.clusterId())) this.#foreign.delete(peer);
+  }
+
+  problems(): Problem[] {
+    const { id, isMember } = this.#parts;
+    const members = [...this.#foreign.values()].filter((peer) => isMember(peer.id));
+    return members.map((peer) => {
+      const message = `node ${id} finds node ${peer.id} at ${peer.address} in another cluster, ${peer.clusterId}`;
+      const fix = "stop the nodes of the cluster that you do not want, and empty their directories";
+      return problem("TWO_CLUSTERS", message, fix);
+    });
+  }
+}

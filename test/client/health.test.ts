@@ -1,0 +1,106 @@
+/** The problems that follow from the answers of a cluster's nodes, their text, and the exit status. */
+
+import { expect, test } from "vitest";
+import { healthExitCode, healthText } from "../../src/cli/health-text.ts";
+import { healthOf } from "../../src/client/admin/health.ts";
+import {
+  type BalsaCode,
+  BalsaError,
+  type MemberStatus,
+  type NodeStatus,
+} from "../../src/client/index.ts";
+import { type ProblemCode, problem } from "../../src/sql/problems.ts";
+import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
+
+interface Situation {
+  /** Default 3. Node 1 leads. */
+  readonly size?: number;
+  /** By id: how its answer differs, the error instead of an answer, or null if it is not asked. */
+  readonly nodes?: { readonly [id: number]: Partial<NodeStatus> | BalsaCode | null };
+  /** By id: what the nodes know about it. */
+  readonly members?: { readonly [id: number]: Partial<MemberStatus> };
+}
+
+function assess({ size = 3, nodes = {}, members: changes = {} }: Situation) {
+  const ids = Array.from({ length: size }, (_, at) => at + 1);
+  const members = ids.map((id) => {
+    const log = { matchIndex: 50_000, awaitsVote: false };
+    return { id, address: `n${id}:1`, role: "voter", connected: true, ...log, ...changes[id] };
+  });
+  const log = { term: 2, lastIndex: 50_000, commitIndex: 50_000, appliedIndex: 50_000, lagMs: 0 };
+  const shared = {
+    ...log,
+    clusterId: "a",
+    leader: 1,
+    leaderAddress: "n1:1",
+    members,
+    problems: [],
+  };
+  const answers = ids.flatMap((id) => {
+    const own = nodes[id];
+    if (own === null || typeof own === "string") return [];
+    const role = id === 1 ? "leader" : "follower";
+    return { ...shared, id, address: `n${id}:1`, role, ...own } as NodeStatus;
+  });
+  const silences = Object.entries(nodes).flatMap(([id, code]) => {
+    if (typeof code !== "string") return [];
+    return { endpoint: `n${id}:1`, error: new BalsaError(code, "no") };
+  });
+  return healthOf(answers, silences);
+}
+
+const having = (code: ProblemCode, id = 3) => ({ problems: [problem(code, `node ${id}`, "")] });
+const [DOWN, CUT] = ["UNAVAILABLE", { connected: false }] as const;
+const ARCHIVING = { archive: { archivedIndex: 1, lagMs: 0 } };
+const FULL = { 1: having("DISK_FULL", 1), 2: having("DISK_FULL", 2), 3: having("DISK_FULL") };
+
+// biome-ignore format: one row for each situation
+const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exitCode: number][] = [
+  ["three healthy nodes", {}, "", 1, 0],
+  ["five healthy nodes", { size: 5 }, "", 2, 0],
+  ["a single node", { size: 1 }, "", 0, 0],
+  ["two voters", { size: 2 }, "NO_SPARE_VOTER", 0, 1],
+  ["one of five down", { size: 5, nodes: { 5: DOWN }, members: { 5: CUT } }, "NODE_UNREACHABLE", 1, 4],
+  ["a silent node that the leader has not missed yet", { nodes: { 3: DOWN } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["a node that answers, but is cut off", { members: { 3: CUT } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["a follower that knows no leader", { nodes: { 3: { leader: 0 } } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["a node that refuses TLS", { nodes: { 3: "UNAUTHENTICATED" } }, "CLIENTS_REFUSED NO_SPARE_VOTER", 0, 1],
+  ["an endpoint of no member", { nodes: { 9: DOWN } }, "NODE_UNREACHABLE", 1, 4],
+  ["a voter that lacks many entries", { members: { 3: { matchIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a voter with old data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a started voter that applies", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
+  ["a node that does not serve", { nodes: { 3: having("NOT_SERVING") } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
+  ["three full disks", { nodes: FULL }, "DISK_FULL DISK_FULL DISK_FULL NO_SPARE_VOTER", 0, 1],
+  ["a certificate that expires soon", { nodes: { 3: having("CERTIFICATE_EXPIRING") } }, "CERTIFICATE_EXPIRING", 1, 4],
+  ["a failing archive", { nodes: { 3: having("ARCHIVE_FAILING") } }, "ARCHIVE_FAILING", 1, 1],
+  ["one node without an archive", { nodes: { 1: ARCHIVING, 2: ARCHIVING } }, "ARCHIVE_NOT_ON_ALL_NODES", 1, 4],
+  ["a silent leader", { nodes: { 1: DOWN } }, "NO_LEADER NODE_UNREACHABLE", 0, 3],
+  ["a leader that was not asked", { nodes: { 1: null, 3: null } }, "", 1, 0],
+  ["a lone candidate", { nodes: { 1: { role: "candidate", leader: 0 }, 2: null, 3: null } }, "NO_LEADER", 0, 3],
+  ["answers of two clusters", { nodes: { 3: { clusterId: "b", role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
+  ["an endpoint that the client found foreign", { nodes: { 3: "WRONG_CLUSTER" } }, "TWO_CLUSTERS", 0, 1],
+];
+
+test.each(SITUATIONS)(
+  "problems, text and exit status agree for %s",
+  (_, situation, ...expected) => {
+    const health = assess(situation);
+    const codes = health.problems.map(({ code }) => code).join(" ");
+    const exitCode = healthExitCode(health);
+    expect([codes, health.canLose, exitCode]).toEqual(expected);
+    const isReassuring = /survives|single voter/.test(healthText(health));
+    expect(isReassuring).toBe(exitCode === 0 || exitCode === 4);
+  },
+);
+
+test("a cluster without a majority points to balsa recover", () => {
+  const nodes = { 1: { role: "candidate", leader: 0 }, 2: DOWN, 3: DOWN } as const;
+  expect(healthText(assess({ nodes }))).toMatch(
+    /1 of 3 voters answer, 2 are needed\n.*balsa recover/,
+  );
+});
+
+test("a cluster whose disks are all full does not claim that writes work until a node fails", () => {
+  expect(healthText(assess({ nodes: FULL }))).toContain("writes may fail: 0 of 3 voters");
+});

@@ -1,0 +1,97 @@
+/** Faults of nodes, the network and clocks in status, exit status and alerts. */
+
+import { mkdirSync, renameSync } from "node:fs";
+import { join } from "node:path";
+import { expect } from "vitest";
+import type { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa, testFaults } from "../../support/fault-table.ts";
+
+/** SIGUSR2 sets the clock of a process a minute ahead, and back again. */
+const CLOCK = `const now = Date.now; let off = 0; Date.now = () => now() + off;
+process.on("SIGUSR2", () => { off = 60000 - off; });`;
+const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(CLOCK)}` };
+
+async function restartWithArchive(cluster: TestCluster, ...ids: number[]): Promise<void> {
+  const dir = join(cluster.dir, "archive");
+  mkdirSync(dir, { recursive: true });
+  for (const id of ids) {
+    await cluster.node(id).stop();
+    cluster.node(id).start(["--archive", `file://${dir}`]);
+  }
+}
+
+async function returnAfterRecover(cluster: TestCluster): Promise<void> {
+  await cluster.connect().exec("CREATE TABLE t (a)");
+  await cluster.caughtUp();
+  await cluster.stopNodes();
+  expect(await balsa("recover", "--dir", cluster.node(1).dir, "--yes")).toMatchObject({
+    exitCode: 0,
+  });
+  for (const node of cluster.nodes) node.start();
+}
+
+async function addOldNodes(cluster: TestCluster): Promise<void> {
+  for (const id of [2, 3]) {
+    await cluster.until(`node ${id} still serves`, 30_000, async () => {
+      const { nodes } = await cluster.connectTo(id).status();
+      return nodes[0]?.status?.unavailableReason.includes("balsa recover") || null;
+    });
+  }
+  const write = cluster.connectTo(2).exec("INSERT INTO t VALUES (1)", { deadlineMs: 1_000 });
+  await expect(write).rejects.toMatchObject({ outcome: "not-applied" });
+  const old = [cluster.node(2), cluster.node(3)];
+  await Promise.all(old.map((node) => node.stop()));
+  for (const node of old) {
+    renameSync(node.dir, `${node.dir}.old`);
+    node.start();
+  }
+  for (const { id, endpoint: address } of old) {
+    await cluster.admin.changeMembers({ steps: [{ kind: "add", id, address }] });
+    await cluster.voter(id);
+  }
+}
+
+testFaults({ env }, [
+  {
+    fault: "a killed node",
+    code: "NO_SPARE_VOTER",
+    exitCode: 1,
+    inject: (cluster) => cluster.node(3).kill(),
+    repair: (cluster) => cluster.node(3).start(),
+  },
+  {
+    fault: "a node that is cut off from the others",
+    code: "NODE_UNREACHABLE",
+    exitCode: 1,
+    inject: (cluster) => cluster.partition([[2]]),
+    repair: (cluster) => cluster.heal(),
+  },
+  {
+    fault: "a lost majority",
+    code: "NO_LEADER",
+    exitCode: 3,
+    inject: (cluster) => Promise.all([2, 3].map((id) => cluster.node(id).kill())),
+    repair: (cluster) => [2, 3].map((id) => cluster.node(id).start()),
+  },
+  {
+    fault: "a clock that is a minute ahead",
+    code: "CLOCK_SKEW",
+    exitCode: 4,
+    inject: (cluster) => cluster.node(2).signal("SIGUSR2"),
+    repair: (cluster) => cluster.node(2).signal("SIGUSR2"),
+  },
+  {
+    fault: "an archive on only one node",
+    code: "ARCHIVE_NOT_ON_ALL_NODES",
+    exitCode: 4,
+    inject: (cluster) => restartWithArchive(cluster, 1),
+    repair: (cluster) => restartWithArchive(cluster, 2, 3),
+  },
+  {
+    fault: "the return of lost nodes after balsa recover",
+    code: "TWO_CLUSTERS",
+    exitCode: 1,
+    inject: returnAfterRecover,
+    repair: addOldNodes,
+  },
+]);

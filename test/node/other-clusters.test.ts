@@ -1,0 +1,34 @@
+import { expect, test } from "vitest";
+import { OtherClusters } from "../../src/node/membership/other-clusters.ts";
+import type { PeerHello } from "../../src/ports/transport.ts";
+import { successorId } from "../../src/sql/cluster-id.ts";
+
+const OWN = "0123456789abcdef".repeat(2);
+const SUCCESSOR = successorId(OWN, "f".repeat(16));
+
+function meeting(clusterId: string, id = 1): OtherClusters {
+  const parts = { id: 2, clusterId: () => OWN, isMember: (one: number) => one <= 3, changed() {} };
+  const others = new OtherClusters(parts);
+  others.reached({ id, clusterId, phase: "formed", address: "n:1" } as PeerHello);
+  return others;
+}
+
+test("an unrelated cluster at a member's address is reported while it runs, and stops nothing", () => {
+  const others = meeting("e".repeat(32));
+  expect(others.problems()).toMatchObject([{ code: "TWO_CLUSTERS" }]);
+  expect(others.unavailableReason).toBe("");
+  others.gone(1);
+  expect(others.problems()).toEqual([]);
+});
+
+test("a node stops serving from when it meets a recovered member until that one is emptied", () => {
+  const others = meeting(SUCCESSOR);
+  others.gone(1);
+  expect(others.unavailableReason).toMatch(/balsa recover has replaced this cluster/);
+  others.reached({ id: 1, clusterId: "", phase: "blank" } as PeerHello);
+  expect([others.unavailableReason, others.problems()]).toEqual(["", []]);
+});
+
+test("a node that was removed and then recovered does not stop its former cluster", () => {
+  expect(meeting(SUCCESSOR, 4).unavailableReason).toBe("");
+});
