@@ -17,7 +17,7 @@ import { createHash, type Hash } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gunzipSync, gzip } from "node:zlib";
 import type { Entry, EntryKind, LogIndex, Term } from "../raft/entry.ts";
-import { readLogTime } from "../wire/log-codec.ts";
+import { readCommitTime } from "../wire/log-codec.ts";
 
 /** Most entries of an object. A reader keeps as many in memory, to compare overlapping objects. */
 export const LOG_OBJECT_ENTRIES_MAX = 65_536;
@@ -153,7 +153,7 @@ export class LogObjectWriter {
 function lastTimeOf(entries: readonly Entry[]): number {
   for (let at = entries.length - 1; at >= 0; at -= 1) {
     const entry = entries[at];
-    const timeMs = entry?.kind === "command" ? readLogTime(entry.payload) : 0;
+    const timeMs = entry?.kind === "command" ? readCommitTime(entry.payload) : 0;
     if (timeMs > 0) return timeMs;
   }
   return 0;

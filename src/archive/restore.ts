@@ -14,7 +14,7 @@ import { BalsaError } from "../sql/errors.ts";
 import type { KnownExtension } from "../sql/extension.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
 import { PRIVATE_FILE, writeFully } from "../std/files.ts";
-import { readLogTime } from "../wire/log-codec.ts";
+import { readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
 import type { BaseManifest } from "./base-copy.ts";
 import { EntriesMissing, type ReadLimit, type ReadStart, readLog } from "./log-reader.ts";
@@ -152,7 +152,7 @@ async function replaySome(
 }
 
 function timeOf({ kind, payload }: Entry): number {
-  return kind === "command" ? readLogTime(payload) : 0;
+  return kind === "command" ? readCommitTime(payload) : 0;
 }
 
 function explainGap({ message, first, last }: EntriesMissing): BalsaError {

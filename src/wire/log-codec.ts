@@ -4,7 +4,6 @@ import { BalsaError } from "../sql/errors.ts";
 import { CommandCodec } from "./generated/codecs.ts";
 import type { Command } from "./generated/messages.ts";
 import { COMMAND } from "./generated/tags.ts";
-import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
 /** Highest Command.version that this program knows. It refuses later ones, because skipping them would make it diverge. */
@@ -59,14 +58,14 @@ export function decodeNodeAction(payload: Uint8Array): NodeAction | null {
   return action.kind === "verdict" || action.kind === "content" ? action : null;
 }
 
-/** Log time of a command in milliseconds since 1970, without decoding the rest; 0: it has none. */
-export function readLogTime(payload: Uint8Array): number {
-  if (!hasLogTime(payload)) return 0;
-  const reader = new MessageReader(payload);
-  reader.tag();
-  reader.uint32();
-  reader.tag();
-  return reader.uint64();
+/** Log time at which the leader committed the command, in milliseconds since 1970. No later entry has an earlier time. */
+export function commitTimeOf({ timeMs, commitMs = timeMs }: Command): number {
+  return commitMs;
+}
+
+/** The commit time of an encoded command; 0: it has none. @throws BalsaError PROTOCOL */
+export function readCommitTime(payload: Uint8Array): number {
+  return hasLogTime(payload) ? commitTimeOf(decodeCommand(payload)) : 0;
 }
 
 /** The log time follows the version, which has one byte. */

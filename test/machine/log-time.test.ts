@@ -1,6 +1,7 @@
 /** Log time, which is 'now' in a write, over changes of the leader and restarts. See also node/log-clock.test.ts. */
 
 import { describe, expect, test } from "vitest";
+import { readCommitTime } from "../../src/wire/log-codec.ts";
 import {
   expectSameOnFollowers,
   freshPath,
@@ -52,6 +53,17 @@ describe("log time", () => {
     const seconds = leader.all("SELECT at - (SELECT min(at) FROM t) AS s FROM t");
     expect(seconds).toEqual([{ s: 0 }, { s: 3600 }, { s: 3600 }]);
     expectSameOnFollowers(leader);
+  });
+
+  test("a transaction has the time of its commit, also if it waited after its last step", () => {
+    const leader = leaderWith("CREATE TABLE t (at)");
+    leader.transact("begin");
+    leader.step("INSERT INTO t VALUES (1)");
+    leader.timeMs += 3_000;
+    leader.transact("commit");
+    expect(readCommitTime(leader.log.at(-1)?.payload ?? Buffer.alloc(0))).toBe(leader.timeMs);
+    leader.commit();
+    expect(openCore({ path: leader.follower() }).state.timeMs).toBe(leader.timeMs);
   });
 
   test("an entry with an earlier log time is not applied", () => {

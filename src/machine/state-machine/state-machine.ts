@@ -28,7 +28,7 @@ import type {
   Replay,
   WriteContext,
 } from "../../wire/generated/messages.ts";
-import { decodeCommand, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
+import { commitTimeOf, decodeCommand, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
 import { decodeReplay } from "../../wire/replay-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
@@ -79,6 +79,7 @@ type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
 
 /** Length bound of a mismatch's `detail`, which nodes compare. */
 const DETAIL_MAX = 500;
+const NO_DELAY = (): number => 0;
 const NONE_FAILED: readonly FailedStatement[] = [];
 /** Answer to the begin of a transaction whose sequence is already known. */
 const ALREADY_ENDED: ExecuteOutcome = {
@@ -100,6 +101,9 @@ export class StateMachine {
   #originIndex = 0;
   #applied: EntryId = { index: 0, term: 0 };
   #timeMs = 0;
+  /** Of the job that is being executed: see `execute`. */
+  #jobMs = 0;
+  #delayMs = NO_DELAY;
   #nextSession = 1;
   /** In the file, or stored with the next commit. */
   #configuration: Configuration | null = null;
@@ -130,8 +134,13 @@ export class StateMachine {
     };
   }
 
-  /** Leader: executes a job in the open transaction, and begins one if none is open. */
-  execute(job: ExecuteJob): ExecuteOutcome {
+  /**
+   * Leader: executes a job in the open transaction, and begins one if none is open.
+   * @param delayMs returns the time that has passed since the job's log time. It is added to the commit time of its entry
+   */
+  execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
+    this.#jobMs = job.timeMs;
+    this.#delayMs = delayMs;
     // Log time never runs back.
     const context = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
     const { action } = job;
@@ -204,10 +213,14 @@ export class StateMachine {
   /** The log entry for SQL that was just executed. */
   #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
     const seed = this.#on.functions.logRequest(context.timeMs);
-    if (!this.#on.settings.areKeysSuspended) return commandOf(context, digest, action, seed);
+    const endMs = Math.max(this.#jobMs + this.#delayMs(), lastNowOf(context.timeMs, action));
+    const commitMs = endMs > context.timeMs ? endMs : undefined;
+    if (!this.#on.settings.areKeysSuspended) {
+      return commandOf(context, digest, action, seed, commitMs);
+    }
     // The entry must record that foreign keys were off even if an earlier request turned them off.
     const writeOptions = withoutForeignKeys(context.writeOptions);
-    return commandOf({ ...context, writeOptions }, digest, action, seed);
+    return commandOf({ ...context, writeOptions }, digest, action, seed, commitMs);
   }
 
   /** Changes a setting. A switch changes between transactions, and the next one begins with it. */
@@ -222,8 +235,9 @@ export class StateMachine {
   }
 
   #propose(command: Command, result: Uint8Array): ExecuteOutcome {
-    this.#timeMs = endTimeOf(command);
-    if (this.#timeMs > command.timeMs) this.#on.functions.latestNowMs = this.#timeMs;
+    this.#timeMs = commitTimeOf(command);
+    const nowMs = lastNowOf(command.timeMs, command.action);
+    if (nowMs > command.timeMs) this.#on.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.#on.sessions.remember(command, result, 0);
     const payload = encodeCommand(command);
     const warning = this.#on.requests.dropped.takeWarning();
@@ -305,7 +319,7 @@ export class StateMachine {
       this.#rollback();
       this.#reopen();
       if (mismatch !== null) return { last: this.#applied, mismatch };
-      this.#timeMs = Math.max(this.#timeMs, endTimeOf(decodeCommand(entry.payload)));
+      this.#timeMs = Math.max(this.#timeMs, commitTimeOf(decodeCommand(entry.payload)));
     } else difference?.keep();
     this.#begin();
     if (isFirst) this.#on.meta.setVerdict(verdict);
@@ -533,7 +547,7 @@ export class StateMachine {
   }
 
   #keep(index: number, command: Command, result: Uint8Array): void {
-    this.#timeMs = endTimeOf(command);
+    this.#timeMs = commitTimeOf(command);
     this.#on.functions.latestNowMs = this.#timeMs;
     if (command.session !== 0) this.#on.sessions.remember(command, result, index);
   }
@@ -617,9 +631,11 @@ function commandOf(
   digest: number,
   action: LoggedAction,
   seed = NO_SEED,
+  commitMs?: number,
 ): Command {
   return {
     timeMs: context.timeMs,
+    commitMs,
     seed,
     session: context.session,
     sequence: context.sequence,
@@ -636,8 +652,8 @@ function unknownEntry({ index }: Entry, expected: number, detail: string): Diffe
   return { mismatch: { index, expected, found: 0, detail, isUnknown: true }, keep: null };
 }
 
-/** The entry of a transaction has the time of its beginning, at which its session was admitted. Its steps may be later. */
-function endTimeOf({ timeMs, action }: Command): number {
+/** The latest value of 'now' in an entry. A transaction has the log time of its beginning, and its steps may be later. */
+function lastNowOf(timeMs: number, action: LoggedAction): number {
   if (action.kind !== "transaction") return timeMs;
   return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);
 }

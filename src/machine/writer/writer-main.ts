@@ -36,6 +36,8 @@ import { Checkpoints } from "./checkpoints.ts";
  * uncommitted work, and until the COMMIT neither reads nor settings get their turn.
  */
 const UNCOMMITTED_MS_MAX = 1_000;
+/** A write that ends sooner after its log time has that as its commit time, which keeps its entry small. */
+const LOGGED_DELAY_MS_MIN = 20;
 
 /** Time limit for the checkpointer to stop; the node kills a writer that does not close within 5 s. */
 const STOP_MS_MAX = 4_000;
@@ -138,6 +140,8 @@ class WriterLoop {
   #settings: ClusterSettings;
   /** Execution time of the jobs since the last COMMIT. */
   #uncommittedMs = 0;
+  /** Log time at which the last job ended. Jobs that were sent before then have waited in the pipe. */
+  #busyUntilMs = 0;
   /** A write waits for a SQLite transaction of its own, and those behind it must not overtake it. */
   #isWriteWaiting = false;
 
@@ -203,9 +207,15 @@ class WriterLoop {
     if (isFirst && (this.#isWriteWaiting || this.#uncommittedMs > UNCOMMITTED_MS_MAX)) {
       return { kind: "needsCommit" };
     }
-    const outcome = this.#engine.execute(job);
+    const waitedMs = Math.max(0, this.#busyUntilMs - job.timeMs);
+    const outcome = this.#engine.execute(job, () => {
+      const delayMs = waitedMs + performance.now() - startMs;
+      return delayMs < LOGGED_DELAY_MS_MIN ? 0 : Math.floor(delayMs);
+    });
     this.#isWriteWaiting ||= outcome.kind === "needsOwnTransaction";
-    this.#uncommittedMs += performance.now() - startMs;
+    const tookMs = performance.now() - startMs;
+    this.#uncommittedMs += tookMs;
+    this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;
   }
 

@@ -1729,6 +1729,8 @@ function Command$encode(m,w,q){
     LoggedVerdict$encode(m.action.verdict,w.uint32(130).fork(),q+1).ldelim()
   if(m.action.kind==="content")
     LoggedContent$encode(m.action.content,w.uint32(138).fork(),q+1).ldelim()
+  if(m.commitMs!==undefined)
+    w.uint32(144).uint64(m.commitMs)
   return w
 }
 function Command$decode(r,l,e,n){
@@ -1745,7 +1747,7 @@ function Command$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,action:undefined}
+  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,action:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1783,6 +1785,10 @@ function Command$decode(r,l,e,n){
       }
       case 82:{
         m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 144:{
+        m.commitMs=r.uint64()
         break
       }
       case 90:{

@@ -279,6 +279,8 @@ export interface Command {
   /** the sender; empty: the connection needed no credentials */
   readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
+  /** log time of the commit of a transaction or a slow write; absent: time_ms */
+  readonly commitMs?: number | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
     | ({ readonly kind: "openSession" } & OpenSessionAction)

@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import type { ProcessMachine } from "../../../src/machine/process-machine.ts";
 import type { Value } from "../../../src/sql/value.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
+import { readCommitTime } from "../../../src/wire/log-codec.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import {
   freshDirectory,
@@ -74,6 +75,16 @@ test("a follower applies what a leader executed, and readers of both return the 
   const rows = await read(leader, "SELECT * FROM t ORDER BY x");
   expect(rows).toHaveLength(4);
   expect(await read(follower, "SELECT * FROM t ORDER BY x")).toEqual(rows);
+});
+
+test("a slow write, and a write that waited behind it, have the time of their end as commit time", async () => {
+  const one = new WatchedWriter(realMachine());
+  await one.expect("ready");
+  const slow = `CREATE TABLE t AS SELECT sum(x) FROM (${ENDLESS} SELECT x FROM c LIMIT 3000000)`;
+  const payloads = await write(one, 1, [slow, "INSERT INTO t VALUES (1)"]);
+  const [first = 0, second = 0] = payloads.map(readCommitTime);
+  expect(first).toBeGreaterThan(1_000);
+  expect(second).toBeGreaterThanOrEqual(first);
 });
 
 test("a writer killed in an endless INSERT leaves the last commit", async () => {
