@@ -88,8 +88,8 @@ export class Archive {
   /** @throws ArchiveDamaged, or an error of the store */
   readLog(range: LogRange): Promise<LogObject> {
     const key = this.logKey(range);
-    return this.#read(key, async () => {
-      return decodeLogObject(this.cluster, range, await this.#store.get(key));
+    return this.#read(key, async (outside) => {
+      return decodeLogObject(this.cluster, range, await outside(this.#store.get(key)));
     });
   }
 
@@ -108,8 +108,8 @@ export class Archive {
   async readManifest(key: string): Promise<BaseManifest | null> {
     const [folder = "", name] = key.slice(`${this.cluster}/base/`.length).split("/");
     if (name !== MANIFEST) return null;
-    return this.#read(key, async () => {
-      return decodeManifest(this.cluster, folder, await this.#store.get(key));
+    return this.#read(key, async (outside) => {
+      return decodeManifest(this.cluster, folder, await outside(this.#store.get(key)));
     });
   }
 
@@ -166,8 +166,10 @@ export class Archive {
     receive: (piece: Uint8Array, at: number) => Promise<void>,
   ): Promise<void> {
     const folder = `${this.cluster}/base/${baseFolder(manifest)}/`;
-    const get = (name: string) => this.#store.get(folder + name);
-    return this.#read(folder, () => readPieces(manifest, get, receive));
+    return this.#read(folder, (outside) => {
+      const get = (name: string) => outside(this.#store.get(folder + name));
+      return readPieces(manifest, get, (piece, at) => outside(receive(piece, at)));
+    });
   }
 
   // --- forks ------------------------------------------------------------------------------------------------------
@@ -195,14 +197,21 @@ export class Archive {
     await this.#store.put(key, Buffer.from(content));
   }
 
-  /** Adds the object's name to errors about its content. Those of the system have a code, and stay as they are. */
-  async #read<T>(key: string, read: () => Promise<T>): Promise<T> {
+  /** An error means that the object is damaged, unless it comes from a step that `read` passes to `outside`: that may be temporary. */
+  async #read<T>(
+    key: string,
+    read: (outside: <U>(step: Promise<U>) => Promise<U>) => Promise<T>,
+  ): Promise<T> {
+    let isOutside = false;
     try {
-      return await read();
+      return await read((step) =>
+        step.catch((error: unknown) => {
+          isOutside = !(error instanceof ObjectMissing);
+          throw error;
+        }),
+      );
     } catch (error) {
-      const { code } = error as NodeJS.ErrnoException;
-      const isOfContent = code === undefined || code.startsWith("Z_");
-      if (!isOfContent && !(error instanceof ObjectMissing)) throw error;
+      if (isOutside) throw error;
       const message = error instanceof Error ? error.message : String(error);
       throw new ArchiveDamaged(`${this.#store.name}/${key} cannot be used: ${message}`, {
         cause: error,

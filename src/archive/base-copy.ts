@@ -114,13 +114,21 @@ function readPart(copy: OutgoingSnapshot, from: number, bytes: number): Promise<
   });
 }
 
+/** Adds a checksum: a changed digit in a time would still be valid JSON. */
 export function encodeManifest(manifest: BaseManifest): Buffer {
-  return Buffer.from(`${JSON.stringify(manifest, null, 1)}\n`);
+  const checksum = checksumOf(manifest);
+  return Buffer.from(`${JSON.stringify({ ...manifest, checksum }, null, 1)}\n`);
 }
 
-/** @throws Error if it is not the manifest of this folder, or of an unknown version */
+function checksumOf(manifest: BaseManifest): string {
+  return createHash("sha256").update(JSON.stringify(manifest)).digest("hex");
+}
+
+/** @throws Error if it is damaged, not the manifest of this folder, or of an unknown version */
 export function decodeManifest(cluster: string, folder: string, content: Buffer): BaseManifest {
-  const manifest = JSON.parse(content.toString()) as BaseManifest;
+  const stored = JSON.parse(content.toString()) as BaseManifest & { readonly checksum: string };
+  const { checksum, ...manifest } = stored;
+  if (checksum !== checksumOf(manifest)) throw new Error("its content is damaged");
   if (manifest.version !== VERSION) {
     throw new Error(`it has version ${manifest.version}, and this program knows ${VERSION}`);
   }

@@ -1,121 +1,259 @@
-/** Which moments an archive can restore, and whether its objects are intact. */
+/** Lists an archive for the planner (planner.ts): which moments can be restored, and from which objects. */
 
 import type { LogIndex } from "../raft/entry.ts";
-import { messageOf } from "../std/error-message.ts";
-import { type Archive, ArchiveDamaged, type StoredLog } from "./archive.ts";
-import type { BaseManifest } from "./base-copy.ts";
-import { EntriesMissing, readLog } from "./log-reader.ts";
+import { BalsaError } from "../sql/errors.ts";
+import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
+import { type BaseManifest, baseFolder, pieceName } from "./base-copy.ts";
+import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
+import { type KnownDamage, readUsableLog } from "./log-reader.ts";
+import { type ArchiveGap, type ArchivePart, EntryRanges, planCoverage } from "./planner.ts";
+import { ObjectMissing } from "./store.ts";
 
-/** A part of the log of which every moment can be restored. */
-export interface ArchivePart {
-  /** Copies of the database in it, sorted by index. The part begins with the first one. */
-  readonly bases: readonly BaseManifest[];
-  readonly last: LogIndex;
-  /** Log time of the last entry, ms since 1970. */
-  readonly lastTimeMs: number;
+/** The moment to restore. `time`: everything that was committed up to then, ms since 1970. */
+export type RestoreTarget =
+  | { readonly kind: "index"; readonly index: LogIndex }
+  | { readonly kind: "time"; readonly timeMs: number }
+  | { readonly kind: "latest" };
+
+/** The copies of the database in an archive, sorted by index. */
+export interface ListedCopies {
+  /** All manifests that can be read, also those of damaged copies. */
+  readonly manifests: readonly BaseManifest[];
+  readonly usable: readonly BaseManifest[];
+  /** Indexes of all copies, also of those whose manifest is damaged. */
+  readonly indexes: readonly LogIndex[];
+  /** A line for each damaged copy. */
+  readonly damaged: readonly string[];
+  readonly forks: readonly ForkMark[];
+}
+
+export interface ArchiveCoverage {
+  /** `lastTimeMs`: commit time of the last entry, ms since 1970; 0: unknown. */
+  readonly parts: readonly (ArchivePart & { readonly lastTimeMs: number })[];
+  readonly gaps: readonly ArchiveGap[];
+  /** A line for each object that is known to be damaged. */
+  readonly damaged: readonly string[];
+  readonly forks: readonly ForkMark[];
+}
+
+export interface RestorePlan {
+  readonly copies: ListedCopies;
+  readonly base: BaseManifest;
+  /** The last entry to replay. For a time, the replay ends earlier, before the first later commit. */
+  readonly lastIndex: LogIndex;
+  /** Objects of the log that are read at most, and their bytes. */
   readonly logObjects: number;
   readonly logBytes: number;
+  /** The last entry that the listing has found. At most the log after the newest copy follows. */
+  readonly archivedIndex: LogIndex;
 }
 
-/** Entries that the archive lacks, between two parts. */
-export interface ArchiveGap {
-  readonly first: LogIndex;
-  readonly last: LogIndex;
-  /** Null: nothing says why, so objects were lost or removed. */
-  readonly reason: string | null;
-}
-
-export interface Coverage {
-  /** In the order of the log; empty: there is no complete copy of the database. */
-  readonly parts: readonly ArchivePart[];
-  /** `gaps[n]` lies between the parts n and n + 1. */
-  readonly gaps: readonly ArchiveGap[];
-}
-
-/** Derives the coverage from the names of the objects. */
-export async function readCoverage(archive: Archive): Promise<Coverage> {
-  let bases = await archive.bases();
-  const [first] = bases;
-  const parts: ArchivePart[] = [];
-  const gaps: ArchiveGap[] = [];
-  if (first === undefined) return { parts, gaps };
-  const logs: StoredLog[] = [];
-  for await (const object of archive.logs(first.index)) logs.push(object);
-  while (bases[0] !== undefined) {
-    const part = await readPart(archive, bases, bases[0], logs);
-    parts.push(part);
-    bases = bases.slice(part.bases.length);
-    const [next] = bases;
-    if (next === undefined) break;
-    gaps.push({ first: part.last + 1, last: next.index, reason: next.missing?.reason ?? null });
-  }
-  return { parts, gaps };
-}
-
-async function readPart(
+/** Reads the manifests, and compares them with the names and sizes of the pieces. */
+export async function listCopies(
   archive: Archive,
-  bases: readonly BaseManifest[],
-  start: BaseManifest,
-  logs: readonly StoredLog[],
-): Promise<ArchivePart> {
-  let last = start.index;
-  let newest: StoredLog | null = null;
-  let [logObjects, logBytes] = [0, 0];
-  for (const object of logs) {
-    if (object.last <= start.index) continue;
-    if (object.first > last + 1) break;
+  damage: KnownDamage = new Map(),
+): Promise<ListedCopies> {
+  const [manifests, usable]: [BaseManifest[], BaseManifest[]] = [[], []];
+  const [indexes, damaged, forks]: [LogIndex[], string[], ForkMark[]] = [[], [], []];
+  // A manifest sorts after its pieces.
+  const sizes = new Map<string, number>();
+  for await (const { key, bytes } of archive.baseObjects()) {
+    sizes.set(key, bytes);
+    const fork = archive.forkOf(key);
+    if (fork !== null) forks.push(fork);
+    const manifest = await archive.readManifest(key).catch((error: unknown) => {
+      if (error instanceof ArchiveDamaged) return error;
+      throw error;
+    });
+    if (manifest === null) continue;
+    indexes.push(archive.baseIndexOf(key));
+    if (manifest instanceof ArchiveDamaged) {
+      // Retention may have removed it since the listing.
+      if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);
+    } else {
+      manifests.push(manifest);
+      const problem = damage.get(baseFolder(manifest)) ?? pieceProblem(key, manifest, sizes);
+      if (problem === null) usable.push(manifest);
+      else damaged.push(problem);
+    }
+    sizes.clear();
+  }
+  return { manifests, usable, indexes, damaged, forks };
+}
+
+function pieceProblem(
+  manifestKey: string,
+  { pieceBytes }: BaseManifest,
+  sizes: ReadonlyMap<string, number>,
+): string | null {
+  const folder = manifestKey.slice(0, manifestKey.lastIndexOf("/") + 1);
+  for (const [at, expected] of pieceBytes.entries()) {
+    const found = sizes.get(folder + pieceName(at));
+    if (found === expected) continue;
+    const why = found === undefined ? "is missing" : `has ${found} bytes instead of ${expected}`;
+    return `${folder} cannot be used: ${pieceName(at)} ${why}`;
+  }
+  return null;
+}
+
+/** The log objects after the entry `after` that may contain entries up to `until`. */
+async function listLog(archive: Archive, damage: KnownDamage, after: LogIndex, until: LogIndex) {
+  const ranges = new EntryRanges();
+  const damaged: string[] = [];
+  let [logObjects, logBytes, last] = [0, 0, after];
+  for await (const object of archive.logs(after)) {
+    last = object.last;
+    const problem = damage.get(object.digest) ?? emptyProblem(archive, object);
+    if (problem === null) ranges.add(object);
+    if (object.last - LOG_OBJECT_ENTRIES_MAX >= until) break;
+    if (object.first > until) continue;
+    if (problem !== null) damaged.push(problem);
     logObjects += 1;
     logBytes += object.bytes;
-    if (object.last > last) newest = object;
-    last = Math.max(last, object.last);
   }
-  const within = bases.filter(({ index }) => index <= last);
-  const lastTimeMs = Math.max(
-    newest === null ? 0 : await timeOf(archive, newest),
-    ...within.map(({ timeMs }) => timeMs),
-  );
-  return { bases: within, last, lastTimeMs, logObjects, logBytes };
+  return { ranges, damaged, logObjects, logBytes, last };
 }
 
-/** 0: unknown, because the object is damaged. */
-async function timeOf(archive: Archive, object: StoredLog): Promise<number> {
-  try {
-    return (await archive.readLog(object)).header.timeMs;
-  } catch (error) {
-    if (error instanceof ArchiveDamaged) return 0;
-    throw error;
-  }
+function emptyProblem(archive: Archive, object: StoredLog): string | null {
+  return object.bytes === 0 ? `${archive.logKey(object)} cannot be used: it is empty` : null;
 }
 
-/** Reads all objects and compares them with their digests and with each other. Yields a line for each problem. */
-export async function* verifyArchive(
+/**
+ * Derives the coverage from the names and sizes of the objects. It reads only the manifests and the end of each part.
+ * @param until later entries and copies are left out
+ */
+export async function readCoverage(
   archive: Archive,
-  { parts, gaps }: Coverage,
-  progress: (index: LogIndex) => void,
-): AsyncGenerator<string> {
-  for (const { bases, last } of parts) {
-    for (const base of bases) {
-      yield* problemsOf(() => archive.readBase(base, async () => progress(base.index)));
+  damage: KnownDamage = new Map(),
+  until: LogIndex = Number.MAX_SAFE_INTEGER,
+): Promise<ArchiveCoverage> {
+  // Each further round has found another damaged object.
+  for (;;) {
+    const known = damage.size;
+    const { usable, indexes, damaged, forks } = await listCopies(archive, damage);
+    const [oldest] = indexes;
+    if (oldest === undefined) return { parts: [], gaps: [], damaged, forks };
+    const log = await listLog(archive, damage, oldest, until);
+    const last = Math.min(until, Math.max(log.last, indexes.at(-1) ?? 0));
+    const bases = usable.filter(({ index }) => index <= until);
+    const ranges = [...log.ranges]
+      .filter(({ first }) => first <= until)
+      .map((range) => ({ first: range.first, last: Math.min(range.last, until) }));
+    const planned = planCoverage(bases, ranges, last);
+    const parts = [];
+    for (const part of planned.parts) {
+      parts.push({ ...part, lastTimeMs: await lastTimeOf(archive, damage, part) });
     }
-    const [start] = bases;
-    if (start === undefined) continue;
-    yield* problemsOf(async () => {
-      for await (const { entries } of readLog(archive, start, { until: last })) {
-        progress(entries.at(-1)?.index ?? 0);
-      }
-    });
-  }
-  for (const { first, last, reason } of gaps) {
-    if (reason === null)
-      yield `the log entries ${first} to ${last} are missing: objects were lost or removed`;
+    if (damage.size > known) continue;
+    const first = parts[0]?.first;
+    const before = first === oldest ? [] : [{ first: oldest, last: first ?? last, reason: null }];
+    const gaps = [...before, ...planned.gaps];
+    return { parts, gaps, damaged: [...damaged, ...log.damaged], forks };
   }
 }
 
-async function* problemsOf(read: () => Promise<void>): AsyncGenerator<string> {
-  try {
-    await read();
-  } catch (error) {
-    if (!(error instanceof ArchiveDamaged) && !(error instanceof EntriesMissing)) throw error;
-    yield messageOf(error);
+/** Searches backwards: the last objects may contain only entries without a time, such as those of an election. */
+async function lastTimeOf(
+  archive: Archive,
+  damage: KnownDamage,
+  { bases, last }: ArchivePart,
+): Promise<number> {
+  const { index: first = last, timeMs: firstMs = 0 } = bases.at(-1) ?? {};
+  for (let to = last, span = 1; to > first; span = Math.min(span * 8, LOG_OBJECT_ENTRIES_MAX)) {
+    const from = Math.max(first, to - span);
+    const objects: StoredLog[] = [];
+    for await (const object of archive.logs(from)) {
+      if (object.last > to) break;
+      objects.push(object);
+    }
+    for (const object of objects.reverse()) {
+      const timeMs = (await readUsableLog(archive, damage, object))?.header.timeMs ?? 0;
+      if (timeMs > 0) return Math.max(timeMs, firstMs);
+    }
+    to = from;
   }
+  return firstMs;
+}
+
+/** The earliest time that a copy restores. A copy without any write has no log time. */
+export function timeOfCopy({ timeMs, madeAtMs }: BaseManifest): number {
+  return timeMs || madeAtMs;
+}
+
+export function formatTime(timeMs: number): string {
+  return timeMs === 0 ? "an unknown time" : new Date(timeMs).toISOString();
+}
+
+export function forkText({ index, node, address }: ForkMark): string {
+  return (
+    `two clusters with one id have used this archive, such as production and a copy of its data directory: node ${node} found ` +
+    `that entry ${index} and later ones may be those of the wrong cluster (${address})`
+  );
+}
+
+/**
+ * Chooses the newest usable copy before the target. An older one would need the same log entries.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged
+ */
+export async function planRestore(
+  archive: Archive,
+  target: RestoreTarget,
+  damage: KnownDamage = new Map(),
+): Promise<RestorePlan> {
+  const copies = await listCopies(archive, damage);
+  const base = copies.usable.filter((copy) => isAtOrBefore(copy, target)).at(-1);
+  if (base === undefined) throw noCopy(archive, copies, target);
+  const bases = copies.usable.slice(copies.usable.indexOf(base));
+  const next = bases[1]?.index ?? Number.MAX_SAFE_INTEGER;
+  const until = target.kind === "index" ? target.index : next;
+  const { ranges, damaged, last, ...size } = await listLog(archive, damage, base.index, until);
+  const archivedIndex = Math.max(last, copies.indexes.at(-1) ?? 0);
+  const { parts, gaps } = planCoverage(bases, ranges, archivedIndex);
+  const [part = { first: base.index, last: base.index, bases }] = parts;
+  const [gap] = gaps;
+  const plan = { copies, base, lastIndex: Math.min(part.last, until), ...size, archivedIndex };
+  if (part.last >= until || (target.kind === "latest" && gap === undefined)) return plan;
+  const known = damage.size;
+  const lastTimeMs = await lastTimeOf(archive, damage, part);
+  if (damage.size > known) return planRestore(archive, target, damage);
+  if (target.kind === "time" && target.timeMs <= lastTimeMs) return plan;
+  if (gap === undefined) throw endsEarlier(part.last, lastTimeMs);
+  const resumes = [...ranges].find(({ first }) => first > gap.first)?.first ?? gap.last + 1;
+  const why = gap.reason ?? ([...damaged, ...copies.damaged].join("; ") || "objects were lost");
+  const later = bases[1] === undefined ? "" : `, and index ${next} the first one after them`;
+  throw new BalsaError(
+    "REFUSED",
+    `the archive lacks the log entries ${gap.first} to ${Math.min(resumes - 1, gap.last)}: ` +
+      `index ${part.last} is the last moment before them${later}. Its time is ${formatTime(lastTimeMs)}. Cause: ${why}`,
+  );
+}
+
+function isAtOrBefore(copy: BaseManifest, target: RestoreTarget): boolean {
+  if (target.kind === "latest") return true;
+  return target.kind === "index" ? copy.index <= target.index : timeOfCopy(copy) <= target.timeMs;
+}
+
+function noCopy(
+  { cluster }: Archive,
+  { manifests, usable: [first], indexes: [oldest = 0], damaged }: ListedCopies,
+  target: RestoreTarget,
+): BalsaError {
+  const begins =
+    first === undefined
+      ? `the archive of cluster ${cluster} has no complete copy of the database`
+      : `the archive begins later, with entry ${first.index} of ${formatTime(timeOfCopy(first))}`;
+  const isTooEarly =
+    manifests[0]?.index === oldest
+      ? !isAtOrBefore(manifests[0], target)
+      : target.kind === "index" && target.index < oldest;
+  if (damaged.length === 0 || isTooEarly) return new BalsaError("INVALID_ARGUMENT", begins);
+  return new BalsaError("REFUSED", `${begins}, because of damage: ${damaged.join("; ")}`);
+}
+
+function endsEarlier(index: LogIndex, timeMs: number): BalsaError {
+  const message =
+    `the archive ends with entry ${index} of ${formatTime(timeMs)}, before the moment to restore: later writes would be ` +
+    "missing. If there were none, or to have what is there, use --latest, or openArchive() without at and index";
+  return new BalsaError("INVALID_ARGUMENT", message);
 }

@@ -6,14 +6,18 @@
  */
 
 import type { Entry, EntryId, LogIndex, Term } from "../raft/entry.ts";
+import { BalsaError } from "../sql/errors.ts";
 import { checksum } from "../std/crc.ts";
 import { type Archive, ArchiveDamaged, type StoredLog } from "./archive.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogObject } from "./log-object.ts";
 
+/** Why objects cannot be used, by the digest of a log object or the folder of a copy. Reads add to it, and plans avoid them. */
+export type KnownDamage = Map<string, string>;
+
 /** Entries that follow each other, from one object. */
 export interface ArchivedEntries {
   readonly entries: readonly Entry[];
-  /** Log time of the last one, ms since 1970; 0: unknown. */
+  /** Commit time of the last one, ms since 1970; 0: unknown. */
   readonly timeMs: number;
 }
 
@@ -33,76 +37,113 @@ const PARALLEL_MAX = 64;
 /** The same in compressed bytes, which bounds the memory. */
 const PARALLEL_BYTES = 16 * 1024 * 1024;
 
-/** The archive has no entry with this index, but later ones. */
-export class EntriesMissing extends Error {
-  override readonly name = "EntriesMissing";
-  readonly first: LogIndex;
-  readonly last: LogIndex;
-
-  constructor(first: LogIndex, last: LogIndex) {
-    super(`the archive lacks the log entries ${first} to ${last}`);
-    this.first = first;
-    this.last = last;
+/** Returns null for a damaged object, and notes it. @throws an error of the store */
+export async function readUsableLog(
+  archive: Archive,
+  damage: KnownDamage,
+  range: StoredLog,
+): Promise<LogObject | null> {
+  if (damage.has(range.digest)) return null;
+  try {
+    return await archive.readLog(range);
+  } catch (error) {
+    if (!(error instanceof ArchiveDamaged)) throw error;
+    damage.set(range.digest, error.message);
+    return null;
   }
 }
 
 /**
- * Yields the entries after `after`, up to `limit.until` at least.
+ * Yields the entries after `after`, up to `limit.until` at least. It ends earlier, before the first entry that no usable object
+ * contains.
  *
- * @throws EntriesMissing, ArchiveDamaged, or an error of the store
+ * @throws BalsaError REFUSED if objects contradict each other; an error of the store
  */
 export async function* readLog(
   archive: Archive,
+  damage: KnownDamage,
   after: ReadStart,
   limit: ReadLimit = { until: Number.MAX_SAFE_INTEGER },
 ): AsyncGenerator<ArchivedEntries> {
   const seen = new SeenEntries(after);
-  for await (const object of fetchObjects(archive, after.index - 1, limit)) {
-    const { header } = object;
-    const next = seen.last + 1;
-    if (header.first > next) throw new EntriesMissing(next, header.first - 1);
+  function* accept(object: LogObject): Generator<ArchivedEntries> {
+    const { first, previousTerm, timeMs } = object.header;
     const entries = object.entries();
-    const differing = seen.differenceFrom(entries, header.previousTerm);
+    const differing = seen.differenceFrom(entries, previousTerm);
     if (differing !== null) {
-      throw new ArchiveDamaged(
+      throw new BalsaError(
+        "REFUSED",
         `the archive has two different log entries ${differing}: two clusters with the id ` +
           `${archive.cluster} have written to it, such as one that was started twice from the same disk`,
       );
     }
-    const fresh = entries.slice(next - header.first);
-    if (fresh.length === 0) continue;
+    const fresh = entries.slice(seen.last + 1 - first);
     seen.add(fresh);
-    yield { entries: fresh, timeMs: header.timeMs };
+    if (fresh.length > 0) yield { entries: fresh, timeMs };
+  }
+  for await (const object of fetchObjects(archive, damage, after.index - 1, limit)) {
+    if (object.header.first > seen.last + 1) {
+      // A longer object sorts later, and may contain the entries in between.
+      const longer = await findObjectWith(archive, damage, seen.last + 1);
+      if (longer === null) return;
+      yield* accept(longer);
+      if (object.header.first > seen.last + 1) return;
+    }
+    yield* accept(object);
   }
 }
 
-/** Fetches some objects ahead. */
-async function* fetchObjects(
+async function findObjectWith(
+  archive: Archive,
+  damage: KnownDamage,
+  index: LogIndex,
+): Promise<LogObject | null> {
+  for await (const range of listObjects(archive, index - 1, { until: index })) {
+    const object = await readUsableLog(archive, damage, range);
+    if (object !== null) return object;
+  }
+  return null;
+}
+
+async function* listObjects(
   archive: Archive,
   after: LogIndex,
   limit: ReadLimit,
-): AsyncGenerator<LogObject> {
-  const fetching: { readonly range: StoredLog; readonly object: Promise<LogObject> }[] = [];
-  let bytes = 0;
+): AsyncGenerator<StoredLog> {
   for await (const range of archive.logs(after)) {
     // No object that ends later contains an entry up to the limit.
-    if (range.last - LOG_OBJECT_ENTRIES_MAX >= limit.until) break;
-    if (range.first > limit.until) continue;
-    const object = archive.readLog(range);
+    if (range.last - LOG_OBJECT_ENTRIES_MAX >= limit.until) return;
+    if (range.first <= limit.until) yield range;
+  }
+}
+
+/** Fetches some objects ahead, and skips damaged ones. */
+async function* fetchObjects(
+  archive: Archive,
+  damage: KnownDamage,
+  after: LogIndex,
+  limit: ReadLimit,
+): AsyncGenerator<LogObject> {
+  const fetching: { readonly range: StoredLog; readonly object: Promise<LogObject | null> }[] = [];
+  let bytes = 0;
+  async function* takeFirst(): AsyncGenerator<LogObject> {
+    const next = fetching.shift();
+    bytes -= next?.range.bytes ?? 0;
+    if (next === undefined || next.range.first > limit.until) return;
+    const object = await next.object;
+    if (object !== null) yield object;
+  }
+  for await (const range of listObjects(archive, after, limit)) {
+    const object = readUsableLog(archive, damage, range);
     // It is awaited later, or not at all.
     object.catch(() => undefined);
     fetching.push({ range, object });
     bytes += range.bytes;
     while (fetching.length >= PARALLEL_MAX || (bytes >= PARALLEL_BYTES && fetching.length > 1)) {
-      const next = fetching.shift();
-      if (next === undefined) break;
-      bytes -= next.range.bytes;
-      if (next.range.first <= limit.until) yield await next.object;
+      yield* takeFirst();
     }
   }
-  for (const { range, object } of fetching) {
-    if (range.first <= limit.until) yield await object;
-  }
+  while (fetching.length > 0) yield* takeFirst();
 }
 
 /** Remembers the last entries, as many as a later object can contain again. */

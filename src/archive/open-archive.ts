@@ -13,11 +13,12 @@ import { checkNames } from "../sql/option-names.ts";
 import { messageOf } from "../std/error-message.ts";
 import { Archive } from "./archive.ts";
 import { openStore } from "./open-store.ts";
-import { planRestore, type RestoreTarget, restoreDatabase } from "./restore.ts";
+import type { RestoreTarget } from "./coverage.ts";
+import { restoreDatabase } from "./restore.ts";
 import type { ArchiveCredentials } from "./s3-credentials.ts";
 
 export interface OpenArchiveOptions {
-  /** Everything that was written up to this time. Default: everything that was archived. */
+  /** Everything that was committed up to this time. Default: everything that was archived. */
   readonly at?: Date;
   /** Instead of `at`: everything up to this log entry. */
   readonly index?: number;
@@ -27,14 +28,25 @@ export interface OpenArchiveOptions {
   readonly extensions?: readonly ExtensionOptions[];
   /** Returns the credentials of a bucket. Default: from the environment or a file, as the AWS tools have them. */
   readonly credentials?: ArchiveCredentials;
+  /** Replays writes that the cluster executed with another SQLite, platform or extensions; values may differ. Default false. */
+  readonly allowOtherEngine?: boolean;
+  /** Restores entries that may be those of a second cluster with the same id. Default false. */
+  readonly acceptFork?: boolean;
 }
 
 export interface PastDatabase {
   /** A plain SQLite file. */
   readonly path: string;
-  /** The last log entry in the file, and when it was written. */
+  /** The last log entry in the file, and when it was committed. */
   readonly index: number;
   readonly writtenAt: Date;
+  /**
+   * The last entry as of which all stored values were compared with a digest that the cluster made; null: none. Of later
+   * entries only the results and row counts were compared.
+   */
+  readonly verifiedIndex: number | null;
+  /** What `balsa restore` prints as warnings, such as a damaged object that was avoided. Usually empty. */
+  readonly warnings: readonly string[];
   /** Removes the file. */
   close(): Promise<void>;
 }
@@ -51,17 +63,27 @@ export async function listArchives(
 }
 
 /**
- * Restores a moment to a temporary file, and verifies it. Executing the logged writes again blocks the thread, for parts of a
- * second at a time.
+ * Restores a moment to a temporary file. Checking the file and executing the logged writes again blocks the thread.
  *
- * @throws BalsaError INVALID_ARGUMENT, REFUSED or INTERNAL if the moment cannot be restored; UNAVAILABLE if the archive cannot be
- * read
+ * @example
+ * const past = await openArchive("file:///mnt/backup", { at: new Date("2026-12-18T14:05:00Z") });
+ * console.log(past.path, past.index, past.warnings);
+ * await past.close();
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the moment is outside the archive; REFUSED if objects that it needs are missing or
+ * damaged, after a fork, or for another engine; INTERNAL if the replay has other results than the cluster; UNAVAILABLE if the
+ * archive cannot be read at the moment, so that a retry may help
  */
 export async function openArchive(
   url: string,
   options: OpenArchiveOptions = {},
 ): Promise<PastDatabase> {
-  checkNames("openArchive", options, ["at", "index", "cluster", "extensions", "credentials"]);
+  const names = ["at", "index", "cluster", "extensions", "credentials"] as const;
+  const risks = ["allowOtherEngine", "acceptFork"] as const;
+  checkNames("openArchive", options, [...names, ...risks]);
+  for (const risk of risks) {
+    if (typeof (options[risk] ?? false) !== "boolean") throw wrong(risk, "must be true or false");
+  }
   const target = targetOf(options.at, options.index);
   try {
     return await restoreMoment(url, target, options);
@@ -75,7 +97,7 @@ export async function openArchive(
 async function restoreMoment(
   url: string,
   target: RestoreTarget,
-  { cluster = "", extensions: given = [], credentials }: OpenArchiveOptions,
+  { cluster = "", extensions: given = [], credentials, ...risks }: OpenArchiveOptions,
 ): Promise<PastDatabase> {
   const archives = await listArchives(url, credentials);
   const [archive, ...others] = archives.filter((one) => one.cluster.startsWith(cluster));
@@ -86,19 +108,17 @@ async function restoreMoment(
       `choose one of these clusters with the option cluster: ${ids}`,
     );
   }
-  const plan = await planRestore(archive, target);
   const extensions = readExtensions(given).map(learnNames);
   const dir = await mkdtemp(join(tmpdir(), "balsa-past-"));
   const close = () => rm(dir, { recursive: true, force: true });
   try {
     const path = join(dir, "past.db");
-    const events = {
-      fetched() {},
-      replayed: () => new Promise<void>((done) => setImmediate(done)),
-    };
-    const restored = await restoreDatabase(archive, { plan, target, path, extensions, events });
+    const turn = () => new Promise<void>((done) => setImmediate(done));
+    const events = { planned() {}, fetched: turn, replayed: turn };
+    const task = { ...risks, target, path, extensions, events };
+    const { index, timeMs, verifiedIndex, warnings } = await restoreDatabase(archive, task);
     makePlain(path, extensions);
-    return { path, index: restored.index, writtenAt: new Date(restored.timeMs), close };
+    return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings, close };
   } catch (error) {
     await close();
     throw error;

@@ -1,190 +1,240 @@
 /**
  * Restores the database of a cluster as of any log entry or time in its archive.
  *
- * The newest copy before that moment is fetched, and the log entries after it are replayed through the writer's own code. A gap,
- * a damaged object or an effect that differs is an error, so a restored database is complete.
+ * The planned copy is fetched and checked, and the log entries after it are replayed through the writer's own code. After a
+ * damaged object, the restore is planned again without it. A gap or an effect that differs is an error.
  */
 
-import { open } from "node:fs/promises";
 import { LogReplay } from "../machine/import-export/log-replay.ts";
+import { MachineFault } from "../machine/machine-fault.ts";
 import { verdictCodec } from "../machine/state-machine/majority-verdict.ts";
 import type { DigestMismatch, Verdict } from "../ports/machine.ts";
 import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
 import type { KnownExtension } from "../sql/extension.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
-import { PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
-import type { BaseManifest } from "./base-copy.ts";
-import { EntriesMissing, type ReadLimit, type ReadStart, readLog } from "./log-reader.ts";
+import { baseFolder } from "./base-copy.ts";
+import {
+  forkText,
+  formatTime,
+  planRestore,
+  type RestorePlan,
+  type RestoreTarget,
+} from "./coverage.ts";
+import { ownEngine } from "./engine.ts";
+import { EngineGuard } from "./engine-guard.ts";
+import { type FetchedCopy, fetchCopy } from "./fetch-copy.ts";
+import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
-/** The moment to restore. `time`: everything that was written up to then, ms since 1970. */
-export type RestoreTarget =
-  | { readonly kind: "index"; readonly index: LogIndex }
-  | { readonly kind: "time"; readonly timeMs: number }
-  | { readonly kind: "latest" };
-
-export interface RestorePlan {
-  readonly base: BaseManifest;
-  /** The next copy; null: there is none. */
-  readonly following: BaseManifest | null;
-  /** Objects of the log that are read at most, and their bytes. */
-  readonly logObjects: number;
-  readonly logBytes: number;
-  /** The last entry in them. */
-  readonly lastIndex: LogIndex;
-  /** The last entry in the archive. */
-  readonly archivedIndex: LogIndex;
+/** Risks that the user has accepted. Each defaults to false. */
+export interface AcceptedRisks {
+  /** Replays SQL that the cluster executed with another SQLite, platform or set of extensions. */
+  readonly allowOtherEngine?: boolean;
+  /** Restores entries that may be those of a second cluster with the same id. */
+  readonly acceptFork?: boolean;
+  /** Begins with a copy that has damaged pages if no intact one leads to the target. */
+  readonly keepDamaged?: boolean;
 }
 
-export interface Restored {
+export interface RestoreOptions extends AcceptedRisks {
+  readonly target: RestoreTarget;
+  /** A file that is replaced. After a failure it may remain. */
+  readonly path: string;
+  readonly extensions: readonly KnownExtension[];
+  readonly events: {
+    /** Called again after a damaged object. */
+    planned(plan: RestorePlan): void;
+    fetched(bytes: number, total: number): Promise<void>;
+    replayed(index: LogIndex): Promise<void>;
+  };
+}
+
+/** An entry and its commit time, ms since 1970. */
+export interface Moment {
   readonly index: LogIndex;
-  /** Log time of that entry, ms since 1970. */
   readonly timeMs: number;
-  readonly replayed: number;
-  readonly contentChecks: number;
+}
+
+export interface Restored extends Moment {
+  readonly plan: RestorePlan;
+  /** The first write after a target time; null: there is none, or the target is no time. */
+  readonly next: Moment | null;
+  /** The last entry as of which all stored values were compared with a digest that the cluster made; null: none. */
+  readonly verifiedIndex: LogIndex | null;
+  /** Only with `keepDamaged`. */
+  readonly isDamaged: boolean;
+  readonly warnings: readonly string[];
   /** Settings of the cluster at that moment. */
   readonly settings: ClusterSettings;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if the archive does not reach back so far */
-export async function planRestore(archive: Archive, target: RestoreTarget): Promise<RestorePlan> {
-  const bases = await archive.bases();
-  const isBefore = ({ index, timeMs, madeAtMs }: BaseManifest): boolean => {
-    if (target.kind === "latest") return true;
-    // An imported file has no log time.
-    const atMs = timeMs || madeAtMs;
-    return target.kind === "index" ? index <= target.index : atMs <= target.timeMs;
-  };
-  const base = bases.filter(isBefore).at(-1);
-  if (base === undefined) throw beginsLater(archive, bases[0]);
-  let [logObjects, logBytes, lastIndex] = [0, 0, base.index];
-  let archivedIndex = bases.at(-1)?.index ?? 0;
-  const following = bases.find(({ index }) => index > base.index) ?? null;
-  for await (const { first, last, bytes } of archive.logs(base.index)) {
-    archivedIndex = Math.max(archivedIndex, last);
-    if (target.kind === "index" && first > target.index) continue;
-    // The target lies before the next copy.
-    if (target.kind === "time" && following !== null && first > following.index) continue;
-    logObjects += 1;
-    logBytes += bytes;
-    lastIndex = last;
-  }
-  return { base, following, logObjects, logBytes, lastIndex, archivedIndex };
-}
-
-function beginsLater({ cluster }: Archive, first: BaseManifest | undefined): BalsaError {
-  const message =
-    first === undefined
-      ? `the archive of cluster ${cluster} has no complete copy of the database yet`
-      : `the archive begins later, with entry ${first.index} of ${formatTime(first.timeMs)}`;
-  return new BalsaError("INVALID_ARGUMENT", message);
-}
-
-export function formatTime(timeMs: number): string {
-  return timeMs === 0 ? "an unknown time" : new Date(timeMs).toISOString();
-}
+/** More than the clocks of two machines should differ. */
+const AHEAD_MS_MAX = 5_000;
 
 /**
- * Replays the archive's log on the copy of `base`, up to the target.
+ * Writes a node's database as of the target to `path`.
  *
- * @throws BalsaError INVALID_ARGUMENT if the archive ends before the target; REFUSED if entries are missing; INTERNAL if an entry
- * has other effects than on its leader; ArchiveDamaged
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a risk
+ * was not accepted; INTERNAL if the replay has other results than the cluster. Other errors are those of the store or the disk
  */
-async function replayTo(
+export async function restoreDatabase(
   archive: Archive,
-  { base, following }: Pick<RestorePlan, "base" | "following">,
-  target: RestoreTarget,
-  replay: LogReplay,
-  progress: (index: LogIndex) => Promise<void> = async () => {},
+  options: RestoreOptions,
 ): Promise<Restored> {
-  if (replay.at.index !== base.index || replay.at.term !== base.term) {
-    throw new Error(`the copy of entry ${base.index} holds entry ${replay.at.index}`);
-  }
+  const { target, events } = options;
+  const damage: KnownDamage = new Map();
+  const withDamagedPages: string[] = [];
+  let mayBeDamaged = false;
+  // Each further round knows another damaged object, or is the first that accepts damaged pages.
   for (;;) {
-    const after = replay.at.index === base.index ? base : replay.at;
-    const outcome = await replaySome(archive, after, target, replay, progress);
-    if (outcome === "reached") break;
-    if (outcome === "ended") {
-      if (following === null) throw endsEarlier(replay);
-      throw explainGap(new EntriesMissing(replay.at.index + 1, following.index));
-    }
-    const mismatch = outcome;
-    const verdict = await findVerdict(archive, replay.at, mismatch.index);
-    if (verdict === null) throw differs(mismatch, base);
-    replay.settle(verdict);
-  }
-  const { index } = replay.at;
-  const { timeMs, contentChecks, settings } = replay;
-  return { index, timeMs, replayed: index - base.index, contentChecks, settings };
-}
-
-/**
- * @returns the entry before which it has stopped because its effects differ; `ended`: the archive ends before the target
- */
-async function replaySome(
-  archive: Archive,
-  after: ReadStart,
-  target: RestoreTarget,
-  replay: LogReplay,
-  progress: (index: LogIndex) => Promise<void>,
-): Promise<DigestMismatch | "reached" | "ended"> {
-  const limit: ReadLimit = {
-    until: target.kind === "index" ? target.index : Number.MAX_SAFE_INTEGER,
-  };
-  try {
-    for await (const { entries, timeMs } of readLog(archive, after, limit)) {
-      // Log time never runs back, so most objects need no closer look.
-      if (target.kind === "time" && timeMs > target.timeMs) {
-        const later = entries.find((entry) => timeOf(entry) > target.timeMs);
-        if (later !== undefined) limit.until = Math.min(limit.until, later.index - 1);
+    let plan: RestorePlan;
+    try {
+      plan = await planRestore(archive, target, damage);
+    } catch (error) {
+      if (!(error instanceof BalsaError) || withDamagedPages.length === 0) throw error;
+      if (options.keepDamaged !== true) {
+        const way = "balsa restore --keep-damaged writes a file with the damaged pages";
+        throw new BalsaError(error.code, `${error.message}. ${way}`);
       }
-      const wanted = entries.filter(({ index }) => index <= limit.until);
-      const mismatch = wanted.length === 0 ? null : replay.apply(wanted);
-      if (mismatch !== null) return mismatch;
-      await progress(replay.at.index);
+      for (const folder of withDamagedPages.splice(0)) damage.delete(folder);
+      mayBeDamaged = true;
+      continue;
     }
-  } catch (error) {
-    throw error instanceof EntriesMissing ? explainGap(error) : error;
+    demandPermitted(plan, target.kind === "time" ? plan.base.index : plan.lastIndex, options);
+    events.planned(plan);
+    const copy = await fetchCopy(archive, plan.base, { ...options, fetched: events.fetched });
+    if (copy.kind === "damagedObjects" || (copy.kind === "damagedPages" && !mayBeDamaged)) {
+      damage.set(baseFolder(plan.base), copy.problem);
+      if (copy.kind === "damagedPages") withDamagedPages.push(baseFolder(plan.base));
+      continue;
+    }
+    const known = damage.size;
+    const restored = await replayPlan({ archive, damage, plan, options }, copy);
+    if (restored !== null) return restored;
+    if (damage.size === known) {
+      throw new BalsaError("UNAVAILABLE", "objects were removed during the restore: repeat it");
+    }
   }
-  return target.kind === "latest" || replay.at.index === limit.until ? "reached" : "ended";
 }
 
-function timeOf({ kind, payload }: Entry): number {
-  return kind === "command" ? readCommitTime(payload) : 0;
+/** @throws BalsaError unless the plan may be followed up to the entry `index` */
+function demandPermitted(
+  { base, copies }: RestorePlan,
+  index: LogIndex,
+  { extensions, acceptFork = false, allowOtherEngine = false }: RestoreOptions,
+): void {
+  const missing = base.extensions.filter(({ name }) => !extensions.some((e) => e.name === name));
+  if (missing.length > 0 && !allowOtherEngine) {
+    const names = missing.map(({ name }) => name).join(", ");
+    const message = `the cluster loads SQLite extensions that the restore needs too: name ${names} with --extension`;
+    throw new BalsaError("INVALID_ARGUMENT", message);
+  }
+  const [fork] = copies.forks;
+  if (fork === undefined || index < fork.index || acceptFork) return;
+  const way = `Restore up to --index ${fork.index - 1}, or give --accept-fork (openArchive: acceptFork) and check whose data it is`;
+  throw new BalsaError("REFUSED", `${forkText(fork)}. ${way}`);
 }
 
-function explainGap({ message, first, last }: EntriesMissing): BalsaError {
-  const way =
-    `index ${first - 1} is the last moment before them, and index ${last} or later ` +
-    "may be restored from a later copy";
-  return new BalsaError("REFUSED", `${message}: ${way}`);
+interface Attempt {
+  readonly archive: Archive;
+  readonly damage: KnownDamage;
+  readonly plan: RestorePlan;
+  readonly options: RestoreOptions;
 }
 
-function endsEarlier({ at: { index }, timeMs }: LogReplay): BalsaError {
-  const message =
-    `the archive ends with entry ${index} of ${formatTime(timeMs)}, before the moment to restore: later writes would be ` +
-    "missing. If there were none, or to have what is there, use --latest, or openArchive() without at and index";
-  return new BalsaError("INVALID_ARGUMENT", message);
+/** @returns null if planned entries could not be read */
+async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored | null> {
+  const { damage, plan, options } = attempt;
+  const { path, extensions, allowOtherEngine = false } = options;
+  const guard = new EngineGuard(plan, ownEngine(extensions), allowOtherEngine);
+  let replay: LogReplay | undefined;
+  try {
+    replay = new LogReplay(path, extensions);
+    const end = await replayLog(attempt, replay, guard);
+    if (end === null) return null;
+    const { at, timeMs, checkedIndex, settings } = replay;
+    const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
+    const warnings = [
+      ...plan.copies.forks.map(forkText),
+      ...[...avoided].map((problem) => `${problem}; the restore did not need it`),
+      ...(copy.kind === "damagedPages" ? [copy.problem] : []),
+      ...(guard.warning === null ? [] : [guard.warning]),
+      ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
+    ];
+    const verifiedIndex = checkedIndex ?? (copy.kind === "verified" ? plan.base.index : null);
+    const isDamaged = copy.kind === "damagedPages";
+    return { index: at.index, timeMs, ...end, plan, verifiedIndex, isDamaged, warnings, settings };
+  } catch (error) {
+    if (!(error instanceof MachineFault)) throw error;
+    const message = `the log cannot be replayed on the copy of entry ${plan.base.index}: ${error.message}`;
+    throw new BalsaError("INTERNAL", message, { cause: error });
+  } finally {
+    replay?.close();
+  }
 }
 
-function differs({ index, detail }: DigestMismatch, { machineVersion }: BaseManifest): BalsaError {
-  const by =
-    machineVersion === ""
-      ? ""
-      : ` The cluster ran ${machineVersion}: restore with the same version.`;
-  const message = `entry ${index} has other effects here than on its leader (${detail}).${by}`;
-  return new BalsaError("INTERNAL", `${message} The last verified moment is index ${index - 1}`);
+/** @returns null if the usable log ends before the target */
+async function replayLog(
+  attempt: Attempt,
+  replay: LogReplay,
+  guard: EngineGuard,
+): Promise<Pick<Restored, "next"> | null> {
+  const { archive, damage, plan, options } = attempt;
+  const { base } = plan;
+  if (replay.at.index !== base.index || replay.at.term !== base.term) {
+    const message = `the copy of entry ${base.index} holds entry ${replay.at.index}`;
+    throw new BalsaError("INTERNAL", message);
+  }
+  const { target, events } = options;
+  const limit: ReadLimit = { until: plan.lastIndex };
+  let next: Moment | null = null;
+  for await (const { entries, timeMs } of readLog(archive, damage, base, limit)) {
+    // Commit times never decrease, so most objects need no closer look.
+    if (target.kind === "time" && timeMs > target.timeMs) next ??= firstAfter(entries, target.timeMs);
+    if (next !== null) limit.until = Math.min(limit.until, next.index - 1);
+    const wanted = entries.filter(({ index }) => index <= limit.until);
+    demandPermitted(plan, wanted.at(-1)?.index ?? 0, options);
+    guard.admit(wanted);
+    await applyAll(attempt, replay, wanted);
+    await events.replayed(replay.at.index);
+  }
+  return replay.at.index === limit.until ? { next } : null;
 }
 
-/** The majority's verdict about an entry whose leader had diverged. */
+function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
+  for (const { index, kind, payload } of entries) {
+    const timeMs = kind === "command" ? readCommitTime(payload) : 0;
+    if (timeMs > limitMs) return { index, timeMs };
+  }
+  return null;
+}
+
+/** If an entry has other effects than on its leader, the majority's verdict about it counts. */
+async function applyAll(
+  attempt: Attempt,
+  replay: LogReplay,
+  entries: readonly Entry[],
+): Promise<void> {
+  let judged = 0;
+  for (let rest = entries; rest.length > 0; ) {
+    const mismatch = replay.apply(rest);
+    if (mismatch === null) return;
+    const verdict = await findVerdict(attempt, replay.at, mismatch.index);
+    if (verdict === null || judged === mismatch.index) throw differs(mismatch);
+    judged = mismatch.index;
+    replay.settle(verdict);
+    rest = rest.filter(({ index }) => index > replay.at.index);
+  }
+}
+
 async function findVerdict(
-  archive: Archive,
+  { archive, damage }: Attempt,
   before: EntryId,
   index: LogIndex,
 ): Promise<Verdict | null> {
-  for await (const { entries } of readLog(archive, before)) {
+  for await (const { entries } of readLog(archive, damage, before)) {
     for (const entry of entries) {
       const verdict = verdictCodec.read(entry);
       if (verdict?.index === index) return verdict;
@@ -193,49 +243,22 @@ async function findVerdict(
   return null;
 }
 
-export interface RestoreOptions {
-  readonly plan: RestorePlan;
-  readonly target: RestoreTarget;
-  /** A new file. After a failure it may remain. */
-  readonly path: string;
-  readonly extensions: readonly KnownExtension[];
-  readonly events: {
-    fetched(bytes: number, total: number): void;
-    replayed(index: LogIndex): Promise<void>;
-  };
+function differs({ index, detail }: DigestMismatch): BalsaError {
+  const message = `entry ${index} has other effects here than on its leader (${detail}). The last moment is index ${index - 1}`;
+  return new BalsaError("INTERNAL", message);
 }
 
-/** Writes a node's database as of the target to `path`. @throws as `replayTo` */
-export async function restoreDatabase(
-  archive: Archive,
-  { plan, target, path, extensions, events }: RestoreOptions,
-): Promise<Restored> {
-  demandExtensions(plan.base, extensions);
-  const file = await open(path, "wx", PRIVATE_FILE);
-  try {
-    await archive.readBase(plan.base, async (piece, at) => {
-      await writeFully(file, piece, at);
-      events.fetched(at + piece.length, plan.base.bytes);
-    });
-  } finally {
-    await file.close();
-  }
-  const replay = new LogReplay(path, extensions);
-  try {
-    return await replayTo(archive, plan, target, replay, events.replayed);
-  } finally {
-    replay.close();
-  }
-}
-
-function demandExtensions(
-  { extensions: needed }: BaseManifest,
-  given: readonly KnownExtension[],
-): void {
-  const missing = needed
-    .map(({ name }) => name)
-    .filter((name) => !given.some((extension) => extension.name === name));
-  if (missing.length === 0) return;
-  const message = `the cluster loads SQLite extensions that the restore needs too: name ${missing.join(", ")} with --extension`;
-  throw new BalsaError("INVALID_ARGUMENT", message);
+/** After a clock was ahead, log time stands still until the right time has caught up. `latestMs`: the latest time that was read. */
+function clockWarnings({ base, copies: { manifests } }: RestorePlan, latestMs: number): string[] {
+  const following = manifests.find(({ index }) => index > base.index) ?? base;
+  const seen = [
+    { timeMs: latestMs, clockMs: Date.now(), whose: "this machine" },
+    { timeMs: following.timeMs, clockMs: following.madeAtMs, whose: `node ${following.node}` },
+  ];
+  const ahead = seen.find(({ timeMs, clockMs }) => timeMs - clockMs > AHEAD_MS_MAX);
+  if (ahead === undefined) return [];
+  return [
+    `log time was ahead of the clock: it had reached ${formatTime(ahead.timeMs)} when the clock of ${ahead.whose} showed ` +
+      `${formatTime(ahead.clockMs)}. Writes since the jump have later times than their real ones, so --at may leave them out: use --index`,
+  ];
 }

@@ -185,3 +185,16 @@ function wholeNumber(text: string, min: number, max: number): number {
   if (/^[0-9]{1,15}$/.test(text) && value >= min && value <= max) return value;
   throw new InvalidArgumentError(`"${text}" is not a whole number from ${min} to ${max}.`);
 }
+
+/** Parses an ISO 8601 time with its zone. `Date.parse` alone guesses at other formats, and accepts 30 February. @returns ms since 1970 */
+export function parseTime(text: string): number {
+  const form = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(Z|[+-]\d\d:?\d\d)$/;
+  const [, day, minute, seconds = "", zone = ""] = form.exec(text.toUpperCase()) ?? [];
+  const local = `${day}T${minute}`;
+  const timeMs = Date.parse(local + seconds + zone.replace(/(\d\d)(\d\d)/, "$1:$2"));
+  const isValid = day !== undefined && Number.isFinite(timeMs);
+  if (isValid && new Date(`${local}Z`).toISOString().startsWith(local)) return timeMs;
+  throw new InvalidArgumentError(
+    `"${text}" is not a time with its zone, such as 2026-12-18T14:05:00Z or 2026-12-18T15:05:00+01:00.`,
+  );
+}

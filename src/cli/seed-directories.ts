@@ -1,13 +1,12 @@
 /** Fills the empty data directories of a new cluster with the content of a SQLite file: all of them or none. */
 
 import { existsSync, readdirSync } from "node:fs";
-import { rm } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { seedLog } from "../log/seed-log.ts";
 import { DirectoryLock } from "../machine/data-dir/directory-lock.ts";
-import { checkSeed, copySeed, finishSeed } from "../machine/import-export/import-database.ts";
+import { copySeed, finishSeed } from "../machine/import-export/import-database.ts";
 import type { EntryId } from "../raft/entry.ts";
-import type { KnownExtension } from "../sql/extension.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
 import { Progress, renameDurably } from "./files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
@@ -18,16 +17,29 @@ import { prepareDirectory } from "./start-checks.ts";
 export type Places = ReadonlyMap<number, string>;
 
 export interface Seed {
+  /** A plain SQLite file. */
   readonly file: string;
-  readonly places: Places;
-  readonly extensions: readonly KnownExtension[];
-  /** The log entry that stands for the file, and the cluster's settings; null: the defaults. */
-  readonly begin: { readonly at: EntryId; readonly settings: ClusterSettings | null };
+  /** The log entry that stands for the file. */
+  readonly at: EntryId;
+  /** Null: the defaults. */
+  readonly settings: ClusterSettings | null;
+  /** Called with one of the copies, before Balsa's tables are added. It throws to refuse the file. */
+  check?(copy: string): void;
 }
 
-/** @returns the file's SHA-256, hex */
-export async function seedDirectories(seed: Seed, output: Output): Promise<string> {
-  const places = new Map([...seed.places].map(([id, dir]) => [id, resolve(dir)]));
+/** Returns the seed. It may create files in `scratch`, which is a temporary folder in the first data directory. */
+export type SeedSource = (scratch: string, signal: AbortSignal) => Promise<Seed>;
+
+/** A file system has it at its top, so a data directory that is a mount point is never quite empty. */
+const LOST_AND_FOUND = "lost+found";
+
+/** Writes nothing outside the directories. @returns the file's SHA-256, hex */
+export async function seedDirectories(
+  given: Places,
+  source: SeedSource,
+  output: Output,
+): Promise<string> {
+  const places = new Map([...given].map(([id, dir]) => [id, resolve(dir)]));
   const begun: string[] = [];
   return withInterrupt(
     async (signal) => {
@@ -35,10 +47,10 @@ export async function seedDirectories(seed: Seed, output: Output): Promise<strin
       try {
         for (const dir of places.values()) {
           prepareDirectory(dir);
-          begun.push(dir);
           locks.push(DirectoryLock.take(dir));
+          begun.push(dir);
         }
-        return await fill({ ...seed, file: resolve(seed.file), places }, output, signal);
+        return await fill(places, source, output, signal);
       } finally {
         for (const lock of locks) lock.release();
       }
@@ -50,24 +62,27 @@ export async function seedDirectories(seed: Seed, output: Output): Promise<strin
 }
 
 async function fill(
-  { file, places, extensions, begin }: Seed,
+  places: Places,
+  source: SeedSource,
   output: Output,
   signal: AbortSignal,
 ): Promise<string> {
+  const [first = ""] = places.values();
+  const scratch = await mkdtemp(join(first, "seed-"));
+  const { file, at, settings, check } = await source(scratch, signal);
   const copies = [...places.values()].map((dir) => join(dir, "import.db"));
   const progress = new Progress(output);
   const show = (done: number, total: number) => progress.show(done, total);
   const digest = await copySeed(file, copies, show, signal);
-  output.err("checking the copy\n");
-  // All copies are the same; the first is checked before Balsa's tables are added.
-  if (copies[0] !== undefined) checkSeed(file, copies[0], extensions);
+  await rm(scratch, { recursive: true });
+  if (copies[0] !== undefined) check?.(copies[0]);
   await checkInterrupt(signal);
-  for (const copy of copies) finishSeed(copy, begin.at, begin.settings);
+  for (const copy of copies) finishSeed(copy, at, settings);
   for (const [id, dir] of places) {
     await checkInterrupt(signal);
     // The log last: without it no node uses this database.
     await renameDurably(join(dir, "import.db"), join(dir, "main.db"));
-    await seedLog(dir, id, digest, begin.at);
+    await seedLog(dir, id, digest, at);
   }
   return digest;
 }
@@ -75,7 +90,7 @@ async function fill(
 /** @throws CliError */
 export function demandEmpty(places: Places): void {
   for (const dir of places.values()) {
-    const [found] = existsSync(dir) ? readdirSync(dir) : [];
+    const [found] = existsSync(dir) ? namesIn(dir) : [];
     if (found === undefined) continue;
     const message =
       `${resolve(dir)} is not empty (${found}); a new cluster needs an empty or a new directory for each node. ` +
@@ -86,5 +101,9 @@ export function demandEmpty(places: Places): void {
 
 /** Only files of this command can be there: the directory was empty and has been locked since. */
 async function empty(dir: string): Promise<void> {
-  for (const name of readdirSync(dir)) await rm(join(dir, name), { recursive: true, force: true });
+  for (const name of namesIn(dir)) await rm(join(dir, name), { recursive: true, force: true });
+}
+
+function namesIn(dir: string): string[] {
+  return readdirSync(dir).filter((name) => name !== LOST_AND_FOUND);
 }

@@ -9,7 +9,9 @@ import { Archiver } from "../../src/archive/archiver.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine.ts";
 import { KnownArchives } from "../../src/archive/known-archives.ts";
-import { planRestore, type RestoreTarget, restoreDatabase } from "../../src/archive/restore.ts";
+import type { RestoreTarget } from "../../src/archive/coverage.ts";
+import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.ts";
+import { verifyArchive } from "../../src/archive/verify.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import { checkCopy, copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
@@ -268,18 +270,17 @@ export class ArchivingCluster {
   }
 
   /** @returns the SHA-256 of the restored content, and what the restore reports */
-  async restore(target: RestoreTarget) {
+  async restore(target: RestoreTarget, risks: AcceptedRisks = {}, archive = this.archive) {
     this.#copies += 1;
     const path = `${this.writer.path}-restored${this.#copies}`;
-    const plan = await planRestore(this.archive, target);
-    const events = { fetched() {}, replayed: async () => {} };
-    const restored = await restoreDatabase(this.archive, {
-      plan,
-      target,
-      path,
-      extensions: [],
-      events,
-    });
+    const events = { planned() {}, fetched: async () => {}, replayed: async () => {} };
+    const options = { ...risks, target, path, extensions: [], events };
+    const restored = await restoreDatabase(archive, options);
     return { ...restored, digest: readFileContent(path).digest };
+  }
+
+  verify(archive = this.archive) {
+    const path = `${this.writer.path}-verified`;
+    return verifyArchive(archive, { path, extensions: [], progress: async () => {} });
   }
 }

@@ -1,7 +1,7 @@
 /** Random writes while the nodes that archive them fail in every way, and then restores of random moments. */
 
 import { expect } from "vitest";
-import { readCoverage, verifyArchive } from "../../src/archive/coverage.ts";
+import { readCoverage } from "../../src/archive/coverage.ts";
 import type { ObjectStore } from "../../src/archive/store.ts";
 import { randomOf } from "../support/random.ts";
 import { ArchivingCluster, type ArchivingNode } from "./harness.ts";
@@ -41,13 +41,11 @@ export async function expectRandomRun({ seed, restores, store }: RandomRun): Pro
     const last = cluster.write("INSERT INTO t (a) VALUES (0)");
     await cluster.pass(300_000);
     await Promise.all(calls);
-    const coverage = await readCoverage(cluster.archive);
+    const coverage = await cluster.verify();
     // Two nodes may begin the archive at the same time, and one be killed before it can close the gap.
     for (const { reason } of coverage.gaps) expect(reason).toMatch(/archive begins/);
     expect(coverage.parts.at(-1)).toMatchObject({ last });
-    for await (const problem of verifyArchive(cluster.archive, coverage, () => {})) {
-      expect(problem).toBe("");
-    }
+    expect(coverage.damaged).toEqual([]);
     const first = coverage.parts.at(-1)?.bases[0]?.index ?? 0;
     for (let count = 0; count < restores; count += 1) {
       const index = first + below(last - first + 1);

@@ -1,9 +1,23 @@
 /** `balsa archive`: shows what an archive can restore, and checks its objects. */
 
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
-import { type Coverage, readCoverage, verifyArchive } from "../../archive/coverage.ts";
-import { formatTime } from "../../archive/restore.ts";
+import {
+  type ArchiveCoverage,
+  forkText,
+  formatTime,
+  listCopies,
+  readCoverage,
+  timeOfCopy,
+} from "../../archive/coverage.ts";
+import { engineDifferences, ownEngine } from "../../archive/engine.ts";
+import type { ArchiveGap } from "../../archive/planner.ts";
+import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
+import { readExtensions } from "../../machine/extension/extension-files.ts";
+import type { Extension, ExtensionOptions } from "../../sql/extension.ts";
 import {
   type ClusterOption,
   chooseArchive,
@@ -12,11 +26,15 @@ import {
   URL_TEXT,
 } from "../chosen-archive.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { extensionOption } from "../options.ts";
+import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
 import { defineDrill } from "./archive-drill.ts";
 
 interface ArchiveOptions extends ClusterOption {
   readonly json?: boolean;
+  readonly scratch?: string;
+  readonly extension?: readonly ExtensionOptions[];
 }
 
 type Url = string | undefined;
@@ -44,54 +62,80 @@ export function define(archive: Command, output: Output, finish: Finish): void {
     json,
   );
   defineDrill(archive.command("drill"), output, finish);
-  add("verify", "read all objects, and check that nothing is damaged or missing", verify);
+  add("verify", "read all objects, and check that nothing is damaged or missing", verify)
+    .option("--scratch <dir>", "directory with space for one copy of the database", tmpdir())
+    .addOption(extensionOption());
 }
 
+/** @returns `failed` if the listing shows a problem */
 async function showStatus(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
-  const archives = await archivesOf(url, options);
   const found: object[] = [];
-  for (const archive of archives) {
+  let status: ExitCode = EXIT.ok;
+  for (const archive of await archivesOf(url, options)) {
     const coverage = await readCoverage(archive);
+    if (hasProblems(coverage)) status = EXIT.failed;
     if (options.json === true) found.push(statusOf(archive, coverage));
     else output.out(statusText(archive, coverage));
   }
   if (options.json === true) output.out(`${JSON.stringify(found, null, 2)}\n`);
-  return EXIT.ok;
+  else output.out("this follows from names and sizes; balsa archive verify reads the objects\n");
+  return status;
 }
 
-function statusOf({ cluster }: Archive, { parts, gaps }: Coverage): object {
-  const ranges = parts.map(({ bases: [first], last, lastTimeMs, logObjects, logBytes }) => ({
-    from: { index: first?.index, time: formatTime(first?.timeMs ?? 0) },
-    to: { index: last, time: formatTime(lastTimeMs) },
-    logObjects,
-    logBytes,
+function statusOf({ cluster }: Archive, { parts, ...problems }: ArchiveCoverage): object {
+  const restorable = parts.map((part) => ({
+    from: { index: part.first, time: firstTime(part) },
+    to: { index: part.last, time: formatTime(part.lastTimeMs) },
   }));
-  return { cluster, restorable: ranges, gaps };
+  return { cluster, restorable, ...problems };
 }
 
-function statusText({ cluster }: Archive, { parts, gaps }: Coverage): string {
-  if (parts.length === 0) return `cluster ${cluster}: no complete copy of the database yet\n`;
-  const lines = parts.flatMap(({ bases: [first], last, lastTimeMs }, at) => {
-    const from = `entry ${first?.index} of ${formatTime(first?.timeMs ?? 0)}`;
-    const gap = gaps[at];
-    return [
-      `  can be restored: ${from} to entry ${last} of ${formatTime(lastTimeMs)}`,
-      ...(gap === undefined ? [] : [`  ${gapText(gap)}`]),
-    ];
+function firstTime({ bases: [first] }: ArchiveCoverage["parts"][number]): string {
+  return formatTime(first === undefined ? 0 : timeOfCopy(first));
+}
+
+function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
+  const { parts, gaps, damaged, forks } = coverage;
+  const ranges = parts.map((part) => {
+    const to = `entry ${part.last} of ${formatTime(part.lastTimeMs)}`;
+    return { ...part, text: `can be restored: entry ${part.first} of ${firstTime(part)} to ${to}` };
   });
-  return `cluster ${cluster}\n${lines.join("\n")}\n`;
+  const holes = gaps.map((gap) => ({ ...gap, text: gapText(gap, coverage) }));
+  const lines = [
+    ...(parts.length === 0 ? ["nothing can be restored: no complete copy of the database"] : []),
+    ...[...ranges, ...holes].sort((one, other) => one.first - other.first).map(({ text }) => text),
+    ...damaged.map((problem) => `damaged: ${problem}`),
+    ...forks.map((fork) => `fork: ${forkText(fork)}; restoring them needs --accept-fork`),
+  ];
+  if (damaged.length > 0 && gaps.length === 0 && parts.length > 0) {
+    lines.push("a restore avoids damaged objects");
+  }
+  return `cluster ${cluster}\n${indented(lines)}`;
 }
 
-function gapText({ first, last, reason }: Coverage["gaps"][number]): string {
-  return `missing: entries ${first} to ${last}: ${reason ?? "objects were lost or removed"}`;
+function gapText({ first, last, reason }: ArchiveGap, { parts }: ArchiveCoverage): string {
+  const why = reason ?? "objects were lost or damaged";
+  const to = parts.some((part) => part.first === last) ? last - 1 : last;
+  if (to < first) return `missing: entry ${last}, whose result is in a copy of the database: ${why}`;
+  return `cannot be restored: entries ${first} to ${to}: ${why}`;
+}
+
+function indented(lines: readonly string[]): string {
+  return lines.map((line) => `  ${line}\n`).join("");
 }
 
 async function list(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
-  const copies = await Promise.all(archives.map((archive) => archive.bases()));
-  const found = copies.flat().map(({ cluster, index, timeMs, bytes, machineVersion }) => {
-    return { cluster, index, time: formatTime(timeMs), bytes, machineVersion };
-  });
+  const copies = await Promise.all(archives.map((archive) => listCopies(archive)));
+  for (const problem of copies.flatMap(({ damaged }) => damaged)) {
+    output.err(`warning: ${problem}\n`);
+  }
+  const found = copies
+    .flatMap(({ usable }) => usable)
+    .map((copy) => {
+      const { cluster, index, bytes, machineVersion } = copy;
+      return { cluster, index, time: formatTime(timeOfCopy(copy)), bytes, machineVersion };
+    });
   if (options.json === true) {
     output.out(`${JSON.stringify(found, null, 2)}\n`);
     return EXIT.ok;
@@ -112,32 +156,59 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
   return EXIT.ok;
 }
 
-/** @returns `failed` if an object is damaged or missing; a declared gap is only shown */
+/** @returns `failed` if an object is damaged or missing, or after a fork; a declared gap is only shown */
 async function verify(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
+  const archives = await archivesOf(url, options);
+  const extensions = readExtensions(options.extension ?? []);
+  const dir = await mkdtemp(join(options.scratch ?? tmpdir(), "balsa-verify-"));
+  let shownMs = performance.now();
   let status: ExitCode = EXIT.ok;
-  for (const archive of await archivesOf(url, options)) {
-    if (!(await isIntact(archive, output))) status = EXIT.failed;
+  try {
+    await withInterrupt(async (signal) => {
+      const progress = async (index: number): Promise<void> => {
+        await checkInterrupt(signal);
+        if (performance.now() - shownMs < PROGRESS_MS) return;
+        shownMs = performance.now();
+        output.err(`read up to entry ${index}\n`);
+      };
+      const path = join(dir, "copy.db");
+      for (const archive of archives) {
+        const found = await verifyArchive(archive, { path, extensions, progress });
+        output.out(statusText(archive, found) + indented(checkedLines(found, extensions)));
+        if (hasProblems(found)) status = EXIT.failed;
+      }
+    });
+  } finally {
+    await rm(dir, { recursive: true, force: true });
   }
   return status;
 }
 
-async function isIntact(archive: Archive, output: Output): Promise<boolean> {
-  const coverage = await readCoverage(archive);
-  let shownMs = performance.now();
-  const progress = (index: number): void => {
-    if (performance.now() - shownMs < PROGRESS_MS) return;
-    shownMs = performance.now();
-    output.err(`read up to entry ${index}\n`);
-  };
-  output.out(statusText(archive, coverage));
-  let problems = 0;
-  for await (const problem of verifyArchive(archive, coverage, progress)) {
-    problems += 1;
-    output.out(`  ${problem}\n`);
+/** Says what `verify` has checked, and what it has not. */
+function checkedLines(found: Verification, extensions: readonly Extension[]): string[] {
+  const { parts, verified, unverified } = found;
+  const lines: string[] = [];
+  const own = ownEngine(extensions);
+  const engines = new Map<string, number[]>();
+  for (const base of parts.flatMap(({ bases }) => bases)) {
+    const text = engineDifferences(base, own).join("; ");
+    if (text !== "") engines.set(text, [...(engines.get(text) ?? []), base.index]);
   }
-  if (coverage.parts.length === 0 || problems > 0) return false;
-  output.out("  all objects are intact\n");
-  return true;
+  for (const [text, indexes] of engines) {
+    lines.push(`replaying the log after ${copiesText(indexes)} needs another engine: this program has ${text}`);
+  }
+  if (unverified.length > 0) {
+    lines.push(`stored values were not compared in ${copiesText(unverified)}: that needs the cluster's engine`);
+  }
+  if (verified.length > 0) lines.push(`pages and stored values verified in ${copiesText(verified)}`);
+  if (hasProblems(found)) return lines;
+  const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;
+  return [...lines, intact, "the log was not replayed; balsa archive drill does that"];
+}
+
+function copiesText(indexes: readonly number[]): string {
+  if (indexes.length === 1) return `the copy of entry ${indexes[0]}`;
+  return `${indexes.length} copies, from entry ${indexes[0]} to entry ${indexes.at(-1)}`;
 }
 
 /** That of the given cluster, or all. */

@@ -1,9 +1,11 @@
 /** `balsa import`: prepares the first nodes of a new cluster with the content of a SQLite file. */
 
 import { existsSync } from "node:fs";
+import { resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import { learnNames } from "../../machine/extension/extension-names.ts";
+import { checkSeed } from "../../machine/import-export/import-database.ts";
 import type { ExtensionOptions } from "../../sql/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
@@ -45,7 +47,13 @@ async function importFile(
   const extensions = readExtensions(extension).map(learnNames);
   if (!existsSync(file)) throw new CliError(EXIT.failed, `the file ${file} does not exist`);
   demandEmpty(places);
-  const digest = await seedDirectories({ file, places, extensions, begin: BEGIN }, output);
+  const path = resolve(file);
+  const check = (copy: string): void => {
+    output.err("checking the copy\n");
+    checkSeed(path, copy, extensions);
+  };
+  const seed = { file: path, ...BEGIN, check };
+  const digest = await seedDirectories(places, async () => seed, output);
   for (const [id, dir] of places)
     output.out(`${dir}: node ${id} will start with the content of ${file}\n`);
   output.out(`SHA-256 ${digest}\n`);

@@ -4,30 +4,31 @@
  */
 
 import { rm } from "node:fs/promises";
-import { resolve } from "node:path";
-import { type Command, InvalidArgumentError, Option } from "commander";
+import { join, resolve } from "node:path";
+import { type Command, Option } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import {
+  forkText,
   formatTime,
   planRestore,
-  type Restored,
   type RestorePlan,
   type RestoreTarget,
-  restoreDatabase,
-} from "../../archive/restore.ts";
+  timeOfCopy,
+} from "../../archive/coverage.ts";
+import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import { learnNames } from "../../machine/extension/extension-names.ts";
-import { makePlain } from "../../machine/import-export/export-database.ts";
+import { makePlain, makePlainInPlace } from "../../machine/import-export/export-database.ts";
 import type { ExtensionOptions, KnownExtension } from "../../sql/extension.ts";
+import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, Progress, removeDatabase, renameDurably } from "../files.ts";
-import { extensionOption, parseDirectories, parseWhole } from "../options.ts";
+import { extensionOption, parseDirectories, parseTime, parseWhole } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { demandEmpty, type Places, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
-import { prepareDirectory } from "../start-checks.ts";
 
-interface RestoreOptions extends ClusterOption {
+interface RestoreOptions extends ClusterOption, AcceptedRisks {
   readonly at?: number;
   readonly index?: number;
   readonly latest?: boolean;
@@ -56,7 +57,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(
       new Option(
         "--at <time>",
-        "everything written up to this time, such as 2026-12-18T14:05:00Z",
+        "everything committed up to this time, such as 2026-12-18T14:05:00Z",
       ).argParser(parseTime),
     )
     .addOption(
@@ -74,11 +75,19 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--plan", "only show what would be read")
     .addOption(clusterOption())
     .addOption(extensionOption())
+    .addOption(otherEngineOption())
+    .option("--accept-fork", "restore entries that may be those of a second cluster with this id")
+    .option("--keep-damaged", "write the file even if it has damaged pages; the exit status is 1")
     .option("--force", "replace an existing file")
     .option("--json", "print the result as JSON")
     .action(async (url: string | undefined, file: string | undefined, options) =>
       finish(await restore(...withVariable(url, file), options, output)),
     );
+}
+
+export function otherEngineOption(): Option {
+  const text = "replay writes that the cluster executed with another SQLite, platform or extensions";
+  return new Option("--allow-other-engine", `${text}; stored values may differ`);
 }
 
 /** With the archive in a variable, the only argument may be the file. */
@@ -88,16 +97,6 @@ function withVariable(
 ): [string | undefined, string | undefined] {
   const isFile = url !== undefined && file === undefined && !/^\w+:/.test(url);
   return isFile ? [undefined, url] : [url, file];
-}
-
-/** @returns ms since 1970 */
-function parseTime(text: string): number {
-  const hasZone = /\d(Z|[+-]\d\d:?\d\d)$/i.test(text);
-  const timeMs = Date.parse(text);
-  if (hasZone && Number.isFinite(timeMs)) return timeMs;
-  throw new InvalidArgumentError(
-    `"${text}" is not a time with its zone, such as 2026-12-18T14:05:00Z or 2026-12-18T15:05:00+01:00.`,
-  );
 }
 
 /** @throws CliError */
@@ -121,48 +120,61 @@ async function restore(
   if (places !== undefined) demandEmpty(places);
   const archive = await chooseArchive(url, options);
   const extensions = readExtensions(extension).map(learnNames);
-  const plan = await planRestore(archive, target).catch(failLocally);
-  if (options.plan === true) return showPlan(plan, options, output);
+  if (options.plan === true) {
+    return showPlan(await planRestore(archive, target).catch(failLocally), options, output);
+  }
   if ((file === undefined) === (places === undefined)) {
     throw new CliError(EXIT.usage, "give either the file to create, or --node for a new cluster");
   }
-  const task = { archive, plan, target, extensions };
-  if (places !== undefined) return restoreCluster(task, places, options, output);
-  const path = resolve(file ?? "");
-  checkTarget(path, options.force === true);
-  const restored = await writeDatabase(task, path, options.force === true, output);
-  report(`${file}: the database`, restored, { ...options, path }, output);
-  return EXIT.ok;
-}
-
-/** Creates the data directories of a new cluster. */
-async function restoreCluster(
-  task: Omit<Task, "path">,
-  places: Places,
-  options: RestoreOptions,
-  output: Output,
-): Promise<ExitCode> {
-  const [first = ""] = places.values();
-  prepareDirectory(first);
-  const path = `${resolve(first)}.restored-${process.pid}.db`;
-  try {
-    const restored = await writeDatabase(task, path, false, output);
-    const at = { index: task.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
-    // The first leader sets its own version.
-    const settings = { ...restored.settings, machineVersion: "" };
-    const { extensions } = task;
-    await seedDirectories({ file: path, places, extensions, begin: { at, settings } }, output);
+  const task = { ...options, archive, target, extensions };
+  if (places !== undefined) {
+    if (options.keepDamaged === true) {
+      const message = "--keep-damaged writes only a file: repair it, and then use balsa import";
+      throw new CliError(EXIT.usage, message);
+    }
+    const restored = await restoreCluster(task, places, output);
     const nodes = `${places.size === 1 ? "node" : "nodes"} ${[...places.keys()].join(", ")}`;
     report(`${nodes} will start as a new cluster with the database`, restored, options, output);
-  } finally {
-    await removeDatabase(path);
+    return EXIT.ok;
   }
-  return EXIT.ok;
+  const path = resolve(file ?? "");
+  checkTarget(path, options.force === true);
+  const restored = await restoreFile(task, path, options.force === true, output);
+  const what = restored.isDamaged ? "the DAMAGED database" : "the database";
+  report(`${file}: ${what}`, restored, { ...options, path }, output);
+  if (!restored.isDamaged) return EXIT.ok;
+  output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
+  return EXIT.failed;
 }
 
-/** Writes a plain SQLite file, which gets its name when it is complete and checked. */
-export async function writeDatabase(
-  task: Omit<Task, "path">,
+interface Task extends AcceptedRisks {
+  readonly archive: Archive;
+  readonly target: RestoreTarget;
+  readonly extensions: readonly KnownExtension[];
+}
+
+/** Creates the data directories of a new cluster. The checks of `balsa import` do not apply: a cluster has accepted this database. */
+export async function restoreCluster(
+  task: Task,
+  places: Places,
+  output: Output,
+): Promise<Restored> {
+  let restored: Restored | undefined;
+  const source = async (scratch: string, signal: AbortSignal) => {
+    const file = join(scratch, "restored.db");
+    restored = await writePlain(task, file, output, signal);
+    const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
+    // The first leader sets its own version.
+    return { file, at, settings: { ...restored.settings, machineVersion: "" } };
+  };
+  await seedDirectories(places, source, output);
+  invariant(restored !== undefined, "the seed was restored");
+  return restored;
+}
+
+/** The file gets its name when it is complete and checked. */
+async function restoreFile(
+  task: Task,
   path: string,
   mayReplace: boolean,
   output: Output,
@@ -170,10 +182,7 @@ export async function writeDatabase(
   const part = `${path}.${process.pid}.part`;
   return withInterrupt(
     async (signal) => {
-      const restored = await fill({ ...task, path: part }, output, signal);
-      output.err("checking the file\n");
-      makePlain(part, task.extensions);
-      await checkInterrupt(signal);
+      const restored = await writePlain(task, part, output, signal);
       if (mayReplace) {
         for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
       } else checkTarget(path, false);
@@ -184,25 +193,24 @@ export async function writeDatabase(
   );
 }
 
-interface Task {
-  readonly archive: Archive;
-  readonly plan: RestorePlan;
-  readonly target: RestoreTarget;
-  readonly path: string;
-  readonly extensions: readonly KnownExtension[];
-}
-
-async function fill(
+async function writePlain(
   { archive, ...task }: Task,
+  path: string,
   output: Output,
   signal: AbortSignal,
 ): Promise<Restored> {
-  const { base, lastIndex } = task.plan;
-  output.err(`fetching the copy of ${formatTime(base.timeMs)}\n`);
   const copied = new Progress(output, "fetched");
   let shownMs = performance.now();
+  let lastIndex = 0;
   const events = {
-    fetched: (done: number, total: number) => copied.show(done, total),
+    planned: (plan: RestorePlan) => {
+      lastIndex = plan.lastIndex;
+      output.err(`fetching the copy of ${formatTime(timeOfCopy(plan.base))}\n`);
+    },
+    fetched: async (done: number, total: number) => {
+      await checkInterrupt(signal);
+      copied.show(done, total);
+    },
     replayed: async (index: number) => {
       await checkInterrupt(signal);
       if (performance.now() - shownMs < PROGRESS_MS) return;
@@ -210,16 +218,27 @@ async function fill(
       output.err(`replayed up to entry ${index} of at most ${lastIndex}\n`);
     },
   };
-  return restoreDatabase(archive, { ...task, events }).catch(failLocally);
+  const restored = await restoreDatabase(archive, { ...task, path, events }).catch(failLocally);
+  if (restored.isDamaged) makePlainInPlace(path);
+  else {
+    output.err("checking the file\n");
+    makePlain(path, task.extensions);
+  }
+  await checkInterrupt(signal);
+  for (const warning of restored.warnings) output.err(`warning: ${warning}\n`);
+  return restored;
 }
 
 function showPlan(
-  { base, logObjects, logBytes, lastIndex }: RestorePlan,
+  { base, copies, logObjects, logBytes, lastIndex }: RestorePlan,
   { json = false }: RestoreOptions,
   output: Output,
 ): ExitCode {
-  const { index, timeMs, bytes, machineVersion } = base;
-  const at = formatTime(timeMs);
+  const { index, bytes, machineVersion } = base;
+  const at = formatTime(timeOfCopy(base));
+  for (const warning of [...copies.forks.map(forkText), ...copies.damaged]) {
+    output.err(`warning: ${warning}\n`);
+  }
   if (json) {
     const copy = { index, time: at, bytes, machineVersion };
     output.out(`${JSON.stringify({ copy, logObjects, logBytes, lastIndex })}\n`);
@@ -236,17 +255,28 @@ function showPlan(
 
 function report(
   what: string,
-  { index, timeMs, replayed, contentChecks }: Restored,
+  { index, timeMs, plan, next, verifiedIndex, warnings, isDamaged: damaged }: Restored,
   { json = false, path }: { readonly json?: boolean; readonly path?: string },
   output: Output,
 ): void {
-  const at = formatTime(timeMs);
+  const time = formatTime(timeMs);
   if (json) {
-    const result = { path, index, time: at, replayed, contentChecks };
+    const replayed = index - plan.base.index;
+    const result = { path, index, time, replayed, verifiedIndex, damaged, warnings };
     return output.out(`${JSON.stringify(result)}\n`);
   }
-  const checks = contentChecks === 0 ? "" : `, ${contentChecks} checks of the whole content passed`;
-  output.out(`${what} as of entry ${index}, written at ${at}\n`);
-  output.out(`${replayed} entries replayed${checks}\n`);
-  output.out(`verified up to entry ${index}\n`);
+  output.out(`${what} as of entry ${index}, committed at ${time}\n`);
+  if (next !== null) {
+    output.out(`the first write that is left out: entry ${next.index} of ${formatTime(next.timeMs)}\n`);
+  }
+  output.out(
+    verifiedIndex === null
+      ? "no stored values were compared\n"
+      : `stored values verified as of entry ${verifiedIndex}: they match a digest that the cluster made\n`,
+  );
+  const first = (verifiedIndex ?? plan.base.index) + 1;
+  if (first > index) return;
+  output.out(
+    `entries ${first} to ${index} replayed: their results and row counts match, their stored values were not compared\n`,
+  );
 }

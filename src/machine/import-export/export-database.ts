@@ -88,6 +88,19 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
   }
 }
 
+/** Removes Balsa's tables from a copy that is too damaged to be rebuilt. Its free pages may still hold their content. */
+export function makePlainInPlace(path: string): void {
+  const database = new Database(path, { fileMustExist: true });
+  try {
+    database.pragma("journal_mode = DELETE");
+    database.pragma("foreign_keys = OFF");
+    database.pragma("secure_delete = ON");
+    dropOwnTables(database);
+  } finally {
+    database.close();
+  }
+}
+
 function dropOwnTables(database: Database.Database): void {
   database.transaction(() => {
     for (const name of ["balsa_meta", "balsa_session"]) {

@@ -6,7 +6,8 @@
 
 import Database from "better-sqlite3";
 import type { DigestMismatch, Verdict } from "../../ports/machine.ts";
-import type { Entry, EntryId } from "../../raft/entry.ts";
+import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
+import { BalsaError } from "../../sql/errors.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
 import type { ClusterSettings } from "../../sql/settings.ts";
 import { readContent } from "../content/content-digest.ts";
@@ -23,7 +24,7 @@ export class LogReplay {
   readonly #machine: StateMachine;
   /** Holds the content before the entry that began a check of it, until the log says what it was. */
   #check: { readonly index: number; readonly snapshot: Database.Database } | null = null;
-  #checked = 0;
+  #checkedIndex: LogIndex | null = null;
 
   /** @throws MachineFault if the file is not a node's database */
   constructor(path: string, extensions: readonly KnownExtension[] = []) {
@@ -48,14 +49,14 @@ export class LogReplay {
     return this.#machine.state.settings;
   }
 
-  /** Checks of the whole content that were passed. */
-  get contentChecks(): number {
-    return this.#checked;
+  /** The last entry after which the whole content had the digest that the cluster has logged; null: none was compared. */
+  get checkedIndex(): LogIndex | null {
+    return this.#checkedIndex;
   }
 
   /**
    * Applies the entries that follow. @returns the entry whose effects differ, which is not applied; null: none
-   * @throws Error if the whole content differs from what the log says
+   * @throws BalsaError INTERNAL if the whole content differs from what the log says
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;
@@ -96,11 +97,12 @@ export class LogReplay {
     const found = readContent(this.#check.snapshot).digest;
     this.#endSnapshot();
     if (found !== digest) {
-      throw new Error(
+      throw new BalsaError(
+        "INTERNAL",
         `the content before entry ${index} differs from that of the cluster: its digest is ${found} instead of ${digest}`,
       );
     }
-    this.#checked += 1;
+    this.#checkedIndex = index - 1;
   }
 
   #endSnapshot(): void {

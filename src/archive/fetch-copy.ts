@@ -1,0 +1,80 @@
+/** Downloads an archived copy of the database, and checks its pages and its stored values. */
+
+import { open, rm } from "node:fs/promises";
+import Database from "better-sqlite3";
+import { readContent } from "../machine/content/content-digest.ts";
+import { findDamage } from "../machine/content/whole-file.ts";
+import { loadExtensions } from "../machine/extension/extension-files.ts";
+import { isSqliteError } from "../machine/machine-fault.ts";
+import type { Extension } from "../sql/extension.ts";
+import { PRIVATE_FILE, writeFully } from "../std/files.ts";
+import { type Archive, ArchiveDamaged } from "./archive.ts";
+import { type BaseManifest, baseFolder } from "./base-copy.ts";
+import { engineDifferences, ownEngine } from "./engine.ts";
+
+export type FetchedCopy =
+  /** The file has the digest of the stored values that its manifest records. */
+  | { readonly kind: "verified" }
+  /** The file has the right checksums, but this engine cannot reproduce the digest of its values. */
+  | { readonly kind: "unverified" }
+  /** The file is the one that was uploaded, but the database in it is damaged. */
+  | { readonly kind: "damagedPages"; readonly problem: string }
+  /** The file is incomplete. */
+  | { readonly kind: "damagedObjects"; readonly problem: string };
+
+export interface CopyTarget {
+  /** A file that is replaced. */
+  readonly path: string;
+  readonly extensions: readonly Extension[];
+  fetched(bytes: number, total: number): Promise<void>;
+}
+
+/** @throws an error of the store or of the local disk */
+export async function fetchCopy(
+  archive: Archive,
+  base: BaseManifest,
+  { path, extensions, fetched }: CopyTarget,
+): Promise<FetchedCopy> {
+  for (const suffix of ["", "-wal", "-shm"]) await rm(path + suffix, { force: true });
+  const file = await open(path, "wx", PRIVATE_FILE);
+  try {
+    await archive.readBase(base, async (piece, at) => {
+      await writeFully(file, piece, at);
+      await fetched(at + piece.length, base.bytes);
+    });
+  } catch (error) {
+    if (!(error instanceof ArchiveDamaged)) throw error;
+    return { kind: "damagedObjects", problem: error.message };
+  } finally {
+    await file.close();
+  }
+  return checkFile(path, base, extensions);
+}
+
+function checkFile(
+  path: string,
+  base: BaseManifest,
+  extensions: readonly Extension[],
+): FetchedCopy {
+  const damaged = (why: string): FetchedCopy => ({
+    kind: "damagedPages",
+    problem: `${base.cluster}/base/${baseFolder(base)}/ holds a damaged database: ${why}`,
+  });
+  const isSameEngine = engineDifferences(base, ownEngine(extensions)).length === 0;
+  const database = new Database(path, { fileMustExist: true });
+  try {
+    loadExtensions(database, extensions);
+    const [damage] = findDamage(database, "quick_check");
+    if (damage !== undefined) return damaged(damage.replaceAll("\n", " "));
+    if (readContent(database).digest === base.contentDigest) return { kind: "verified" };
+    if (!isSameEngine) return { kind: "unverified" };
+    return damaged("its stored values do not match the digest in its manifest");
+  } catch (error) {
+    if (!isSqliteError(error)) throw error;
+    if (/^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) return damaged(error.message);
+    if (!isSameEngine && error.code.startsWith("SQLITE_ERROR")) return { kind: "unverified" };
+    throw error;
+  } finally {
+    database.close();
+  }
+}
