@@ -45,15 +45,6 @@ async function writeOrders(db: Database): Promise<void> {
   }
 }
 
-/** Waits until the archive has this log entry. */
-async function archived(cluster: TestCluster, url: string, index: number): Promise<void> {
-  await cluster.until("the last write was not archived", ARCHIVED_MS_MAX, async () => {
-    const argv = [BALSA, "archive", "status", url, "--json"];
-    const found = JSON.parse(execFileSync(process.execPath, argv, { encoding: "utf8" }));
-    return found[0]?.restorable.at(-1)?.to.index >= index || null;
-  });
-}
-
 async function demo(home: string): Promise<boolean> {
   const url = `file://${home}/backup`;
   for (const name of ["backup", "old"]) mkdirSync(join(home, name));
@@ -67,6 +58,8 @@ async function demo(home: string): Promise<boolean> {
     await old.ready();
     const db = old.connect({ deadlineMs: 30_000 });
     await writeOrders(db);
+    // Moments before the archive's first copy of the database cannot be restored.
+    await db.archived(db.seenIndex, { deadlineMs: ARCHIVED_MS_MAX });
     before = await totalsOf(db);
     say(`${grouped(before.orders)} orders, ${grouped(before.cents / 100)} euros`);
 
@@ -76,7 +69,7 @@ async function demo(home: string): Promise<boolean> {
     say("DELETE FROM orders -- WHERE id = 1");
     const { index } = await db.prepare("DELETE FROM orders").run();
     say(`${(await totalsOf(db)).orders} orders are left, on every node`);
-    await archived(old, url, index);
+    await db.archived(index, { deadlineMs: ARCHIVED_MS_MAX });
   } finally {
     await old.stop();
   }
@@ -90,7 +83,7 @@ async function demo(home: string): Promise<boolean> {
   const began = performance.now();
   const report = balsa("restore", url, "--at", moment, ...places);
   const restoreMs = Math.round(performance.now() - began);
-  const verified = Number(/verified up to entry (\d+)/.exec(report)?.[1]);
+  const entry = Number(/database as of entry (\d+)/.exec(report)?.[1]);
   const cluster = await TestCluster.start({ dir: join(home, "new") });
   try {
     await cluster.ready();
@@ -105,7 +98,7 @@ async function demo(home: string): Promise<boolean> {
       written: before.orders,
       restored: after.orders,
       identical,
-      verified,
+      entry,
       restoreMs,
     };
     process.stdout.write(`\n${JSON.stringify(result)}\n`);

@@ -12,8 +12,8 @@ import type { ExtensionOptions } from "../sql/extension.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { messageOf } from "../std/error-message.ts";
 import { Archive } from "./archive.ts";
-import { openStore } from "./open-store.ts";
 import type { RestoreTarget } from "./coverage.ts";
+import { openStore } from "./open-store.ts";
 import { restoreDatabase } from "./restore.ts";
 import type { ArchiveCredentials } from "./s3-credentials.ts";
 

@@ -192,7 +192,8 @@ async function replayLog(
   let next: Moment | null = null;
   for await (const { entries, timeMs } of readLog(archive, damage, base, limit)) {
     // Commit times never decrease, so most objects need no closer look.
-    if (target.kind === "time" && timeMs > target.timeMs) next ??= firstAfter(entries, target.timeMs);
+    if (target.kind === "time" && timeMs > target.timeMs)
+      next ??= firstAfter(entries, target.timeMs);
     if (next !== null) limit.until = Math.min(limit.until, next.index - 1);
     const wanted = entries.filter(({ index }) => index <= limit.until);
     demandPermitted(plan, wanted.at(-1)?.index ?? 0, options);

@@ -33,6 +33,7 @@ import type { Problem } from "../sql/problems.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { Histogram } from "../std/metrics.ts";
 import { demandLocalDisk } from "./local-disk.ts";
+import { LogTimeCheck } from "./log-time-check.ts";
 
 /** An idle writer process uses about 90 MiB. */
 const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
@@ -111,7 +112,12 @@ export async function openNode(
     const archiving = { log, environment, logger, files, status, engine };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
     const archiveHold = archiver?.hold ?? (() => null);
-    const problems = () => [...(archiver?.problems() ?? []), ...(parts.problems?.() ?? [])];
+    const logTime = new LogTimeCheck(log);
+    const problems = () => [
+      ...(archiver?.problems() ?? []),
+      ...logTime.problems(node),
+      ...(parts.problems?.() ?? []),
+    ];
     const outside = { contentReader: files, archiveHold, problems };
     const node: Node = new Node(config, { ...own, ...rest, ...outside });
     snapshots.start(machine.snapshots, () => node.status());

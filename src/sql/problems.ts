@@ -41,6 +41,7 @@ export const PROBLEMS = {
   CERTIFICATE_EXPIRING: { severity: "warning", title: "A certificate expires soon" },
   CERTIFICATE_NOT_LOADED: { severity: "warning", title: "A changed certificate was not loaded" },
   CLOCK_SKEW: { severity: "warning", title: "A clock is wrong" },
+  LOG_TIME_AHEAD: { severity: "warning", title: "Log time is ahead of the clock" },
 } as const satisfies Record<string, ProblemKind>;
 
 export type ProblemCode = keyof typeof PROBLEMS;

@@ -1,14 +1,22 @@
 /** A restore returns exactly the content of the moment that was asked for, or an error. */
 
+import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { baseFolder, pieceName } from "../../src/archive/base-copy.ts";
+import {
+  type BaseManifest,
+  baseFolder,
+  pieceName,
+  writePieces,
+} from "../../src/archive/base-copy.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { openArchive } from "../../src/archive/open-archive.ts";
+import { hasProblems } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
+import { checkCopy } from "../../src/machine/snapshot/snapshot-main.ts";
 import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
@@ -126,7 +134,165 @@ test("openArchive fails with UNAVAILABLE and the reason if the directory is miss
   });
 });
 
+test("openArchive reports lasting damage as REFUSED, and says up to which entry values were compared", async () => {
+  insert("a");
+  await cluster.pass(2_000);
+  const past = await openArchive(`file://${cluster.dir}`);
+  await past.close();
+  expect(past).toMatchObject({ index: 2, verifiedIndex: 1 });
+  await truncate((await logFiles())[0] ?? "", 20);
+  await expect(openArchive(`file://${cluster.dir}`)).rejects.toMatchObject({ code: "REFUSED" });
+});
+
+describe("commit time", () => {
+  test("a time within a transaction restores the state before it", async () => {
+    const before = insert("a");
+    const { writer } = cluster;
+    writer.transact("begin");
+    writer.step("DELETE FROM t");
+    const timeMs = cluster.nowMs + 1_000;
+    writer.timeMs = timeMs + 1;
+    writer.transact("commit");
+    cluster.node(1).applied = writer.log.length;
+    await cluster.pass(2_000);
+    expect(await cluster.restore({ kind: "time", timeMs })).toMatchObject({
+      index: before,
+      next: { index: before + 1, timeMs: timeMs + 1 },
+    });
+  });
+
+  test("the time of the last write is known although entries without a time follow", async () => {
+    insert("a");
+    const timeMs = cluster.nowMs;
+    await cluster.pass(2_000);
+    const index = propose(contentCodec.encode({ index: 0, digest: "" }));
+    await cluster.pass(2_000);
+    expect((await cluster.verify()).parts).toMatchObject([{ last: index, lastTimeMs: timeMs }]);
+    expect(await cluster.restore({ kind: "time", timeMs })).toMatchObject({ index });
+  });
+
+  test("a restore warns if the next write has a time in the future", async () => {
+    const timeMs = cluster.nowMs;
+    cluster.nowMs = Math.max(timeMs, Date.now()) + 12 * 3_600_000;
+    insert("a");
+    await cluster.pass(2_000);
+    const { warnings } = await cluster.restore({ kind: "time", timeMs });
+    expect(warnings).toEqual([expect.stringContaining("log time was ahead of the clock")]);
+  });
+});
+
+describe("engines", () => {
+  const latest = { kind: "latest" } as const;
+
+  test.each([{ machineVersion: "better-sqlite3 1.0.0, machine 1" }, { platform: "mips uclibc" }])(
+    "writes of a cluster with %o are replayed only on request",
+    async (other) => {
+      const [base] = await cluster.archive.bases();
+      await cluster.archive.putManifest({ ...(base as BaseManifest), ...other });
+      expect(await cluster.restore(latest)).toMatchObject({ index: 1 });
+      const entries = new LogObjectWriter(CLUSTER, 1);
+      entries.add(cluster.writer.log.slice(insert("a") - 1));
+      await cluster.archive.putLog(entries.seal(), await entries.compress());
+      const message = expect.stringContaining(`instead of ${Object.values(other)[0]}`);
+      await expect(cluster.restore(latest)).rejects.toMatchObject({ code: "REFUSED", message });
+      const allowed = await cluster.restore(latest, { allowOtherEngine: true });
+      expect(allowed).toMatchObject({ index: 2, warnings: expect.arrayContaining([message]) });
+    },
+  );
+
+  test("a replay stops at the first write after the log has changed the machine version", async () => {
+    insert("a");
+    cluster.writer.set("machine_version", "better-sqlite3 99.0.0, machine 1");
+    const index = insert("b");
+    const entries = new LogObjectWriter(CLUSTER, 1);
+    entries.add(cluster.writer.log.slice(1));
+    await cluster.archive.putLog(entries.seal(), await entries.compress());
+    await expect(cluster.restore(latest)).rejects.toThrow(`executed entry ${index} with another`);
+    expect(await cluster.restore({ kind: "index", index: index - 1 })).toMatchObject({ index: 3 });
+  });
+
+  test("writes before a copy with other extensions are replayed only on request", async () => {
+    const index = insert("a");
+    cluster.nowMs += 86_400_000;
+    insert("b");
+    await cluster.pass(4_000);
+    const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
+    const newest = (await cluster.archive.bases()).at(-1) as BaseManifest;
+    await cluster.archive.putManifest({ ...newest, extensions });
+    await expect(cluster.restore({ kind: "index", index })).rejects.toThrow(
+      /changed its engine somewhere between the entries 2 and 3/,
+    );
+  });
+});
+
+describe("a copy with a damaged page", () => {
+  /** Uploads the current database with the root page of its index zeroed, under matching checksums. */
+  async function putDamagedCopy(): Promise<void> {
+    const copy = await cluster.copy();
+    const path = cluster.copyPaths.get(copy.manifest.id) ?? "";
+    const { contentDigest } = checkCopy(path);
+    const bytes = await readFile(path);
+    bytes.fill(0, bytes.length - 4_096);
+    const manifest = { ...copy.manifest, digest: createHash("sha256").update(bytes).digest("hex") };
+    const read: typeof copy.read = (at, count, done) => done(null, bytes.subarray(at, at + count));
+    const [first] = await cluster.archive.bases();
+    const { cluster: id, node, madeAtMs, missing } = first as BaseManifest;
+    const facts = { ...cluster.engine, cluster: id, node, madeAtMs, missing, contentDigest };
+    const put = cluster.archive.putPiece.bind(cluster.archive);
+    const all = { ...facts, entryChecksum: null };
+    await cluster.archive.putManifest(await writePieces({ ...copy, manifest, read }, all, put));
+  }
+
+  test("verify names the copy, and a restore avoids it, or keeps it on request if it is the only one", async () => {
+    const index = cluster.write("CREATE INDEX by_a ON t (a)");
+    await cluster.pass(2_000);
+    const [good] = await cluster.archive.bases();
+    await putDamagedCopy();
+    const problem = expect.stringContaining("holds a damaged database");
+    expect(await cluster.verify()).toMatchObject({ damaged: [problem], gaps: [], verified: [1] });
+    const latest = { kind: "latest" } as const;
+    for (const keepDamaged of [false, true]) {
+      const restored = await cluster.restore(latest, { keepDamaged });
+      expect(restored).toMatchObject({ index, isDamaged: false, verifiedIndex: 1 });
+    }
+    await cluster.archive.remove(
+      `${CLUSTER}/base/${baseFolder(good as BaseManifest)}/manifest.json`,
+    );
+    await expect(cluster.restore(latest)).rejects.toThrow(/--keep-damaged/);
+    const kept = await cluster.restore(latest, { keepDamaged: true });
+    expect(kept).toMatchObject({ index, isDamaged: true, verifiedIndex: null });
+  });
+});
+
 describe("checks", () => {
+  test("a changed digit in a manifest is damage", async () => {
+    const [base] = await cluster.archive.bases();
+    const path = join(
+      cluster.dir,
+      CLUSTER,
+      "base",
+      baseFolder(base as BaseManifest),
+      "manifest.json",
+    );
+    await writeFile(path, (await readFile(path, "utf8")).replace('"timeMs": 1', '"timeMs": 2'));
+    expect((await cluster.verify()).damaged).toEqual([expect.stringContaining("is damaged")]);
+  });
+
+  test("entries after a fork are restored only on request, and every restore shows the fork", async () => {
+    insert("a");
+    const timeMs = cluster.nowMs;
+    await cluster.pass(2_000);
+    await cluster.archive.putFork(2, 7);
+    expect(hasProblems(await cluster.verify())).toBe(true);
+    const warnings = expect.arrayContaining([expect.stringContaining("two clusters")]);
+    expect(await cluster.restore({ kind: "index", index: 1 })).toMatchObject({ warnings });
+    for (const target of [{ kind: "latest" }, { kind: "time", timeMs }] as const) {
+      await expect(cluster.restore(target)).rejects.toThrow(/two clusters .* --accept-fork/);
+      const accepted = await cluster.restore(target, { acceptFork: true });
+      expect(accepted).toMatchObject({ index: 2, warnings });
+    }
+  });
+
   test("an entry with other effects than on its leader stops the restore, unless a verdict follows", async () => {
     const index = insert("a");
     const entry = cluster.writer.log[index - 1] as Entry;
@@ -158,7 +324,7 @@ describe("checks", () => {
     await cluster.pass(2_000);
     expect(await cluster.restore({ kind: "latest" })).toMatchObject({
       index: 6,
-      contentChecks: 1,
+      verifiedIndex: 2,
       digest: cluster.digests.get(6),
     });
     const again = propose(contentCodec.encode({ index: 0, digest: "" }));
@@ -205,7 +371,8 @@ describe("checks", () => {
       const [copy] = await other.archive.bases();
       if (copy === undefined) throw new Error("the other cluster has an archive");
       await other.archive.readBase(copy, (piece) => {
-        return cluster.archive.putPiece(baseFolder(copy), pieceName(0), gzipSync(piece));
+        const stored = gzipSync(piece, { level: 1 });
+        return cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
       });
       await cluster.archive.putManifest({ ...copy, missing: null });
       const message = /two different log entries 3:/;

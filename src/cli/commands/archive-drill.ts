@@ -79,7 +79,8 @@ async function drill(
       return EXIT.failed;
     }
     output.out(
-`restored in ${tookMs} ms; stored values verified: the same as the cluster at entry ${index}\n`);
+      `restored in ${tookMs} ms; stored values verified: the same as the cluster at entry ${index}\n`,
+    );
     return EXIT.ok;
   } finally {
     await rm(dir, { recursive: true, force: true });

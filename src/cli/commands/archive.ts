@@ -25,8 +25,8 @@ import {
   readArchives,
   URL_TEXT,
 } from "../chosen-archive.ts";
-import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { extensionOption } from "../options.ts";
+import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
 import { defineDrill } from "./archive-drill.ts";
@@ -116,7 +116,8 @@ function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
 function gapText({ first, last, reason }: ArchiveGap, { parts }: ArchiveCoverage): string {
   const why = reason ?? "objects were lost or damaged";
   const to = parts.some((part) => part.first === last) ? last - 1 : last;
-  if (to < first) return `missing: entry ${last}, whose result is in a copy of the database: ${why}`;
+  if (to < first)
+    return `missing: entry ${last}, whose result is in a copy of the database: ${why}`;
   return `cannot be restored: entries ${first} to ${to}: ${why}`;
 }
 
@@ -195,12 +196,17 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
     if (text !== "") engines.set(text, [...(engines.get(text) ?? []), base.index]);
   }
   for (const [text, indexes] of engines) {
-    lines.push(`replaying the log after ${copiesText(indexes)} needs another engine: this program has ${text}`);
+    lines.push(
+      `replaying the log after ${copiesText(indexes)} needs another engine: this program has ${text}`,
+    );
   }
   if (unverified.length > 0) {
-    lines.push(`stored values were not compared in ${copiesText(unverified)}: that needs the cluster's engine`);
+    lines.push(
+      `stored values were not compared in ${copiesText(unverified)}: that needs the cluster's engine`,
+    );
   }
-  if (verified.length > 0) lines.push(`pages and stored values verified in ${copiesText(verified)}`);
+  if (verified.length > 0)
+    lines.push(`pages and stored values verified in ${copiesText(verified)}`);
   if (hasProblems(found)) return lines;
   const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;
   return [...lines, intact, "the log was not replayed; balsa archive drill does that"];

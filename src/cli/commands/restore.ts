@@ -86,7 +86,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
 }
 
 export function otherEngineOption(): Option {
-  const text = "replay writes that the cluster executed with another SQLite, platform or extensions";
+  const text =
+    "replay writes that the cluster executed with another SQLite, platform or extensions";
   return new Option("--allow-other-engine", `${text}; stored values may differ`);
 }
 
@@ -267,7 +268,9 @@ function report(
   }
   output.out(`${what} as of entry ${index}, committed at ${time}\n`);
   if (next !== null) {
-    output.out(`the first write that is left out: entry ${next.index} of ${formatTime(next.timeMs)}\n`);
+    output.out(
+      `the first write that is left out: entry ${next.index} of ${formatTime(next.timeMs)}\n`,
+    );
   }
   output.out(
     verifiedIndex === null

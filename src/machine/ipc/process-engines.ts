@@ -12,7 +12,7 @@ import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 /** An error that it throws ends the process, with its message as the reason. */
 export interface WriterEngine {
   readonly state: MachineState;
-  execute(job: ExecuteJob, delayMs: () => number): ExecuteOutcome;
+  execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;

@@ -28,7 +28,12 @@ import type {
   Replay,
   WriteContext,
 } from "../../wire/generated/messages.ts";
-import { commitTimeOf, decodeCommand, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
+import {
+  commitTimeOf,
+  decodeCommand,
+  encodeCommand,
+  type LoggedAction,
+} from "../../wire/log-codec.ts";
 import { decodeReplay } from "../../wire/replay-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";

@@ -79,7 +79,7 @@ test("a write is restored although all nodes were destroyed right after the call
   const restored = await balsa("restore", url, path, "--latest");
   expect(restored, restored.err).toMatchObject({
     code: 0,
-    out: expect.stringMatching(new RegExp(`verified up to entry ${last}\n$`)),
+    out: expect.stringMatching(new RegExp(`as of entry ${last},`)),
   });
   const file = new Database(path, { readonly: true });
   const rows = file.prepare("SELECT a FROM t").pluck().all();

@@ -1,6 +1,6 @@
 /** A real cluster that archives into a directory, and the commands that read the archive. */
 
-import { existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
@@ -57,7 +57,7 @@ test("a wrong DELETE is undone by restoring the entry before it", async () => {
 
   const out = join(home, "out.db");
   const restored = await balsa("restore", url, out, "--index", `${index}`);
-  expect(restored.out).toMatch(new RegExp(`verified up to entry ${index}\n$`));
+  expect(restored.out).toMatch(new RegExp(`as of entry ${index},.*\nstored values verified`));
   expect(restored.code).toBe(0);
   expect(readFileContent(out)).toEqual(readFileContent(path));
   const file = new Database(out, { readonly: true });
@@ -97,7 +97,8 @@ test("a restore compares the whole content with what the cluster has logged of i
       "--json",
       "--force",
     );
-    return (JSON.parse(out) as { contentChecks: number }).contentChecks > 0 || null;
+    const result = JSON.parse(out) as { index: number; replayed: number; verifiedIndex: number };
+    return result.verifiedIndex > result.index - result.replayed || null;
   });
 });
 
@@ -125,15 +126,22 @@ test("a restore without a moment, or with one that is not in the archive, says w
 
 test("a new cluster begins with a moment of the archive, and leaves the old archive alone", async () => {
   await db.exec("DELETE FROM t");
+  // A cluster accepts this view, and balsa import does not.
+  await db.exec('CREATE VIEW forgotten AS SELECT * FROM t WHERE a = "text"');
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('to keep')").run();
   const mistake = await db.prepare("DELETE FROM t").run();
   await archived(mistake.index);
   const data = join(home, "data");
   const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${data}/node${id}`]);
+  mkdirSync(join(data, "node1", "lost+found"), { recursive: true });
+  mkdirSync(join(data, "node2"));
+  mkdirSync(join(data, "node3"));
+  const { mtimeMs } = statSync(data);
   const restored = await balsa("restore", url, "--index", `${index}`, ...places);
+  expect(statSync(data).mtimeMs, "nothing is written beside the directories").toBe(mtimeMs);
   expect(restored, restored.err).toMatchObject({
     code: 0,
-    out: expect.stringMatching(new RegExp(`new cluster .*\n.*\nverified up to entry ${index}\n$`)),
+    out: expect.stringMatching(new RegExp(`new cluster .* as of entry ${index},`)),
   });
   const again = await balsa("restore", url, "--index", `${index}`, ...places);
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("is not empty") });

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import type { ProcessMachine } from "../../../src/machine/process-machine.ts";
 import type { Value } from "../../../src/sql/value.ts";
-import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
 import { readCommitTime } from "../../../src/wire/log-codec.ts";
+import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import {
   freshDirectory,

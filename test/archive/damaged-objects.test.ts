@@ -1,0 +1,146 @@
+/** Whatever happens to the objects of an archive, `verify` lists exactly the moments that restore, and names the rest. */
+
+import { expect, test } from "vitest";
+import { Archive } from "../../src/archive/archive.ts";
+import { baseFolder, writePieces } from "../../src/archive/base-copy.ts";
+import { type RestoreTarget, readCoverage } from "../../src/archive/coverage.ts";
+import { LogObjectWriter } from "../../src/archive/log-object.ts";
+import { hasProblems } from "../../src/archive/verify.ts";
+import { checkCopy } from "../../src/machine/snapshot/snapshot-main.ts";
+import { BalsaError } from "../../src/sql/errors.ts";
+import { cases, seed } from "../support/cases.ts";
+import { randomOf } from "../support/random.ts";
+import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
+
+const ENTRIES = 12;
+const RETRIES_MAX = 1_000;
+const OUTAGE = "503";
+
+/** An object, and the entries that it holds. A copy holds the result of one entry. */
+interface Stored {
+  readonly key: string;
+  readonly first: number;
+  readonly last: number;
+}
+
+/** Archives some copies, and log objects that overlap as those of several nodes do. */
+async function fill(cluster: ArchivingCluster, below: (count: number) => number) {
+  const { archive, writer } = cluster;
+  const [copies, logs]: [Stored[][], Stored[]] = [[], []];
+  const times = new Map<number, number>();
+  const putLog = async (first: number, last: number): Promise<void> => {
+    const object = new LogObjectWriter(CLUSTER, 1);
+    object.add(writer.log.slice(first - 1, last));
+    const range = object.seal();
+    await archive.putLog(range, await object.compress());
+    const key = archive.logKey(range);
+    if (!logs.some((log) => log.key === key)) logs.push({ key, first, last });
+  };
+  for (let index = 1, archived = 1; index <= ENTRIES; index += 1) {
+    cluster.nowMs += 1_000;
+    cluster.write(index === 1 ? "CREATE TABLE t (a)" : "INSERT INTO t VALUES (random())");
+    times.set(index, cluster.nowMs);
+    if (index === 1 || below(6) === 0) {
+      const copy = await cluster.copy();
+      const { contentDigest } = checkCopy(cluster.copyPaths.get(copy.manifest.id) ?? "");
+      const facts = { cluster: CLUSTER, node: 1, madeAtMs: cluster.nowMs, contentDigest };
+      const all = { ...facts, ...cluster.engine, entryChecksum: null, missing: null };
+      const manifest = await writePieces(copy, all, (...piece) => archive.putPiece(...piece));
+      await archive.putManifest(manifest);
+      const folder = `${CLUSTER}/base/${baseFolder(manifest)}`;
+      const keys = [`${folder}/00001.gz`, `${folder}/manifest.json`];
+      copies.push(keys.map((key) => ({ key, first: index, last: index })));
+    }
+    if (index === 1 || (index < ENTRIES && below(3) === 0)) continue;
+    await putLog(archived + 1, index);
+    if (below(3) === 0) await putLog(Math.max(2, index - below(6)), index);
+    archived = index;
+  }
+  return { copies, logs, times };
+}
+
+/** @returns whether the object still exists */
+async function spoil({ store }: ArchivingCluster, key: string, below: (count: number) => number) {
+  const content = await store.get(key);
+  await store.remove(key);
+  const kind = below(3);
+  if (kind === 0) return false;
+  // The header of a gzip file has ten bytes that mean nothing, and a manifest ends with a line feed.
+  const at = 10 + below(content.length - 20);
+  if (kind === 2) content[at] = (content[at] ?? 0) ^ 0xff;
+  await store.put(key, kind === 1 ? content.subarray(0, below(2) * at) : content, true);
+  return true;
+}
+
+/** An outage must be reported as itself: it is neither damage nor success. */
+async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
+  for (let attempt = 0; attempt < RETRIES_MAX; attempt += 1) {
+    try {
+      return await run();
+    } catch (error) {
+      if ((error as Error).message !== OUTAGE) throw error;
+    }
+  }
+  throw new Error("the outages never end");
+}
+
+test.each(Array.from({ length: cases(8) }, (_, at) => seed + at))(
+  "after objects were deleted, truncated and corrupted, verify and restore agree with what is left (seed %i)",
+  async (one) => {
+    const random = randomOf(one);
+    const below = (count: number) => Math.floor(random() * count);
+    const cluster = await ArchivingCluster.open();
+    try {
+      const { copies, logs, times } = await fill(cluster, below);
+      const intact = new Set([...copies.flat(), ...logs]);
+      const damaged: Stored[] = [];
+      for (let count = below(4); count > 0; count -= 1) {
+        const object = [...intact][below(intact.size)] as Stored;
+        intact.delete(object);
+        if (await spoil(cluster, object.key, below)) damaged.push(object);
+      }
+      const store = new FaultyStore(cluster.store);
+      const outages = randomOf(one);
+      store.fault = () => {
+        if (outages() < 0.004) throw new Error(OUTAGE);
+      };
+      const archive = new Archive(store, CLUSTER);
+      const found = await despiteOutages(() => cluster.verify(archive));
+      const restore = (target: RestoreTarget) =>
+        despiteOutages(() => cluster.restore(target, {}, archive));
+
+      // The manifest stands for its copy: without it, the pieces are those of an unfinished upload.
+      const manifests = copies.map(([, manifest]) => manifest as Stored);
+      const exists = (object: Stored) => intact.has(object) || damaged.includes(object);
+      const oldest = manifests.find(exists)?.first ?? Number.POSITIVE_INFINITY;
+      const newest = Math.max(...[...manifests, ...logs].filter(exists).map(({ last }) => last));
+      let isLeft = false;
+      for (let index = 1; index <= ENTRIES; index += 1) {
+        const holds = ({ first, last }: Omit<Stored, "key">) => first <= index && index <= last;
+        const isUsable = (object: Stored) => intact.has(object) && holds(object);
+        isLeft = copies.some((copy) => copy.every(isUsable)) || (isLeft && logs.some(isUsable));
+        expect(found.parts.some(holds), `entry ${index} is listed`).toBe(isLeft);
+        const timeMs = times.get(index) ?? 0;
+        const restoring = restore(below(2) ? { kind: "index", index } : { kind: "time", timeMs });
+        if (isLeft) {
+          expect(await restoring).toMatchObject({ index, digest: cluster.digests.get(index) });
+          continue;
+        }
+        await expect(restoring, `entry ${index}`).rejects.toBeInstanceOf(BalsaError);
+        if (index < oldest || index > newest) continue;
+        expect(found.gaps.some(holds), `entry ${index} is named as lost`).toBe(true);
+        expect(hasProblems(found)).toBe(true);
+      }
+
+      const last = found.parts.at(-1)?.last;
+      if (last === newest) expect((await restore({ kind: "latest" })).index).toBe(last);
+      else await expect(restore({ kind: "latest" })).rejects.toBeInstanceOf(BalsaError);
+      for (const problem of found.damaged) expect(problem).not.toContain(OUTAGE);
+      if (intact.size < copies.flat().length + logs.length) return;
+      expect(hasProblems(found)).toBe(false);
+      expect(found).toMatchObject(await readCoverage(cluster.archive));
+    } finally {
+      await cluster.close();
+    }
+  },
+);
