@@ -128,6 +128,15 @@ groups:
           description: "`balsa status` shows the facts, and the fix."
           runbook_url: "docs/operating/runbooks.md#a-clock-is-wrong"
 
+      - alert: BalsaLogTimeAhead
+        expr: "balsa_problem{code=\"LOG_TIME_AHEAD\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "Log time is ahead of the clock (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#log-time-is-ahead-of-the-clock"
+
       - alert: BalsaNodeDown
         expr: "up{job=\"balsa\"} == 0"
         for: 5s

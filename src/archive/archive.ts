@@ -197,7 +197,7 @@ export class Archive {
     await this.#store.put(key, Buffer.from(content));
   }
 
-  /** An error means that the object is damaged, unless it comes from a step that `read` passes to `outside`: that may be temporary. */
+  /** An error means damage, unless it comes from a step that `read` passes to `outside`: that one may be temporary. */
   async #read<T>(
     key: string,
     read: (outside: <U>(step: Promise<U>) => Promise<U>) => Promise<T>,

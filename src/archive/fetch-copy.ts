@@ -1,10 +1,7 @@
 /** Downloads an archived copy of the database, and checks its pages and its stored values. */
 
 import { open, rm } from "node:fs/promises";
-import Database from "better-sqlite3";
-import { readContent } from "../machine/content/content-digest.ts";
-import { findDamage } from "../machine/content/whole-file.ts";
-import { loadExtensions } from "../machine/extension/extension-files.ts";
+import { checkAndDigest } from "../machine/content/whole-file.ts";
 import { isSqliteError } from "../machine/machine-fault.ts";
 import type { Extension } from "../sql/extension.ts";
 import { PRIVATE_FILE, writeFully } from "../std/files.ts";
@@ -61,20 +58,15 @@ function checkFile(
     problem: `${base.cluster}/base/${baseFolder(base)}/ holds a damaged database: ${why}`,
   });
   const isSameEngine = engineDifferences(base, ownEngine(extensions)).length === 0;
-  const database = new Database(path, { fileMustExist: true });
   try {
-    loadExtensions(database, extensions);
-    const [damage] = findDamage(database, "quick_check");
-    if (damage !== undefined) return damaged(damage.replaceAll("\n", " "));
-    if (readContent(database).digest === base.contentDigest) return { kind: "verified" };
+    const found = checkAndDigest(path, extensions);
+    if ("damage" in found) return damaged(found.damage);
+    if (found.digest === base.contentDigest) return { kind: "verified" };
     if (!isSameEngine) return { kind: "unverified" };
     return damaged("its stored values do not match the digest in its manifest");
   } catch (error) {
-    if (!isSqliteError(error)) throw error;
-    if (/^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) return damaged(error.message);
-    if (!isSameEngine && error.code.startsWith("SQLITE_ERROR")) return { kind: "unverified" };
+    const isOfEngine = isSqliteError(error) && error.code.startsWith("SQLITE_ERROR");
+    if (isOfEngine && !isSameEngine) return { kind: "unverified" };
     throw error;
-  } finally {
-    database.close();
   }
 }

@@ -133,7 +133,7 @@ function demandPermitted(
   }
   const [fork] = copies.forks;
   if (fork === undefined || index < fork.index || acceptFork) return;
-  const way = `Restore up to --index ${fork.index - 1}, or give --accept-fork (openArchive: acceptFork) and check whose data it is`;
+  const way = `Restore up to --index ${fork.index - 1}, or give --accept-fork (openArchive: acceptFork) and check the data`;
   throw new BalsaError("REFUSED", `${forkText(fork)}. ${way}`);
 }
 
@@ -249,7 +249,7 @@ function differs({ index, detail }: DigestMismatch): BalsaError {
   return new BalsaError("INTERNAL", message);
 }
 
-/** After a clock was ahead, log time stands still until the right time has caught up. `latestMs`: the latest time that was read. */
+/** After a clock was ahead, log time stands still until the clock has caught up. `latestMs`: the latest time read. */
 function clockWarnings({ base, copies: { manifests } }: RestorePlan, latestMs: number): string[] {
   const following = manifests.find(({ index }) => index > base.index) ?? base;
   const seen = [
@@ -260,6 +260,6 @@ function clockWarnings({ base, copies: { manifests } }: RestorePlan, latestMs: n
   if (ahead === undefined) return [];
   return [
     `log time was ahead of the clock: it had reached ${formatTime(ahead.timeMs)} when the clock of ${ahead.whose} showed ` +
-      `${formatTime(ahead.clockMs)}. Writes since the jump have later times than their real ones, so --at may leave them out: use --index`,
+      `${formatTime(ahead.clockMs)}. --at may leave out writes since the jump, whose times are too late: use --index`,
   ];
 }

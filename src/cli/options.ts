@@ -186,7 +186,7 @@ function wholeNumber(text: string, min: number, max: number): number {
   throw new InvalidArgumentError(`"${text}" is not a whole number from ${min} to ${max}.`);
 }
 
-/** Parses an ISO 8601 time with its zone. `Date.parse` alone guesses at other formats, and accepts 30 February. @returns ms since 1970 */
+/** Parses an ISO 8601 time with its zone into ms since 1970. `Date.parse` guesses at other formats, and accepts 30 February. */
 export function parseTime(text: string): number {
   const form = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(Z|[+-]\d\d:?\d\d)$/;
   const [, day, minute, seconds = "", zone = ""] = form.exec(text.toUpperCase()) ?? [];

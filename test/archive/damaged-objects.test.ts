@@ -84,7 +84,7 @@ async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
   throw new Error("the outages never end");
 }
 
-test.each(Array.from({ length: cases(8) }, (_, at) => seed + at))(
+test.each(Array.from({ length: cases(60) }, (_, at) => seed + at))(
   "after objects were deleted, truncated and corrupted, verify and restore agree with what is left (seed %i)",
   async (one) => {
     const random = randomOf(one);

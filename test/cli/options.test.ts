@@ -8,6 +8,7 @@ import {
   parseExtensions,
   parseHostPort,
   parsePeers,
+  parseTime,
   parseWhole,
 } from "../../src/cli/options.ts";
 
@@ -81,5 +82,16 @@ test("extensions are parsed with their attributes, several separated by colons",
     "a#x",
   ]) {
     expect(() => parseExtensions(wrong, undefined), wrong).toThrow(InvalidArgumentError);
+  }
+});
+
+test("a time must be ISO 8601 with a zone, and must exist", () => {
+  const timeMs = Date.UTC(2026, 11, 18, 14, 5);
+  const good = ["2026-12-18T14:05:00Z", "2026-12-18 14:05z", "2026-12-18T19:35:00.000+05:30"];
+  for (const text of [...good, "2026-12-18 06:05:00 -0800"]) expect(parseTime(text)).toBe(timeMs);
+  const guessed = ["12-25-2026", "2026-12-18", "2026-12-18T14:05:00", "Dec 18 2026 14:05 +0100"];
+  const impossible = ["2026-02-30T00:00:00Z", "2026-12-18T24:00:00Z", "2026-12-18T14:05:00+25:00"];
+  for (const text of [...guessed, ...impossible]) {
+    expect(() => parseTime(text), text).toThrow(InvalidArgumentError);
   }
 });

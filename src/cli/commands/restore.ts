@@ -154,7 +154,7 @@ interface Task extends AcceptedRisks {
   readonly extensions: readonly KnownExtension[];
 }
 
-/** Creates the data directories of a new cluster. The checks of `balsa import` do not apply: a cluster has accepted this database. */
+/** Creates the data directories of a new cluster. It skips the checks of an import: a cluster has accepted this database. */
 export async function restoreCluster(
   task: Task,
   places: Places,

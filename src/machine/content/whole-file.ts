@@ -1,8 +1,12 @@
 /** Operations of SQLite on a whole database file, with what Balsa needs besides. */
 
 import Database from "better-sqlite3";
+import type { Extension } from "../../sql/extension.ts";
 import { quoteName } from "../../sql/tokenizer.ts";
 import { createPrivateFile } from "../../std/files.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import { isSqliteError } from "../machine-fault.ts";
+import { readContent } from "./content-digest.ts";
 import { storedNames } from "./table-reader.ts";
 
 /** More than a file has problems. */
@@ -32,6 +36,25 @@ function linesOf(database: Database.Database, pragma: string): Iterable<string> 
   } catch {
     // A virtual table that cannot be used, because what it refers to was dropped, prevents the check of all others.
     return storedNames(database).flatMap((name) => lines(quoteName(name)).all());
+  }
+}
+
+/** Checks the pages of a file, and returns the first damage or the digest of its content. */
+export function checkAndDigest(
+  path: string,
+  extensions: readonly Extension[],
+): { readonly damage: string } | { readonly digest: string } {
+  const database = new Database(path, { fileMustExist: true });
+  try {
+    loadExtensions(database, extensions);
+    const [damage] = findDamage(database, "quick_check");
+    if (damage !== undefined) return { damage: damage.replaceAll("\n", " ") };
+    return { digest: readContent(database).digest };
+  } catch (error) {
+    if (!isSqliteError(error) || !/^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) throw error;
+    return { damage: error.message };
+  } finally {
+    database.close();
   }
 }
 
