@@ -2,7 +2,8 @@
 
 import type { Environment } from "../ports/environment.ts";
 import type { LogIndex } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError, toError } from "../sql/errors.ts";
+import { overloaded } from "../sql/overload.ts";
 
 const CALLS_MAX = 10_000;
 
@@ -33,8 +34,7 @@ export class WaitingCalls {
   /** @param explain returns why the entry is not archived yet, at the timeout. @throws BalsaError */
   wait(index: LogIndex, timeoutMs: number, explain: () => string): Promise<void> {
     if (this.#calls.size >= CALLS_MAX) {
-      const message = `${CALLS_MAX} calls wait for the archive already`;
-      return Promise.reject(new BalsaError("OVERLOADED", message));
+      return Promise.reject(toError(overloaded("archiveWaits", CALLS_MAX)));
     }
     return new Promise((resolve, reject) => {
       const end = (error: BalsaError | null): void => {

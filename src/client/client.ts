@@ -3,8 +3,10 @@
  * abort signal or the closing of the client. All objects that a caller has from one `connect` share one client.
  */
 
-import { BalsaError, type Failure, isBalsaCode, toFailure } from "../sql/errors.ts";
+import type { SqlError } from "../sql/errors.ts";
+import { BalsaError, type Failure, isBalsaCode, toError, toFailure } from "../sql/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
+import { overloaded } from "../sql/overload.ts";
 import type { Row } from "../sql/value.ts";
 import { withoutForeignKeys } from "../sql/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
@@ -268,16 +270,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     else this.#dispatch(call);
   }
 
-  #admit(call: Call): BalsaError | null {
+  #admit(call: Call): BalsaError | SqlError | null {
     if (this.#closed) return closedError(null);
     if (this.#router.conflict !== null) return this.#router.conflict;
     if (call.signal?.aborted === true) return cancelledError(call);
     const { pendingRequests, pendingBytes } = this.options.limits;
     if (this.#pendingRequests >= pendingRequests) {
-      return overloaded("pendingRequests", pendingRequests);
+      return toError(overloaded("client.pendingRequests", pendingRequests));
     }
     if (this.#pendingRequests > 0 && this.#pendingBytes + call.bytes > pendingBytes) {
-      return overloaded("pendingBytes", pendingBytes);
+      return toError(overloaded("client.pendingBytes", pendingBytes));
     }
     return null;
   }
@@ -562,9 +564,4 @@ function termsOf(bytes: Uint8Array, { deadlineMs, signal, writeOptions }: Caller
     writeOptions,
     bytes: bytes.length + CALL_BYTES,
   };
-}
-
-function overloaded(limit: string, value: number): BalsaError {
-  const message = `too much is pending in this client (limits.${limit} is ${value}): wait for answers`;
-  return new BalsaError("OVERLOADED", message, { facts: { limit, value: String(value) } });
 }

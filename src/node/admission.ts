@@ -3,6 +3,7 @@
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
 import type { Limits } from "../sql/limits.ts";
+import { overloaded } from "../sql/overload.ts";
 import { UserLimit } from "../std/user-limit.ts";
 
 type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
@@ -81,10 +82,4 @@ function tooLarge(size: number, value: number): Failure {
   const facts = { limit: "requestBytes", value: String(value), size: String(size) };
   const message = `the request has ${size} bytes; the limit requestBytes is ${value}. Split it up`;
   return failure("LIMIT_EXCEEDED", message, "not-applied", facts);
-}
-
-function overloaded(limit: string, value: number): Failure {
-  const facts = { limit, value: String(value) };
-  const message = `the node is overloaded: its limit ${limit} of ${value} is reached; try later`;
-  return failure("OVERLOADED", message, "not-applied", facts);
 }

@@ -1,5 +1,6 @@
 /** What a node reports to operators, beyond its status. */
 
+import type { Failure } from "../sql/errors.ts";
 import type { SlowStatement } from "../wire/generated/messages.ts";
 
 export interface Monitor {
@@ -7,4 +8,6 @@ export interface Monitor {
   metrics(): Promise<string>;
   /** At most 100, the slowest first. */
   slowStatements(): readonly SlowStatement[];
+  /** Called for each failure that the node sends to a client. */
+  sent(failure: Failure): void;
 }

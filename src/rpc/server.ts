@@ -25,6 +25,7 @@ import type { HttpHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
 import type { NodeTls } from "./node-tls.ts";
+import { reportFailures } from "./overload-count.ts";
 import { refuseConnection } from "./refuse-connection.ts";
 import { Forwarder } from "./sql/forwarder.ts";
 import { SqlService } from "./sql/sql-service.ts";
@@ -99,7 +100,7 @@ export interface RunningServer {
 
 /** @throws BalsaError as Listener.bind does: the port is in use, not permitted, or not this machine's. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
-  const { listen, node, peers, logger } = options;
+  const { listen, node, monitor, peers, logger } = options;
   const tls = options.tls ?? null;
   const listener =
     listen instanceof Listener ? listen : await Listener.bind({ listen, logger, tls });
@@ -109,12 +110,13 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const defaultTimeoutMs = options.writeTimeoutMs ?? 30_000;
   const gate = new WriteGate({ node, limits, forwarder, defaultTimeoutMs });
   const access = new Access({ node, tls, logger, callMemoryBytes: options.callMemoryBytes });
-  const sql = new SqlService({ node, gate, bounds, access });
+  const sql = new SqlService({ node, gate, monitor, bounds, access });
 
-  const grpc = new GrpcServer({ ...GRPC_OPTIONS, interceptors: [access.interceptor] });
+  const interceptors = [reportFailures(monitor), access.interceptor];
+  const grpc = new GrpcServer({ ...GRPC_OPTIONS, interceptors });
   grpc.addService(serviceOf(SQL_METHODS), sql.implementation());
   const files = () => options.snapshots?.files ?? null;
-  const { monitor, archiver = null } = options;
+  const { archiver = null } = options;
   const cluster = clusterService({ node, monitor, access, files, archiver });
   grpc.addService(serviceOf(CLUSTER_METHODS), cluster);
   addReflection(grpc);

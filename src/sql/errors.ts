@@ -20,7 +20,7 @@ export const BALSA_CODES = {
   NO_LEADER: "the cluster has no known leader at the moment",
   LEADERSHIP_LOST: "the node lost the leadership while it processed the request",
   UNAVAILABLE: "the node cannot be reached or is not ready",
-  OVERLOADED: "a queue is full; retry later",
+  OVERLOADED: "a queue is full; facts.limit names its limit. Retry later",
   NO_SPACE:
     "the disk is full or nearly full, or too many files are open; reads still work. Retry later",
   PROCESS_CRASHED:

@@ -381,14 +381,14 @@ test("requests above the limit of pending ones are refused at once", async () =>
   const large = small.prepare("SELECT ?").all(new Uint8Array(20_000));
   await expect(large).rejects.toMatchObject({
     code: "OVERLOADED",
-    facts: { limit: "pendingBytes" },
+    facts: { limit: "client.pendingBytes" },
   });
   held.push(insert(3, small));
   held[2]?.catch(() => {});
   await expect(insert(4, small)).rejects.toMatchObject({
     code: "OVERLOADED",
     outcome: "not-applied",
-    facts: { limit: "pendingRequests" },
+    facts: { limit: "client.pendingRequests" },
   });
   await small.close();
   await settled;

@@ -311,6 +311,7 @@ function rowChunk(number: number, bytes: number): Buffer {
 export const MONITOR: Monitor = {
   metrics: async () => "# no metrics\n",
   slowStatements: () => [{ text: "SELECT ?", count: 2, totalMs: 50, slowestMs: 30 }],
+  sent: () => {},
 };
 
 export async function serve(

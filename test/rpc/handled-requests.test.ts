@@ -8,6 +8,7 @@ const BODY = Buffer.alloc(8 * 1024 * 1024, " ");
 
 function serveBodies(answerTo = (_user: string) => "{}") {
   const requests = new HandledRequests({
+    monitor: { sent: () => {} },
     node: { isRemoved: false },
     access: { http: async ({ url = "" }) => ({ user: url, role: "read", delegation: null }) },
     handler: {

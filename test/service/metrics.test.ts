@@ -31,6 +31,7 @@ function makeSources(): MetricSources {
     gauges: { pending: { writes: 1, reads: 2, bytes: 3 }, clockOffsetMs: -250 },
     leaderChanges: 4,
     readerRestarts: new EventCounter(["crash"]),
+    overloads: new EventCounter(["pendingWrites"]),
     logSyncs,
     roundTrips: new Map([[2, new Histogram()]]),
     files: { wal: 5, log: 6, free: 7 },

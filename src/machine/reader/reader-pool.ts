@@ -18,6 +18,7 @@ import type {
   StepAnswer,
 } from "../../ports/machine.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { EventCounter } from "../../std/metrics.ts";
 import { decodeFailure } from "../../wire/failure-codec.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
@@ -235,8 +236,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (this.#failedStarts >= FAILED_STARTS_MAX) return this.#noReader();
     const { waitingMax } = this.#options;
     if (this.#waiting.sizeOf(user) < waitingMax) return null;
-    const message = `${waitingMax} reads are waiting already (option limits.pendingReads)`;
-    return failure("OVERLOADED", message, "not-applied", { waiting: String(this.#waiting.size) });
+    return overloaded("pendingReads", waitingMax);
   }
 
   #noReader(): Failure {
@@ -432,11 +432,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     const reader = most.at(-1);
     if (reader === undefined || most.length < this.#occupiedBy(user).length + 2) return;
     this.#pressedSinceMs = nowMs;
-    const message =
-      `the read was stopped: its user occupied ${most.length} readers while another user waited for one ` +
-      "(option readersMax); try again with fewer long reads at once";
-    const why = failure("OVERLOADED", message, "not-applied", { limit: "readersMax" });
-    reader.running?.fail(why);
+    reader.running?.fail(overloaded("readersMax", this.#options.readersMax));
     this.#stop(reader, "deadline", "another user needed a reader");
   }
 

@@ -20,7 +20,8 @@ import type {
   SnapshotManifest,
 } from "../../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError, toError } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { startDigest } from "../content/digest-client.ts";
@@ -317,7 +318,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       );
     }
     if (this.#digests < DIGESTS_MAX) return null;
-    return new BalsaError("OVERLOADED", `${DIGESTS_MAX} others are comparing nodes already`);
+    return toError(overloaded("comparisons", DIGESTS_MAX)) as BalsaError;
   }
 
   // --- children -----------------------------------------------------------------------------------------------

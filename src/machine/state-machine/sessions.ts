@@ -9,7 +9,8 @@
  */
 
 import type { Database, Statement } from "better-sqlite3";
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError, toError } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { WriteContext } from "../../wire/generated/messages.ts";
 import { STORED_ANSWERS } from "../../wire/generated/tags.ts";
@@ -356,11 +357,7 @@ export class Sessions {
       if (each === block.last && each <= acknowledgedThrough) bytes -= block.bytes;
     }
     if (bytes < rememberedBytes) return;
-    const message =
-      `the session has ${bytes} bytes of answers that were not acknowledged; ` +
-      "try again when more answers have arrived";
-    const facts = { limit: "rememberedBytes", value: String(rememberedBytes) };
-    throw new BalsaError("OVERLOADED", message, { facts });
+    throw toError(overloaded("rememberedBytes", rememberedBytes));
   }
 
   #acknowledge(session: Session, through: number): void {

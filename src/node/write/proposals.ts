@@ -5,8 +5,10 @@
 
 import type { ExecuteOutcome } from "../../ports/machine.ts";
 import type { EntryId, LogIndex, Term } from "../../raft/entry.ts";
+import { DEFAULT_RAFT_OPTIONS } from "../../raft/raft.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { Deque } from "../../std/deque.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
@@ -54,6 +56,10 @@ const DEPOSED =
 const OVERTAKEN =
   "the leader was deposed, and a snapshot has replaced the part of the log that shows whether the write was applied";
 const LOST = "the leader was deposed before the request was finished; nothing was applied";
+const TOO_MUCH_UNCOMMITTED = overloaded(
+  "uncommittedBytes",
+  DEFAULT_RAFT_OPTIONS.maxUncommittedBytes,
+);
 
 export class Proposals {
   readonly #parts: ProposalsParts;
@@ -76,8 +82,7 @@ export class Proposals {
     const proposed = raft.propose(payload);
     if (proposed.kind !== "accepted") {
       const isFull = proposed.reason === "tooMuchUncommitted";
-      const full = "too many writes wait for a majority of the nodes; try again later";
-      request.fail(isFull ? failure("OVERLOADED", full) : notLeader());
+      request.fail(isFull ? TOO_MUCH_UNCOMMITTED : notLeader());
       return null;
     }
     const at = proposed.last;

@@ -4,7 +4,8 @@
  */
 
 import type { ServerHttp2Stream } from "node:http2";
-import { type Failure, failure } from "../../sql/errors.ts";
+import type { Failure } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 
 const MIB = 1024 * 1024;
@@ -31,10 +32,7 @@ export class CallMemory {
 
   constructor(limitBytes: number) {
     this.#limit = new UserLimit(limitBytes);
-    const message =
-      `the calls of this user hold more than its share of ${limitBytes} bytes on this node: ` +
-      "send fewer large requests at once, read the answers, and try again";
-    this.#exceeded = failure("OVERLOADED", message, "unknown");
+    this.#exceeded = overloaded("callMemoryBytes", limitBytes, "unknown");
   }
 
   /** Counts what the call receives and sends until it closes. The method releases received bytes that it has processed. */

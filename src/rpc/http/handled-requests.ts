@@ -3,7 +3,10 @@
 import { isUtf8 } from "node:buffer";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
+import type { Failure } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 import type { Access } from "../access/access.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
@@ -20,7 +23,8 @@ const BODY_MS_MAX = 30_000;
 /** For taking an answer and sending the head of the next request. Above the server's `keepAliveTimeout`. */
 const IDLE_MS_MAX = 90_000;
 
-const TOO_MANY = "this node has too many requests; retry later";
+const TOO_MANY = overloaded("httpRequests", PENDING_MAX);
+const TOO_MANY_BYTES = overloaded("httpBytes", PENDING_BYTES_MAX);
 
 interface Connection {
   deadline: NodeJS.Timeout | undefined;
@@ -33,6 +37,7 @@ export interface HandledRequestsParts {
   readonly handler: HttpHandler;
   readonly access: Pick<Access, "http">;
   readonly node: Pick<NodeService, "isRemoved">;
+  readonly monitor: Pick<Monitor, "sent">;
 }
 
 export class HandledRequests {
@@ -105,8 +110,7 @@ export class HandledRequests {
     const { user } = caller;
     const connection = this.#connections.get(socket);
     if (connection !== undefined) connection.user = user;
-    if (this.#requestShares.isExceeded(user, 1))
-      return handler.refusal(503, "OVERLOADED", TOO_MANY);
+    if (this.#requestShares.isExceeded(user, 1)) return this.#overloaded(TOO_MANY);
     const received = { user, bytes: 0 };
     this.#requestShares.add(user, 1);
     try {
@@ -120,6 +124,11 @@ export class HandledRequests {
     }
   }
 
+  #overloaded(why: Failure): HttpAnswer {
+    this.#parts.monitor.sent(why);
+    return this.#parts.handler.refusal(503, why.code, why.message);
+  }
+
   /** Resolves with the body, or with a refusal. */
   #receive(
     request: IncomingMessage,
@@ -129,10 +138,12 @@ export class HandledRequests {
     const parts: Buffer[] = [];
     let length = 0;
     return new Promise((resolve, reject) => {
-      const refuse = (status: number, code: string, message: string) => {
+      const stop = (answer: HttpAnswer) => {
         request.pause().removeAllListeners("data");
-        resolve(handler.refusal(status, code, message));
+        resolve(answer);
       };
+      const refuse = (status: number, code: string, message: string) =>
+        stop(handler.refusal(status, code, message));
       request.on("data", (part: Buffer) => {
         length += part.length;
         if (length > BODY_BYTES_MAX) {
@@ -145,7 +156,7 @@ export class HandledRequests {
           return refuse(413, "LIMIT_EXCEEDED", message);
         }
         if (this.#byteShares.isExceeded(received.user, bytes)) {
-          return refuse(503, "OVERLOADED", TOO_MANY);
+          return stop(this.#overloaded(TOO_MANY_BYTES));
         }
         received.bytes += bytes;
         this.#byteShares.add(received.user, bytes);

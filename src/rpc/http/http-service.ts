@@ -47,7 +47,7 @@ const UNKNOWN_HOST: Answer = {
 
 export interface HttpServiceParts {
   readonly node: NodeService;
-  readonly monitor: Pick<Monitor, "metrics">;
+  readonly monitor: Pick<Monitor, "metrics" | "sent">;
   readonly access: Pick<Access, "http">;
   readonly logger: Logger;
   /** Null: no other protocol. */
@@ -73,7 +73,8 @@ export class HttpService {
     this.#monitor = monitor;
     this.#access = access;
     this.#handler = handler;
-    this.#handled = handler === null ? null : new HandledRequests({ handler, access, node });
+    this.#handled =
+      handler === null ? null : new HandledRequests({ handler, access, node, monitor });
     this.#health = new HealthChecks(node);
     const options = { maxHeaderSize: HEAD_BYTES_MAX, keepAliveTimeout: KEEP_ALIVE_MS };
     this.#server = createServer(options, (request, response) => {

@@ -7,6 +7,7 @@
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { Metadata } from "@grpc/grpc-js";
 import type { RunningQuery } from "../../ports/machine.ts";
+import type { Monitor } from "../../ports/monitor.ts";
 import type {
   ExecuteSink,
   ForwardRead,
@@ -16,6 +17,7 @@ import type {
   Served,
 } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { batchBytes } from "../../sql/write-action.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { unreachable } from "../../std/invariant.ts";
@@ -110,6 +112,7 @@ class StreamQuery implements QueryCallSink {
 export interface ConnectStreamParts {
   readonly node: NodeService;
   readonly gate: WriteGate;
+  readonly monitor: Pick<Monitor, "sent">;
   readonly bounds: StreamBounds;
   /** Shared by all streams of the node. */
   readonly turn: TurnBudget;
@@ -316,8 +319,7 @@ export class ConnectStream implements QueryOwner {
     const { node, bounds, caller } = this.#parts;
     if (!this.#admit(id) || this.#isRefused(id, node.overloaded("read", caller.user))) return;
     if (this.#queries.size >= bounds.openQueries) {
-      const message = `${bounds.openQueries} reads are open on this stream; end some, then try again`;
-      this.#answer(id, { kind: "failure", failure: failure("OVERLOADED", message) });
+      this.#answer(id, { kind: "failure", failure: overloaded("streamReads", bounds.openQueries) });
       return;
     }
     const asked = request.window === 0 ? Number.POSITIVE_INFINITY : request.window;
@@ -404,7 +406,9 @@ export class ConnectStream implements QueryOwner {
   // --- answers -------------------------------------------------------------------------------------------------
 
   #answer(id: number, body: ResponseBody): void {
-    if (!this.#over) this.#gathered(this.#answers.add(id, body));
+    if (this.#over) return;
+    if (body.kind === "failure") this.#parts.monitor.sent(body.failure);
+    this.#gathered(this.#answers.add(id, body));
   }
 
   /** Sends all answers of one turn of the event loop together. */

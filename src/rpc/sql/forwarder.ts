@@ -19,6 +19,7 @@ import type {
 } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { Limits } from "../../sql/limits.ts";
+import { overloaded } from "../../sql/overload.ts";
 import { batchBytes } from "../../sql/write-action.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
@@ -63,16 +64,16 @@ export class Forwarder {
   readonly #bytes: UserLimit;
   #closed = false;
   #sweeper: NodeJS.Timeout | null = null;
-  /** One object for all refusals of an overload, so that its encoding is reused. */
-  readonly #overloaded = failure(
-    "OVERLOADED",
-    "too many writes are waiting for the leader; try again later",
-  );
+  /** One object for all refusals by a limit, so that its encoding is reused. */
+  readonly #tooMany: Failure;
+  readonly #tooManyBytes: Failure;
 
   constructor(parts: ForwarderParts) {
     this.#parts = parts;
     this.#count = new UserLimit(parts.limits.pendingWrites);
     this.#bytes = new UserLimit(parts.limits.pendingBytes);
+    this.#tooMany = overloaded("forwardedWrites", parts.limits.pendingWrites);
+    this.#tooManyBytes = overloaded("forwardedBytes", parts.limits.pendingBytes);
   }
 
   /** The sink is called once, never inside this call. @param timeoutMs from now, above 0; instead of the call's own. */
@@ -106,8 +107,8 @@ export class Forwarder {
 
   /** Why one more write of so many bytes would be refused; null if it would not. */
   full(bytes: number, user: string): Failure | null {
-    const isFull = this.#count.isExceeded(user, 1) || this.#bytes.isExceeded(user, bytes);
-    return isFull ? this.#overloaded : null;
+    if (this.#count.isExceeded(user, 1)) return this.#tooMany;
+    return this.#bytes.isExceeded(user, bytes) ? this.#tooManyBytes : null;
   }
 
   /** The known leader has changed; empty if there is none. Writes at a former leader that hangs fail soon. */

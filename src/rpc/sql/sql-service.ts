@@ -6,6 +6,7 @@ import type {
   UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import type { RunningQuery } from "../../ports/machine.ts";
+import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import {
@@ -32,6 +33,7 @@ const CHUNKS_AHEAD = 4;
 export interface SqlServiceParts {
   readonly node: NodeService;
   readonly gate: WriteGate;
+  readonly monitor: Pick<Monitor, "sent">;
   readonly bounds: StreamBounds;
   readonly access: Pick<Access, "callerOf" | "chargeOf" | "writeDenial">;
 }

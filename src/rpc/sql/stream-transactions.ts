@@ -7,6 +7,7 @@ import type {
   RunningTransaction,
 } from "../../ports/node-service.ts";
 import { failure } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 import type { StepRequest } from "../../wire/generated/messages.ts";
 import type { ResponseBody } from "../../wire/sql-codec.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
@@ -38,8 +39,7 @@ export class StreamTransactions {
   begin(id: number, request: BeginCall): void {
     const { node, most, answer } = this.#parts;
     if (this.#open.size >= most) {
-      const message = `${most} transactions are open or waiting on this stream; end some, then try again`;
-      return answer(id, { kind: "failure", failure: failure("OVERLOADED", message) });
+      return answer(id, { kind: "failure", failure: overloaded("streamTransactions", most) });
     }
     const running: RunningTransaction = node.begin(request, {
       opened: ({ node: servedBy, index, lagMs }, result) => {

@@ -20,6 +20,8 @@ export interface MetricSources {
   readonly gauges: NodeGauges;
   readonly leaderChanges: number;
   readonly readerRestarts: EventCounter;
+  /** By limit. */
+  readonly overloads: EventCounter;
   readonly logSyncs: Histogram;
   readonly roundTrips: ReadonlyMap<NodeId, Histogram>;
   /** Bytes; null: unknown. */
@@ -133,6 +135,11 @@ export const METRICS: readonly Metric[] = [
         { labels: { kind, code: "OK" }, value: succeeded[kind] },
         ...[...failed[kind].entries()].map(([code, value]) => ({ labels: { kind, code }, value })),
       ]),
+  },
+  {
+    ...counter("balsa_overloaded_total", "OVERLOADED errors that the node has sent, by limit."),
+    read: ({ overloads }) =>
+      [...overloads.entries()].map(([limit, value]) => ({ labels: { limit }, value })),
   },
   {
     ...family("gauge", "balsa_pending_requests", "Requests without an answer."),

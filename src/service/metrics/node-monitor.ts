@@ -4,6 +4,9 @@ import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { healthOf } from "../../client/admin/health.ts";
 import type { Monitor } from "../../ports/monitor.ts";
+import type { Failure } from "../../sql/errors.ts";
+import { NODE_OVERLOAD_LIMITS } from "../../sql/overload.ts";
+import { EventCounter } from "../../std/metrics.ts";
 import type { SlowStatement } from "../../wire/generated/messages.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningNode } from "../open-node.ts";
@@ -24,6 +27,7 @@ export class NodeMonitor implements Monitor {
   readonly #parts: NodeMonitorParts;
   readonly #processes = new ProcessUsageReader();
   readonly #slow = new SlowStatements();
+  readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
   #leaderChanges = 0;
   #leadership = "";
 
@@ -48,6 +52,10 @@ export class NodeMonitor implements Monitor {
     return this.#slow.list();
   }
 
+  sent({ code, facts }: Failure): void {
+    if (code === "OVERLOADED") this.#overloads.add(facts["limit"] ?? "unknown");
+  }
+
   async #collect(): Promise<MetricSources> {
     const { dir, node, roundTrips, freeBytes } = this.#parts;
     const { machine, logSyncs } = node;
@@ -68,6 +76,7 @@ export class NodeMonitor implements Monitor {
       gauges: node.gauges(),
       leaderChanges: this.#leaderChanges,
       readerRestarts,
+      overloads: this.#overloads,
       logSyncs,
       roundTrips: roundTrips(),
       files: { wal, log, free },

@@ -1,0 +1,18 @@
+/** Counts OVERLOADED errors where they leave the node, so that no source of them can be missed. */
+
+import type { ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
+import type { Monitor } from "../ports/monitor.ts";
+import { sentFailure } from "../wire/status.ts";
+
+/** Reports the failure that ends a gRPC call. Streams and HTTP report the failures of their single requests themselves. */
+export function reportFailures(monitor: Pick<Monitor, "sent">): ServerInterceptor {
+  return (_method, call) => {
+    const sendStatus = call.sendStatus.bind(call);
+    call.sendStatus = (status) => {
+      const why = status.metadata == null ? null : sentFailure({ metadata: status.metadata });
+      if (why !== null) monitor.sent(why);
+      sendStatus(status);
+    };
+    return call as ServerInterceptingCall;
+  };
+}
