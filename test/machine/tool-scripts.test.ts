@@ -126,6 +126,13 @@ test("a tool that lists the schema does not see Balsa's own tables, and has noth
   const reader = openReader(leader.path);
   for (const [sql, count] of [
     ["SELECT name FROM sqlite_master", 2],
+    ["SELECT name FROM sqlite_master ORDER BY rowid", 2],
+    ["SELECT m.oid FROM sqlite_master m ORDER BY _rowid_", 2],
+    ["SELECT name FROM 'sqlite_master'", 2],
+    ["SELECT name FROM main.'sqlite_master' WHERE name <> 'sqlite_schema'", 2],
+    ["SELECT name FROM main.pragma_table_list WHERE name NOT GLOB 'sqlite_*'", 1],
+    ["SELECT l.name FROM pragma_table_list()l WHERE name NOT GLOB 'sqlite_*'", 1],
+    ["SELECT name FROM pragma_table_list('t')", 1],
     ['SELECT "sqlite_schema"."name" FROM "main"."sqlite_schema" WHERE type = \'table\'', 1],
     [
       "WITH RECURSIVE s AS (SELECT 1) SELECT name FROM s, pragma_table_list WHERE name NOT GLOB 'sqlite_*'",

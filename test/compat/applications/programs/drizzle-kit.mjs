@@ -5,6 +5,7 @@ import { connect } from "balsa";
 import { drizzle } from "balsa/drizzle";
 import { eq } from "drizzle-orm";
 import { drizzle as drizzleOnFile } from "drizzle-orm/better-sqlite3";
+import { postOf, tags } from "./post.mjs";
 
 export async function open({ file, endpoints, url = `file:${file}` }, version) {
   process.env.SCHEMA_VERSION = version;
@@ -22,14 +23,8 @@ export async function open({ file, endpoints, url = `file:${file}` }, version) {
   const orm = file ? drizzleOnFile(file) : drizzle(connect({ endpoints }));
   return {
     async add(n) {
-      const values = {
-        title: `post ${n}`,
-        price: n / 4,
-        isPublic: n % 2 === 0,
-        published: new Date(n * 1e11),
-      };
-      const { lastInsertRowid } = await orm.insert(post).values({ ...values, facts: { n } });
-      await orm.insert(tag).values(["a", "b"].map((name) => ({ post: lastInsertRowid, name })));
+      const { lastInsertRowid } = await orm.insert(post).values(postOf(n));
+      await orm.insert(tag).values(tags().map((one) => ({ post: lastInsertRowid, ...one })));
     },
     read: () =>
       orm.select().from(post).innerJoin(tag, eq(tag.post, post.id)).orderBy(post.id, tag.name),

@@ -1,6 +1,7 @@
 /** MikroORM with its libSQL driver and the URL of a node. `schema.update()` rebuilds the table. */
 
 import { EntitySchema, MikroORM } from "@mikro-orm/libsql";
+import { postOf, tags } from "./post.mjs";
 
 export async function open({ file, url = file }, version) {
   const id = { type: "integer", primary: true };
@@ -29,13 +30,7 @@ export async function open({ file, url = file }, version) {
   return {
     add(n) {
       const em = orm.em.fork();
-      const post = {
-        title: `post ${n}`,
-        price: n / 4,
-        isPublic: n % 2 === 0,
-        published: new Date(n * 1e11),
-      };
-      em.create(Post, { ...post, facts: { n }, tags: [{ name: "a" }, { name: "b" }] });
+      em.create(Post, { ...postOf(n), tags: tags() });
       return em.flush();
     },
     read: () => orm.em.fork().findAll(Post, { populate: ["tags"], orderBy: { id: "asc" } }),

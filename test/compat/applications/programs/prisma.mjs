@@ -5,6 +5,7 @@ import { cpSync, readdirSync, readFileSync } from "node:fs";
 import { PrismaBetterSqlite3 } from "@prisma/adapter-better-sqlite3";
 import { PrismaBalsa } from "balsa/prisma";
 import Sqlite from "better-sqlite3";
+import { postOf, tags } from "./post.mjs";
 
 function run(program, args, env) {
   const options = { stdio: "inherit", env: { ...process.env, ...env } };
@@ -33,15 +34,8 @@ export async function open({ file, endpoints }, version) {
   const prisma = new PrismaClient({ adapter });
   return {
     add(n) {
-      const post = {
-        title: `post ${n}`,
-        price: n / 4,
-        isPublic: n % 2 === 0,
-        published: new Date(n * 1e11),
-      };
-      const tags = { create: [{ name: "a" }, { name: "b" }] };
       return prisma.post.create({
-        data: { ...post, views: 2n ** 60n + BigInt(n), facts: { n }, tags },
+        data: { ...postOf(n), views: 2n ** 60n + BigInt(n), tags: { create: tags() } },
       });
     },
     async read() {

@@ -2,6 +2,7 @@
 
 import balsa from "balsa/sqlite3";
 import { DataTypes, Sequelize } from "sequelize";
+import { postOf, tags } from "./post.mjs";
 
 export async function open({ file = "app.db", endpoints }, version) {
   if (endpoints) balsa.useCluster(file, { endpoints });
@@ -33,17 +34,10 @@ export async function open({ file = "app.db", endpoints }, version) {
   const attributes = { exclude: ["createdAt", "updatedAt"] };
   return {
     add(n) {
-      const post = {
-        title: `post ${n}`,
-        price: n / 4,
-        isPublic: n % 2 === 0,
-        published: new Date(n * 1e11),
-      };
       const values = {
-        ...post,
-        facts: { n },
+        ...postOf(n),
         image: Buffer.from([0, n]),
-        tags: [{ name: "a" }, { name: "b" }],
+        tags: tags(),
       };
       return sequelize.transaction((transaction) =>
         Post.create(values, { include: Tag, transaction }),

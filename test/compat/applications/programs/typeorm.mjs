@@ -2,6 +2,7 @@
 
 import { BalsaDataSource } from "balsa/typeorm";
 import { DataSource, EntitySchema } from "typeorm";
+import { postOf, tags } from "./post.mjs";
 
 export async function open({ file, endpoints }, version) {
   const id = { type: Number, primary: true, generated: true };
@@ -39,13 +40,7 @@ export async function open({ file, endpoints }, version) {
   const posts = dataSource.getRepository(Post);
   return {
     add(n) {
-      const post = {
-        title: `post ${n}`,
-        price: n / 4,
-        isPublic: n % 2 === 0,
-        published: new Date(n * 1e11),
-      };
-      return posts.save({ ...post, facts: { n }, tags: [{ name: "a" }, { name: "b" }] });
+      return posts.save({ ...postOf(n), tags: tags() });
     },
     read: () =>
       posts.find({ relations: { tags: true }, order: { id: "ASC", tags: { id: "ASC" } } }),
