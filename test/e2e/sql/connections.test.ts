@@ -5,12 +5,13 @@ import Sqlite from "better-sqlite3";
 import { sql as drizzleSql } from "drizzle-orm";
 import knex from "knex";
 import { Kysely, Migrator, sql } from "kysely";
-import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { SqlConnection } from "../../../src/client/sql-connection.ts";
 import { drizzle } from "../../../src/drizzle/index.ts";
 import { knexClient } from "../../../src/knex/index.ts";
 import { BalsaDialect } from "../../../src/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/prisma/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const SCHEMA = `
@@ -371,6 +372,15 @@ it.each([0, 3])(
   },
 );
 
+it("a rebuild of parent and child that needs foreign keys off and on is refused, and changes nothing", async () => {
+  const rebuild = `${OFF}; CREATE TABLE new_post (id INTEGER PRIMARY KEY, title);
+    CREATE TABLE new_item (id, post REFERENCES post); INSERT INTO new_post SELECT * FROM post; DROP TABLE post;
+    INSERT INTO new_item SELECT * FROM item; DROP TABLE item;
+    ALTER TABLE new_post RENAME TO post; ALTER TABLE new_item RENAME TO item; ${ON}; UPDATE post SET title = id`;
+  await expect(db.exec(rebuild)).rejects.toMatchObject({ code: "REFUSED" });
+  expect(await items()).toBe(2);
+});
+
 describe("the order of calls that are not awaited", () => {
   const append = (value: string) => `INSERT INTO seen VALUES ('${value}')`;
   const seen = async () => (await db.prepare("SELECT value FROM seen").raw().all()).flat();
@@ -387,6 +397,31 @@ describe("the order of calls that are not awaited", () => {
       db.transaction((tx) => tx.exec(append("e"))),
     ]);
     expect(await seen()).toEqual([..."abcde"]);
+  });
+
+  it("a transaction does not overtake a write that waits behind a long one", async () => {
+    const long = `INSERT INTO seen WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r WHERE n < 3000000)
+      SELECT 'b' FROM r ORDER BY n DESC LIMIT 1`;
+    await Promise.all([
+      db.exec(append("a")),
+      db.exec(long, { deadlineMs: 60_000 }),
+      db.exec(append("c"), { deadlineMs: 60_000 }),
+      db.transaction((tx) => tx.exec(append("d")), { deadlineMs: 60_000 }),
+    ]);
+    expect(await seen()).toEqual([..."abcd"]);
+  });
+
+  it("a read inside a transaction does not wait for a write that the transaction blocks", async () => {
+    const prisma = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
+    onTestFinished(() => prisma.dispose());
+    const query = (text: string) => ({ sql: text, args: [], argTypes: [] });
+    const transaction = await prisma.startTransaction();
+    await transaction.executeRaw(query(append("a")));
+    const blocked = prisma.executeRaw(query(append("b")));
+    await prisma.queryRaw(query("SELECT * FROM post"));
+    await transaction.commit();
+    await blocked;
+    expect(await seen()).toEqual([..."ab"]);
   });
 
   it("a stream of Kysely sees the write before it, and not the one after it", async () => {
