@@ -2,7 +2,7 @@
  * The package's entry "balsa/migrate": applies migrations, each once, and all of it or nothing.
  *
  * A migration and the row that records it are one script, and so one log entry. If two instances of an app run the same one, the
- * row of the second violates the primary key, and nothing of it happens. So there is no lock that could stay locked.
+ * script of the second finds that row and fails. So there is no lock that could stay locked.
  */
 
 import type { Database, Transaction } from "../client/index.ts";
@@ -33,15 +33,8 @@ interface Applied {
 }
 
 const TABLE = "db_migration";
-const KEYS_OFF = "PRAGMA foreign_keys = OFF";
-/** Statements before those of the migration. The last one is the row that two instances cannot both insert. */
-const HEAD = [
-  KEYS_OFF,
-  `CREATE TABLE IF NOT EXISTS ${TABLE}(
-     name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`,
-];
-/** Of the row in `HEAD`'s table. */
-const ALREADY_APPLIED = "SQLITE_CONSTRAINT_PRIMARYKEY";
+const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE}(
+     name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`;
 const NOW = "strftime('%Y-%m-%dT%H:%M:%SZ', 'now')";
 const DEADLINE_MS = 60_000;
 /** What Drizzle and Prisma have applied, for example to a file before `balsa import`. */
@@ -55,7 +48,7 @@ const FOREIGN = [
  * Applies all migrations in the folder that the database does not have yet, in the order of their names. Call it when the app
  * starts: if several instances do, one applies them, and the others wait.
  *
- * Foreign keys are off while a migration runs, and checked at its end.
+ * `PRAGMA foreign_keys` in a file applies as in `db.exec`. A migration that leaves new rows without a parent fails.
  *
  * @returns the names of those that this call has applied
  * @throws SqlError with the file and line of a statement that failed: nothing of its migration took effect. BalsaError
@@ -69,7 +62,7 @@ export async function migrate(
   const migrations = await readMigrations(folder);
   const foreign = await readForeign(db, migrations, await readApplied(db));
   const records = foreign.map((each) => recordOf(each, "INSERT OR IGNORE"));
-  if (records.length > 0) await db.exec([...HEAD, ...records].map(terminated).join(""));
+  if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));
   const done: string[] = [];
   for (;;) {
     const [next] = pendingOf(migrations, await readApplied(db));
@@ -80,7 +73,12 @@ export async function migrate(
   }
 }
 
-/** Runs all pending migrations and undoes them. Other writes wait meanwhile. @returns their names @throws as `migrate` */
+/**
+ * Runs all pending migrations in one transaction and undoes them. Other writes wait meanwhile.
+ * Foreign keys are off throughout if one of them turns them off.
+ *
+ * @returns their names @throws as `migrate`
+ */
 export async function tryMigrations(
   db: Database,
   folder: string,
@@ -102,10 +100,19 @@ export async function tryMigrations(
     throw undo;
   };
   const totalMs = deadlineMs * pending.length;
-  await db.transaction(run, { foreignKeys: false, deadlineMs, totalMs }).catch((error) => {
+  // The pragma has no effect in a transaction.
+  const foreignKeys = !pending.some(turnsKeysOff);
+  await db.transaction(run, { foreignKeys, deadlineMs, totalMs }).catch((error) => {
     if (error !== undo) throw error;
   });
   return pending.map(({ name }) => name);
+}
+
+function turnsKeysOff({ sql }: Migration): boolean {
+  return splitStatements(sql).some(({ text }) => {
+    const control = controlOf(text);
+    return control.kind === "keys" && control.isOff;
+  });
 }
 
 /** Rows without a parent. A key that does not fit the columns of its parent counts as one. */
@@ -128,7 +135,7 @@ function leavesOrphans({ path }: Migration): SqlError {
 export async function recordMigrations(db: Database, folder: string): Promise<string[]> {
   const pending = pendingOf(await readMigrations(folder), await readApplied(db));
   const records = pending.map((migration) => terminated(recordOf(migration)));
-  if (records.length > 0) await db.exec([...HEAD.map(terminated), ...records].join(""));
+  if (records.length > 0) await db.exec([terminated(CREATE), ...records].join(""));
   return pending.map(({ name }) => name);
 }
 
@@ -220,30 +227,32 @@ function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Mi
 
 /** False if another instance has applied it meanwhile. */
 async function apply(db: Database, migration: Migration): Promise<boolean> {
-  const head = [...HEAD, recordOf(migration)];
+  // A time is not JSON, so this query fails if the migration has a record.
+  const guard = `SELECT json(applied_at) FROM ${TABLE} WHERE name = ${quoted(migration.name)}`;
+  const own = splitStatements(migration.sql).map(({ text }) => text);
+  // The record comes last, so that it does not set last_insert_rowid() for the migration.
+  // With OFF, the request counts orphans, and can run without keys if the migration needs that.
+  const script = [CREATE, guard, ...own, "PRAGMA foreign_keys = OFF", recordOf(migration)];
   try {
-    await db.exec(head.map(terminated).join("") + withoutKeyPragmas(migration.sql));
+    await db.exec(script.map(terminated).join(""));
     return true;
   } catch (error) {
     if (!isOfStatement(error)) throw error;
-    if (error.code === ALREADY_APPLIED && error.statementIndex === HEAD.length) return false;
-    throw placed(error, migration, head.length);
+    if (error.statementIndex === script.indexOf(guard) && error.message === "malformed JSON")
+      return false;
+    throw placed(error, migration, script.indexOf(guard) + 1);
   }
 }
 
-/** Foreign keys stay off for the whole migration. Statements keep their numbers, which errors refer to. */
-function withoutKeyPragmas(sql: string): string {
-  const texts = splitStatements(sql).map(({ text }) =>
-    controlOf(text).kind === "keys" ? KEYS_OFF : text,
-  );
-  return texts.map(terminated).join("");
+function quoted(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
 }
 
 /** @param migration one that is applied now, or was applied before */
 function recordOf(migration: Migration | Applied, verb = "INSERT"): string {
   const { name, checksum } = migration;
   const at = "appliedAt" in migration ? `'${migration.appliedAt}'` : NOW;
-  return `${verb} INTO ${TABLE} VALUES ('${name.replaceAll("'", "''")}', '${checksum}', ${at})`;
+  return `${verb} INTO ${TABLE} VALUES (${quoted(name)}, '${checksum}', ${at})`;
 }
 
 /** The newline ends a comment at the end of the text. */

@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@libsql/client";
+import Sqlite from "better-sqlite3";
 import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -200,11 +201,22 @@ test("migrations that Prisma applied are not run again, except those that failed
   await db.exec("DROP TABLE _prisma_migrations");
 });
 
-test("foreign keys stay off during a migration that turns them on, as in its trial", async () => {
-  await db.exec(`CREATE TABLE owner (id INTEGER PRIMARY KEY, name); CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE);
-    INSERT INTO owner VALUES (1, 'a'); INSERT INTO pet VALUES (1)`);
-  write("0001_replace.sql", "PRAGMA foreign_keys = ON; REPLACE INTO owner VALUES (1, 'b')");
-  expect(await tryMigrations(db, folder)).toEqual(["0001_replace"]);
-  expect(await migrate(db, folder)).toEqual(["0001_replace"]);
-  expect(await count("pet")).toBe(1);
+test.each(["", "PRAGMA foreign_keys = ON;", "PRAGMA foreign_keys = OFF;"])(
+  "a migration that begins with '%s' fires the actions of foreign keys as SQLite does",
+  async (pragma) => {
+    const schema = `DROP TABLE IF EXISTS pet; DROP TABLE IF EXISTS owner; CREATE TABLE owner (id INTEGER PRIMARY KEY, name);
+      CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO owner VALUES (1, 'a'); INSERT INTO pet VALUES (1);`;
+    const sql = `${pragma} DELETE FROM owner; INSERT INTO owner (name) VALUES ('b')`;
+    await db.exec(schema);
+    write("0001_replace.sql", sql);
+    expect(await tryMigrations(db, folder)).toEqual(["0001_replace"]);
+    expect(await migrate(db, folder)).toEqual(["0001_replace"]);
+    const control = new Sqlite(":memory:").exec(schema + sql);
+    expect(await count("pet")).toBe(control.prepare("SELECT count(*) FROM pet").pluck().get());
+  },
+);
+
+test("a migration cannot read the rowid of its own record", async () => {
+  write("1.sql", "CREATE TABLE rowids (id); INSERT INTO rowids VALUES (last_insert_rowid())");
+  await expect(migrate(db, folder)).rejects.toThrow(/has no value here/);
 });
