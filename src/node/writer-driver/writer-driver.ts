@@ -597,7 +597,8 @@ export class WriterDriver {
       proposals.respond(request, outcome, this.#lastProposed);
       if (outcome.kind !== "answer") this.#exclusive.failed(request, outcome);
       if (outcome.kind === "broken") {
-        return this.#replace("rollback", "a statement ended the open transaction");
+        const reason = "a statement ended the open transaction";
+        return this.#replace("rollback", reason, this.#releaseBegin());
       }
     }
     this.#pump();
@@ -637,7 +638,7 @@ export class WriterDriver {
     if (ranMs < writeDeadlineMs && !isOverdue) return this.#restartIfLong(head, ranMs);
     head.fail(stoppedAfter(ranMs, writeDeadlineMs));
     this.#executing.shift();
-    this.#replace("deadline", "a write passed its deadline");
+    this.#replace("deadline", "a write passed its deadline", this.#releaseBegin());
   }
 
   /**
@@ -647,17 +648,17 @@ export class WriterDriver {
   #restartIfLong(head: WriteRequest, ranMs: number): void {
     if (ranMs < LONG_WRITE_MS || this.#lastWritten <= this.#committing || head.transaction !== null)
       return;
-    // A transaction whose begin waits behind `head` has executed nothing, so it can keep its place.
+    const reason = "a long write delayed the commit of earlier writes";
+    this.#replace("long_write", reason, this.#releaseBegin());
+  }
+
+  /** A transaction whose begin waits behind the request that ends the writer has executed nothing, so it can keep its place. */
+  #releaseBegin(): WriteRequest | null {
     const begin = this.#executing
       .toArray()
-      .filter(({ call }) => call.action.kind === "begin")
+      .filter(({ call, stage }) => call.action.kind === "begin" && stage !== "answered")
       .at(-1);
-    const isKept = begin?.transaction != null && this.#exclusive.release(begin.transaction);
-    this.#replace(
-      "long_write",
-      "a long write delayed the commit of earlier writes",
-      isKept ? begin : null,
-    );
+    return begin?.transaction != null && this.#exclusive.release(begin.transaction) ? begin : null;
   }
 
   /** Frees the writer for a setting that has waited too long, so that no user can prevent its own removal. */
@@ -679,7 +680,7 @@ export class WriterDriver {
     const limitBytes = this.#parts.memoryBytes();
     if (this.#mode !== "leading" || head === undefined || bytes <= limitBytes) return;
     outgrown(head, bytes, limitBytes);
-    this.#replace("memory", "a write took too much memory");
+    this.#replace("memory", "a write took too much memory", this.#releaseBegin());
   }
 }
 
