@@ -1,8 +1,9 @@
 /** Orders the concurrent calls of one SQLite connection. docs/decisions/connections.md has the guarantees. */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { isInTransaction } from "./transaction/transaction-scope.ts";
 
-/** Other calls never wait for a transaction or a snapshot (a read-only transaction), because its function may wait for them. */
+/** A snapshot is a read-only transaction. */
 export type CallKind = "read" | "write" | "transaction" | "snapshot";
 
 /** Calls in progress. */
@@ -21,14 +22,19 @@ class Pending {
 /** The calls of one callback of the event loop and of its microtasks, such as those in a `Promise.all`. */
 interface Turn {
   readonly reads: Pending;
+  /** Also transactions. */
+  readonly writes: Pending;
 }
 
 export class CallOrder {
   readonly #writes = new Pending();
-  /** Those that were issued while no transaction was open, and so cannot be waiting for one. */
+  /** Writes that were issued while no transaction was open, and so cannot be waiting for one. */
   readonly #unblockedWrites = new Pending();
   /** Writes until they are sent. From there the session keeps their order. */
   readonly #unsentWrites = new Pending();
+  readonly #allTransactions = new Pending();
+  /** Transactions that have sent nothing yet, from old to new, as the functions that send their begin. */
+  readonly #unopened = new Set<() => void>();
   #turn: Turn | null = null;
   #pragma: Promise<void> | null = null;
   #transactions = 0;
@@ -53,8 +59,10 @@ export class CallOrder {
     if (kind === "transaction") this.#transactions += 1;
     try {
       const isWrite = kind === "write" || kind === "transaction";
-      const result = isWrite ? this.#write(turn, prepare()) : this.#read(prepare());
+      const result = isWrite ? this.#write(turn, kind, prepare()) : this.#read(turn, prepare());
       if (kind === "read") turn.reads.add(result);
+      if (isWrite) turn.writes.add(result);
+      if (kind === "transaction") this.#allTransactions.add(result);
       if (kind === "write") {
         this.#writes.add(result);
         if (this.#transactions === 0) this.#unblockedWrites.add(result);
@@ -68,12 +76,47 @@ export class CallOrder {
     }
   }
 
-  #read<T>(send: () => Promise<T>): Promise<T> {
-    const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
-    return ended === null ? send() : ended.then(send);
+  /** Resolves when earlier writes have ended. Call it before closing the client. */
+  async drain({ transactions }: { readonly transactions: boolean }): Promise<void> {
+    // A query builder may not have passed its calls on yet.
+    await nextTurn();
+    if (transactions) await this.#allTransactions.ended;
+    await this.#writes.ended;
   }
 
-  #write<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
+  /**
+   * Keeps the place of a transaction that has sent nothing yet: `open` is called before a later write is sent.
+   *
+   * @returns a function for the moment when the transaction sends its begin itself (true), or ends (false)
+   */
+  reserve(open: () => void): (isOpening: boolean) => void {
+    this.#unopened.add(open);
+    return (isOpening) => {
+      if (isOpening && this.#unopened.has(open)) this.#openBefore(open);
+      this.#unopened.delete(open);
+    };
+  }
+
+  #openBefore(later: (() => void) | null): void {
+    for (const open of this.#unopened) {
+      if (open === later) return;
+      this.#unopened.delete(open);
+      open();
+    }
+  }
+
+  /** An open transaction may be waiting for this read, so the read waits only for as much as it must. */
+  #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
+    const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
+    const ofTurn = isInTransaction() ? null : turn.writes.ended;
+    return ended === null && ofTurn === null ? send() : Promise.all([ended, ofTurn]).then(send);
+  }
+
+  #write<T>(turn: Turn, kind: CallKind, run: () => Promise<T>): Promise<T> {
+    const send = () => {
+      if (kind === "write") this.#openBefore(null);
+      return run();
+    };
     if (turn.reads.ended === null && this.#unsentWrites.ended === null) return send();
     const ready = Promise.all([turn.reads.ended, this.#unsentWrites.ended]);
     const result = ready.then(send);
@@ -83,7 +126,7 @@ export class CallOrder {
 
   #currentTurn(): Turn {
     if (this.#turn !== null) return this.#turn;
-    this.#turn = { reads: new Pending() };
+    this.#turn = { reads: new Pending(), writes: new Pending() };
     // A tick that a microtask requests runs after all microtasks.
     queueMicrotask(() => {
       process.nextTick(() => {
@@ -91,5 +134,31 @@ export class CallOrder {
       });
     });
     return this.#turn;
+  }
+}
+
+/** The place of a connection's first statement. */
+export interface IssuePlace {
+  readonly ready: Promise<void>;
+  /** Call it when the statement is issued. */
+  readonly onIssued: () => void;
+}
+
+/**
+ * Keeps first statements in the order in which their connections were requested, as a pool of one connection does.
+ * A query builder takes longer to reach that of a stream or a transaction,
+ * so each waits for the one before, or for the next turn.
+ */
+export class IssueQueue {
+  #last: Promise<void> = Promise.resolve();
+
+  next(): IssuePlace {
+    const ready = this.#last;
+    let onIssued = () => {};
+    this.#last = new Promise((resolve) => {
+      onIssued = resolve;
+      setImmediate(resolve);
+    });
+    return { ready, onIssued };
   }
 }

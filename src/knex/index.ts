@@ -1,16 +1,16 @@
 /** The package's entry "balsa/knex": a client for the query builder Knex. */
 
 import type { Duplex } from "node:stream";
-import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
+import { type IssuePlace, IssueQueue } from "../client/call-order.ts";
 import { checkDatabase } from "../client/check-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
-import { SqlConnection } from "../client/sql-connection.ts";
+import { SqlConnection, type SqlConnectionOptions } from "../client/sql-connection.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError } from "../sql/errors.ts";
@@ -73,6 +73,23 @@ export function knexClient(db: Database): typeof Knex.Client {
   const toRow = <R extends object>({ options }: Query, row: R): R => {
     return (options?.safeIntegers ?? db.integers === "bigint") ? row : withNumbers(row);
   };
+  const queue = new IssueQueue();
+  /** Of the connections that have not issued a statement. */
+  const places = new WeakMap<SqlConnection, IssuePlace>();
+  const open = (options: SqlConnectionOptions) => {
+    const connection = new SqlConnection(exact, { ...options, tracker });
+    places.set(connection, queue.next());
+    return connection;
+  };
+  const inOrder = async <T>(connection: SqlConnection, issue: () => Promise<T>): Promise<T> => {
+    const place = places.get(connection);
+    if (place !== undefined) {
+      await place.ready;
+      places.delete(connection);
+      place.onIssued();
+    }
+    return issue();
+  };
   class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
       refuseOptions(config);
@@ -80,7 +97,7 @@ export function knexClient(db: Database): typeof Knex.Client {
     }
 
     override async acquireConnection(): Promise<SqlConnection> {
-      return new SqlConnection(exact, { tracker });
+      return open({});
     }
 
     override async releaseConnection(connection: SqlConnection): Promise<void> {
@@ -88,6 +105,7 @@ export function knexClient(db: Database): typeof Knex.Client {
     }
 
     override async destroy(callback?: (error?: unknown) => void): Promise<void> {
+      await tracker.order.drain({ transactions: true });
       await db.close();
       callback?.();
     }
@@ -103,8 +121,7 @@ export function knexClient(db: Database): typeof Knex.Client {
       }
       const keys =
         typeof enforceForeignCheck === "boolean" ? { foreignKeys: enforceForeignCheck } : {};
-      const options = { readOnly, ...keys, isForOneTransaction: true, tracker };
-      const connection = new SqlConnection(exact, options);
+      const connection = open({ readOnly, ...keys, isForOneTransaction: true });
       const run = (trx: Transactor) => {
         reportFailedCommit(trx);
         return connection.enter(() => container(trx));
@@ -114,9 +131,9 @@ export function knexClient(db: Database): typeof Knex.Client {
 
     async _query(connection: Connection, query: Query): Promise<Query> {
       if (query.method === "raw" && connection.__knexTxId === undefined) refuseLost(query.sql);
-      const { columns, rows, changes, lastInsertRowid } = await connection
-        .query(query.sql, toValues(query.bindings))
-        .catch(throwAsSqliteError);
+      const send = () => connection.query(query.sql, toValues(query.bindings));
+      const result = await inOrder(connection, send).catch(throwAsSqliteError);
+      const { columns, rows, changes, lastInsertRowid } = result;
       const written = toRow(query, { changes, lastInsertRowid });
       query.response = columns.length > 0 ? rows.map((row) => toRow(query, row)) : written;
       query.context = { lastID: written.lastInsertRowid, changes };
@@ -124,7 +141,16 @@ export function knexClient(db: Database): typeof Knex.Client {
     }
 
     async _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {
-      await pipeline(Readable.from(rowsOf(connection, query, toRow)), stream);
+      const rows = rowsOf(connection, query, toRow);
+      // A stream would ask for it in a later turn, after later writes.
+      const first = inOrder(connection, () => rows.next());
+      const all = async function* () {
+        const { done, value } = await first;
+        if (done === true) return;
+        yield value;
+        yield* rows;
+      };
+      await Promise.all([first, pipeline(all, stream)]).finally(() => rows.return());
     }
   }
   // Libraries such as Feathers choose their SQL by this name.

@@ -12,6 +12,7 @@ import {
   SqliteQueryCompiler,
 } from "kysely";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
+import { IssueQueue } from "../client/call-order.ts";
 import { checkDatabase } from "../client/check-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database, Row } from "../client/index.ts";
@@ -80,7 +81,7 @@ class BalsaDriver implements Driver {
   readonly #database: Database;
   /** On SQLite, an instance of Kysely is one connection. */
   readonly #tracker = new ConnectionTracker();
-  #issued: Promise<void> = Promise.resolve();
+  readonly #queue = new IssueQueue();
   readonly beginTransaction = send("begin");
   readonly commitTransaction = send("commit");
   readonly rollbackTransaction = send("rollback");
@@ -91,19 +92,10 @@ class BalsaDriver implements Driver {
 
   async init(): Promise<void> {}
 
-  /**
-   * Each has its own transaction, and all share the client's connections to the nodes.
-   * A stream reaches its statement later than a query,
-   * so each waits for the first statement of the one before, or for the next turn.
-   */
+  /** Each has its own transaction, and all share the client's connections to the nodes. */
   async acquireConnection(): Promise<DatabaseConnection> {
-    const before = this.#issued;
-    let onIssued = () => {};
-    this.#issued = new Promise((resolve) => {
-      onIssued = resolve;
-      setImmediate(resolve);
-    });
-    await before;
+    const { ready, onIssued } = this.#queue.next();
+    await ready;
     return new Connection(this.#database, this.#tracker, onIssued);
   }
 
@@ -123,8 +115,9 @@ class BalsaDriver implements Driver {
     await (connection as Connection).release();
   }
 
-  destroy(): Promise<void> {
-    return this.#database.close();
+  async destroy(): Promise<void> {
+    await this.#tracker.order.drain({ transactions: false });
+    await this.#database.close();
   }
 }
 

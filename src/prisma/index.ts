@@ -109,7 +109,7 @@ class PrismaConnection extends Queryable {
   }
 
   async executeScript(script: string): Promise<void> {
-    await mapped(this.#db.exec(script));
+    await mapped(new SqlConnection(this.#db, { tracker: this.#tracker }).exec(script));
   }
 
   /** SQLite's transactions are serializable, and Prisma offers no other level for it. */
@@ -122,8 +122,9 @@ class PrismaConnection extends Queryable {
     return new PrismaTransaction(connection, this.format);
   }
 
-  dispose(): Promise<void> {
-    return this.#db.close();
+  async dispose(): Promise<void> {
+    await this.#tracker.order.drain({ transactions: false });
+    await this.#db.close();
   }
 }
 

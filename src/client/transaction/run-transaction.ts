@@ -91,9 +91,13 @@ async function runHeld<T>(
       // Its number would stop later writes if the function never returned.
       if (!isCommitting) release();
     };
-    return new HeldSteps({ client, options, onRefusal, onEnd: end });
+    const onOpen = () => takePlace?.(true);
+    return new HeldSteps({ client, options, onOpen, onRefusal, onEnd: end });
   });
   const { steps } = shared;
+  const takePlace: ((isOpening: boolean) => void) | undefined = readOnly
+    ? undefined
+    : call.tracker?.order.reserve(() => steps.open(NO_BATCH));
   try {
     // The function may look at `tx.served` before its first query.
     if (readOnly) await steps.open(NO_BATCH).opened;
@@ -107,6 +111,7 @@ async function runHeld<T>(
     await outcomeOf(client, commit, begin, call);
     return result;
   } finally {
+    takePlace?.(false);
     release();
   }
 }

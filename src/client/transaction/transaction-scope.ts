@@ -34,6 +34,11 @@ function isInside(client: object): boolean {
   return false;
 }
 
+/** Whether this is called by the function of an open transaction of any client. */
+export function isInTransaction(): boolean {
+  return scopes.getStore()?.isOpen === true;
+}
+
 /** @throws BalsaError NESTED_CALL inside a transaction of this client */
 export function refuseInside(client: object, what: string): void {
   if (!isInside(client)) return;

@@ -31,6 +31,8 @@ type OnEnd = (error: BalsaError | SqlError) => void;
 export interface HeldParts {
   readonly client: Client;
   readonly options: ResolvedTransactionOptions;
+  /** Called before the begin is sent. */
+  readonly onOpen: () => void;
   /** No node could begin the transaction. */
   readonly onRefusal: OnEnd;
   /** It has ended before its commit. */
@@ -60,7 +62,8 @@ export class HeldSteps implements TransactionSteps {
 
   /** `batch`: its first step, or empty. */
   open(batch: Uint8Array): BeginCall {
-    const { client, options, onRefusal } = this.#parts;
+    const { client, options, onOpen, onRefusal } = this.#parts;
+    onOpen();
     const begin = client.begin(options, batch);
     begin.onEnd = this.#end;
     begin.opened.catch(onRefusal);

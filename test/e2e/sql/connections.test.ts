@@ -1,5 +1,6 @@
 /** What SQLite keeps for a connection, through each client that offers one: compared with better-sqlite3. */
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { createClient } from "@libsql/client";
 import Sqlite from "better-sqlite3";
 import { sql as drizzleSql } from "drizzle-orm";
@@ -418,10 +419,63 @@ describe("the order of calls that are not awaited", () => {
     const transaction = await prisma.startTransaction();
     await transaction.executeRaw(query(append("a")));
     const blocked = prisma.executeRaw(query(append("b")));
+    await nextTurn();
     await prisma.queryRaw(query("SELECT * FROM post"));
     await transaction.commit();
     await blocked;
     expect(await seen()).toEqual([..."ab"]);
+  });
+
+  it("a write that ends the writer does not abort a transaction that waits behind it", async () => {
+    const failing = db
+      .exec("INSERT OR ROLLBACK INTO post VALUES (1, 'c')")
+      .catch(({ code }) => code);
+    const [code] = await Promise.all([failing, db.transaction((tx) => tx.exec(append("a")))]);
+    expect([code, await seen()]).toEqual(["SQLITE_CONSTRAINT_PRIMARYKEY", ["a"]]);
+  });
+
+  it("later writes, transactions and reads of Knex follow a transaction that starts slowly", async () => {
+    const k = knex({ client: knexClient(db) });
+    const slowly = (value: string) =>
+      k.transaction(async (trx) => {
+        await db.prepare("SELECT 1").with({ consistency: "stale" }).get();
+        await trx.raw(append(value));
+      });
+    const fast = (value: string) => k.transaction((trx) => trx.raw(append(value)));
+    const calls = [slowly("a"), fast("b"), slowly("c"), k.raw(append("d")).then(), slowly("e")];
+    const results = await Promise.all([...calls, k("seen").pluck("value")]);
+    expect(results.at(-1)).toEqual([..."abcde"]);
+  });
+
+  it("a read of Knex sees the write before it while another transaction is open", async () => {
+    const k = knex({ client: knexClient(db) });
+    const trx = await k.transaction();
+    await trx.raw(append("a"));
+    const both = Promise.all([k.raw(append("b")), k("seen").pluck("value")]);
+    await db.prepare("SELECT 1").get();
+    await trx.commit();
+    expect((await both)[1]).toEqual([..."ab"]);
+  });
+
+  it("a stream of Knex does not see the write after it", async () => {
+    const k = knex({ client: knexClient(db) });
+    const [rows] = await Promise.all([k("item").stream().toArray(), k("item").del()]);
+    expect(rows).toHaveLength(2);
+  });
+
+  it("Knex's destroy waits for a transaction and for a write", async () => {
+    const k = knex({ client: knexClient(cluster.connect()) });
+    const calls = [k.transaction((trx) => trx.raw(append("a"))), k.raw(append("b"))];
+    await Promise.all([...calls.map((call) => call.then()), k.destroy()]);
+    expect(await seen()).toEqual([..."ab"]);
+  });
+
+  it("a script of Prisma's adapter has the foreign keys of its connection", async () => {
+    const prisma = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
+    onTestFinished(() => prisma.dispose());
+    await prisma.executeRaw({ sql: OFF, args: [], argTypes: [] });
+    await prisma.executeScript(DELETE);
+    expect(await items()).toBe(2);
   });
 
   it("a stream of Kysely sees the write before it, and not the one after it", async () => {
