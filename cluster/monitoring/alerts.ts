@@ -104,6 +104,16 @@ export const ALERTS: readonly Alert[] = [
     runbook: "docs/operating/runbooks.md#writes-are-slow",
   },
   {
+    name: "BalsaOverloaded",
+    expr: "rate(balsa_overloaded_total[1m]) > 0",
+    for: "2m",
+    severity: "warning",
+    summary:
+      "Node {{ $labels.instance }} refuses requests because of its limit {{ $labels.limit }}",
+    description: "`balsa activity` shows whether one request blocks the others.",
+    runbook: "docs/operating/runbooks.md#requests-fail-with-overloaded",
+  },
+  {
     name: "BalsaLogSyncSlow",
     expr: `${p99("balsa_log_sync_seconds")} > 0.5`,
     for: "10m",

@@ -65,6 +65,15 @@ groups:
           description: "`balsa status` shows the facts, and the fix."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
+      - alert: BalsaWriterBlocked
+        expr: "balsa_problem{code=\"WRITER_BLOCKED\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes are blocked (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#writes-are-blocked"
+
       - alert: BalsaArchiveNotOnAllNodes
         expr: "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds"
         for: 5s
@@ -190,6 +199,15 @@ groups:
           summary: "Writes take {{ $value | humanizeDuration }} to reach a majority"
           description: "Compare balsa_log_sync_seconds (disks) with balsa_peer_round_trip_seconds (network)."
           runbook_url: "docs/operating/runbooks.md#writes-are-slow"
+
+      - alert: BalsaOverloaded
+        expr: "rate(balsa_overloaded_total[1m]) > 0"
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} refuses requests because of its limit {{ $labels.limit }}"
+          description: "`balsa activity` shows whether one request blocks the others."
+          runbook_url: "docs/operating/runbooks.md#requests-fail-with-overloaded"
 
       - alert: BalsaLogSyncSlow
         expr: "histogram_quantile(0.99, sum by (job, instance, le) (rate(balsa_log_sync_seconds_bucket[5m]))) > 0.5"

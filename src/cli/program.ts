@@ -50,6 +50,11 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
   },
   "Operate a cluster:": {
     status: ["show role, log position and size of each node", () => import("./commands/status.ts")],
+    activity: [
+      "list running statements and open transactions",
+      () => import("./commands/activity.ts"),
+    ],
+    cancel: ["end a statement or a transaction", () => import("./commands/cancel.ts")],
     member: ["list, add, promote or remove nodes", () => import("./commands/member.ts")],
     user: ["add, list and remove users and their tokens", () => import("./commands/user.ts")],
     transfer: ["make another node the leader", () => import("./commands/transfer.ts")],

@@ -191,11 +191,12 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
-    const { consistency, deadlineMs, signal, integers, raw } = options;
+    const { consistency, deadlineMs, signal, clientAddress, integers, raw } = options;
     warnInside(this, consistency);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
-    return { now: performance.now(), deadlineMs, signal, bytes, request, integers, raw };
+    const now = performance.now();
+    return { now, deadlineMs, signal, clientAddress, bytes, request, integers, raw };
   }
 
   /** The request for a read. A transaction's BeginRequest takes the fields of the same names from it. */
@@ -483,12 +484,12 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     }
   }
 
-  openSession(deadline: number): void {
+  openSession(deadline: number, clientAddress: string | undefined): void {
     const now = performance.now();
     const deadlineMs = deadline - now;
     const call = new OpenSessionCall(
       this,
-      { now, deadlineMs, signal: undefined, bytes: CALL_BYTES },
+      { now, deadlineMs, signal: undefined, clientAddress, bytes: CALL_BYTES },
       {
         opened: (id) => this.#writes.opened(id),
         failed: (error) => {
@@ -556,12 +557,14 @@ function isUnnumbered(call: Call): call is NumberedCall {
   return call instanceof NumberedCall && call.session === null && call.readConsistency === null;
 }
 
-function termsOf(bytes: Uint8Array, { deadlineMs, signal, writeOptions }: CallerTerms): CallTerms {
+function termsOf(bytes: Uint8Array, terms: CallerTerms): CallTerms {
+  const { deadlineMs, signal, writeOptions, clientAddress } = terms;
   return {
     now: performance.now(),
     deadlineMs,
     signal,
     writeOptions,
+    clientAddress,
     bytes: bytes.length + CALL_BYTES,
   };
 }

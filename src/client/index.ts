@@ -14,12 +14,14 @@ export {
 } from "../sql/value.ts";
 export type { TlsOptions } from "../tls/credentials.ts";
 export type {
+  Activity,
   MemberStatus,
   Problem,
   SlowStatement,
   UserToken,
 } from "../wire/generated/messages.ts";
 export {
+  type ClusterActivity,
   ClusterAdmin,
   type ClusterAdminOptions,
   type MemberChange,

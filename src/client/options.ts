@@ -139,6 +139,8 @@ export interface ResolvedCallOptions {
   readonly retries: number;
   /** Sent with each write, and stored in its log entry; undefined if none is set. */
   readonly writeOptions: WriteOptions | undefined;
+  /** HOST:PORT of the libSQL client for which a node makes the call. */
+  readonly clientAddress?: string | undefined;
   /** Undefined: the caller has no SQLite connection. */
   readonly tracker?: ConnectionTracker | undefined;
 }
@@ -327,6 +329,7 @@ export function mergeCallOptions(
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     writeOptions: base.writeOptions,
+    clientAddress: base.clientAddress,
     tracker: (options as { [TRACKER]?: ConnectionTracker })[TRACKER] ?? base.tracker,
   };
   if (maxStalenessMs !== undefined && maxStalenessMs > 0 && merged.consistency !== "stale") {

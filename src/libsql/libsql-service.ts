@@ -40,6 +40,7 @@ const STATUS: { readonly [code: string]: number } = {
   INVALID_ARGUMENT: 400,
   LIMIT_EXCEEDED: 400,
   REFUSED: 400,
+  CANCELLED: 400,
   PERMISSION_DENIED: 403,
   STREAM_EXPIRED: 400,
   TRANSACTION_ABORTED: 400,
@@ -184,8 +185,8 @@ export class LibsqlService {
     return client;
   }
 
-  #open(client: Client, { user, role }: Caller, baton: string | null): SqlStream {
-    const options = { ...this.#call, raw: true, integers: "bigint" } as const;
+  #open(client: Client, { user, role, clientAddress }: Caller, baton: string | null): SqlStream {
+    const options = { ...this.#call, clientAddress, raw: true, integers: "bigint" } as const;
     const db = new Database(client, options);
     return new SqlStream({
       db,

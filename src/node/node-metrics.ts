@@ -1,5 +1,6 @@
 /** Counts and durations of a node's requests, for monitoring. Updated for each request, so they are plain numbers. */
 
+import type { EncodedSql } from "../ports/activity.ts";
 import type { Environment } from "../ports/environment.ts";
 import type { Failure } from "../sql/errors.ts";
 import type { Consistency } from "../sql/statement.ts";
@@ -8,10 +9,7 @@ import { CachedClock } from "./time/cached-clock.ts";
 
 export type RequestKind = "write" | "read" | "transaction";
 
-/** What a slow request executed: an encoded balsa.v1.Batch, or a balsa.v1.Statement. */
-export interface SlowRequest {
-  readonly kind: "batch" | "statement";
-  readonly bytes: Uint8Array;
+export interface SlowRequest extends EncodedSql {
   readonly durationMs: number;
 }
 
@@ -21,6 +19,7 @@ const WRITER_RESTARTS = [
   "long_write",
   "rollback",
   "deadline",
+  "cancel",
   "memory",
   "crash",
 ] as const;

@@ -17,6 +17,7 @@ import { failure } from "../sql/errors.ts";
 import type { Problem } from "../sql/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../sql/settings.ts";
 import type { Users } from "../sql/users.ts";
+import { NodeActivity } from "./activity.ts";
 import { Admission } from "./admission.ts";
 import type { NodeConfig, NodeParts } from "./config.ts";
 import { Failover } from "./consensus/failover.ts";
@@ -58,6 +59,7 @@ export class Node implements NodeService {
   onHalt: (error: Error) => void = () => {};
 
   readonly metrics: NodeMetrics;
+  readonly activity: NodeActivity;
   readonly #config: NodeConfig;
   readonly #parts: NodeParts;
 
@@ -156,6 +158,7 @@ export class Node implements NodeService {
       driver: this.#driver,
       refuseRead: () => this.#refuseRead(),
     });
+    this.activity = this.#createActivity();
     this.#formation = this.#createFormation();
     this.#membership = this.#createMembership();
     this.#revocations = new Revocations({
@@ -192,6 +195,7 @@ export class Node implements NodeService {
       admit: (entries) => this.#contentCheck.admit(entries),
       isLowOnSpace: () => this.#disk.isLow,
       memoryBytes: () => this.#peers.leastMemoryBytes(limits.memoryBytes),
+      idOf: (request) => this.activity.idOf(request),
       events: {
         applied: (index) => {
           this.#lag.applied(index);
@@ -218,6 +222,17 @@ export class Node implements NodeService {
         },
         broken: (error) => this.#halt(error),
       },
+    });
+  }
+
+  #createActivity(): NodeActivity {
+    const { environment, machine } = this.#parts;
+    const queues = { driver: this.#driver, proposals: this.#proposals, gate: this.#gate };
+    return new NodeActivity({
+      id: this.#config.id,
+      environment,
+      readers: machine.readers,
+      ...queues,
     });
   }
 
@@ -640,6 +655,7 @@ export class Node implements NodeService {
       ...this.#others.problems(),
       ...this.#clock.problems(nowMs),
       ...this.#disk.problems(),
+      ...this.activity.problems(),
       ...(this.#parts.problems?.() ?? []),
     ];
   }

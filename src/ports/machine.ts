@@ -156,6 +156,15 @@ export interface ReaderLimits {
   readonly user?: string | undefined;
 }
 
+/** A query that the readers have not finished. */
+export interface UnfinishedQuery {
+  readonly sink: QuerySink;
+  /** `idle`: it keeps its reader until its client continues. */
+  readonly state: "waiting" | "running" | "idle";
+  /** Queries that wait for a reader while this one occupies one. */
+  readonly blocks: number;
+}
+
 export interface Readers {
   /**
    * `statement`: encoded balsa.v1.Statement. Empty: holds a snapshot, which the first chunk confirms, until it is cancelled.
@@ -164,6 +173,7 @@ export interface Readers {
   query(statement: Uint8Array, limits: ReaderLimits, sink: QuerySink): RunningQuery;
   /** Decodes the chunk that answers a step. */
   readStep?(bytes: Uint8Array): StepAnswer;
+  queries?(): UnfinishedQuery[];
   /** Bytes of the database file and its WAL. */
   databaseBytes(): number;
   close(done: () => void): void;

@@ -16,6 +16,7 @@ import type {
   UpgradeMachineRequest,
   WriteOptions,
 } from "../wire/generated/messages.ts";
+import type { ActiveRequest } from "./activity.ts";
 import type { RunningQuery } from "./machine.ts";
 
 /** Who sends a write. The writer checks both again when it executes the write. */
@@ -24,6 +25,8 @@ export interface Sender {
   readonly user: string;
   /** SHA-256 of the token, in hex; absent: the user has shown none. */
   readonly token?: string | undefined;
+  /** HOST:PORT; absent for the requests of the node itself. */
+  readonly clientAddress?: string | undefined;
 }
 
 export interface ExecuteCall extends Sender {
@@ -43,6 +46,7 @@ export interface BeginCall extends BeginRequest, Sender {}
 export interface QueryCall extends QueryRequest {
   /** As in `Sender`; absent for the reads of the node itself. */
   readonly user?: string;
+  readonly clientAddress?: string | undefined;
   /** Called if the read would have to wait for a long write. */
   readonly forward?: ForwardRead;
 }
@@ -138,6 +142,8 @@ export interface NodeService {
    */
   leaderElsewhere(): string;
   status(): NodeStatus;
+  /** The requests that this node is processing. `find`: null if there is no such request, or it has ended. */
+  readonly activity: { list(): ActiveRequest[]; find(id: string): ActiveRequest | null };
   /** What this node finds wrong now. */
   problems(): Problem[];
   /** As this node has applied them; null: it has no database yet. */

@@ -26,7 +26,7 @@ export const BALSA_CODES = {
   PROCESS_CRASHED:
     "the request crashed the process that executed it, repeatedly; it is not retried, and had no effect",
   DEADLINE_EXCEEDED: "the deadline has passed",
-  CANCELLED: "the caller cancelled the request",
+  CANCELLED: "the caller cancelled the request, or balsa cancel did; then facts.activity is its id",
   SESSION_EXPIRED: "the session has expired; the request was not executed. Open another session",
   SEQUENCE_EXPIRED: "a late duplicate of a write whose response was already acknowledged",
   SNAPSHOT_TOO_OLD: "a streamed read held its snapshot for too long",

@@ -29,6 +29,7 @@ export const PROBLEMS = {
   DISK_FULL: { severity: "critical", title: "A disk is full" },
 
   // Requests.
+  WRITER_BLOCKED: { severity: "critical", title: "Writes are blocked" },
 
   // Continuous backup.
   ARCHIVE_NOT_ON_ALL_NODES: { severity: "warning", title: "Only some nodes have an archive" },

@@ -233,7 +233,7 @@ export function request(deadlineAtMs = 1_000_000, action: WriteAction = BATCH): 
 /** What a test of the driver can replace. */
 type DriverFakes = WriterDriverEvents &
   Pick<Proposals, "propose" | "respond"> &
-  Pick<WriterDriverParts, "isLowOnSpace"> & { timeMs(): number };
+  Pick<WriterDriverParts, "isLowOnSpace" | "idOf"> & { timeMs(): number };
 
 /** A driver of the fake writer. Events without a fake are ignored; proposals are appended to the log, in term 2. */
 export function makeDriver(
@@ -247,6 +247,7 @@ export function makeDriver(
     return { index: log.lastIndex(), term: 2 };
   };
   return new WriterDriver({
+    idOf: fakes.idOf ?? (() => "1-a-1"),
     machine,
     log,
     environment,

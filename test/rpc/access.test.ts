@@ -182,9 +182,11 @@ test("a second connection from the same host and port is closed", () => {
 test("a removed node reports its status, but hands out nothing of its database", () => {
   access.close();
   access = new Access({ node: { ...node, isRemoved: true }, tls: TLS, logger: SILENT });
-  const served = ["Status", "Export", "Digest", "Users", "SlowStatements"].filter((method) => {
-    const call = begin(`/balsa.v1.Cluster/${method}`, "", "client/admin");
-    return call.sendStatus.mock.calls.length === 0;
-  });
+  const served = ["Status", "Export", "Digest", "Users", "SlowStatements", "Activity"].filter(
+    (method) => {
+      const call = begin(`/balsa.v1.Cluster/${method}`, "", "client/admin");
+      return call.sendStatus.mock.calls.length === 0;
+    },
+  );
   expect(served).toEqual(["Status"]);
 });

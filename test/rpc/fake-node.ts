@@ -150,6 +150,7 @@ export class FakeNode implements NodeService {
   }
 
   isRemoved = false;
+  activity: NodeService["activity"] = { list: () => [], find: () => null };
 
   isMember(_id: number): boolean {
     return true;

@@ -1,8 +1,9 @@
 /** The list of slow statements: without values, and limited in size and cost. */
 
 import { describe, expect, test } from "vitest";
-import { SlowStatements, withoutValues } from "../../src/service/metrics/slow-statements.ts";
+import { SlowStatements } from "../../src/service/metrics/slow-statements.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
+import { withoutValues } from "../../src/wire/statement-text.ts";
 
 const batch = (durationMs: number, ...texts: string[]) => {
   const bytes = encodeBatch(texts.map((sql) => ({ sql, args: [7] })));

@@ -88,6 +88,19 @@ describe("one cluster", () => {
     expect(await sql("SELECT * FROM t WHERE 0")).toEqual({ code: 0, out: "id  name\n", err: "" });
   });
 
+  test("balsa activity lists an open transaction, and balsa cancel ends it", async () => {
+    const cancelled = cluster.connect({ deadlineMs: 60_000 }).transaction(
+      async (tx) => {
+        await tx.exec("DELETE FROM t");
+        const { out } = await run("activity");
+        const [, id = ""] = /^(\S+) +transaction +idle .* admin .*DELETE FROM t$/m.exec(out) ?? [];
+        await succeeds(`cancelled transaction ${id}`, "cancel", id);
+      },
+      { idleMs: 30_000 },
+    );
+    await expect(cancelled).rejects.toMatchObject({ code: "CANCELLED" });
+  });
+
   test("balsa load runs an SQL file", async () => {
     const file = join(home, "dump.sql");
     writeFileSync(file, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1), (2);\n");

@@ -164,6 +164,10 @@ test("a node refuses writes beyond --max-pending-writes as OVERLOADED, and appli
     }
   }
   client.close();
+  const metrics = await (await fetch(`http://${endpoint}/metrics`)).text();
+  const [, counted] =
+    /^balsa_overloaded_total\{limit="pendingWrites"\} (\d+)$/m.exec(metrics) ?? [];
+  expect(Number(counted)).toBeGreaterThanOrEqual(refused);
   expect(await count()).toBe(applied);
   expect(await terms()).toEqual(before);
 });

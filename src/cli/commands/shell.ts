@@ -103,14 +103,15 @@ async function converse(shell: Shell, db: Database): Promise<ExitCode> {
 }
 
 function showError(shell: Shell, thrown: unknown): void {
-  const isCancelled = thrown instanceof BalsaError && thrown.code === "CANCELLED";
+  const isCancelled =
+    thrown instanceof BalsaError && thrown.code === "CANCELLED" && !("activity" in thrown.facts);
   shell.output.err(isCancelled ? "\ninterrupted\n" : `${errorText(thrown)}\n`);
   // An error in a file of .read has another one as its cause.
   const error = thrown instanceof CliError ? (thrown.cause ?? thrown) : thrown;
   if (
     shell.isInTransaction &&
     error instanceof BalsaError &&
-    error.code.startsWith("TRANSACTION")
+    (error.code.startsWith("TRANSACTION") || "activity" in error.facts)
   ) {
     shell.output.err("nothing of the transaction is left: continue with ROLLBACK;\n");
   }

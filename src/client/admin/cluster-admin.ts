@@ -7,7 +7,12 @@ import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../sql/use
 import type { TlsCredentials } from "../../tls/credentials.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
-import type { MemberStep, SlowStatement, UserToken } from "../../wire/generated/messages.ts";
+import type {
+  Activity,
+  MemberStep,
+  SlowStatement,
+  UserToken,
+} from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
 import { fromGrpc, same } from "../../wire/status.ts";
@@ -59,6 +64,16 @@ export interface UserStatus {
   readonly name: string;
   readonly role: Role;
   readonly tokens: readonly UserToken[];
+}
+
+/** The statements and transactions that the nodes are processing. */
+export interface ClusterActivity {
+  /** At most 200 of each node. Those that block others come first, then the oldest. */
+  readonly requests: readonly Activity[];
+  /** The number of further requests. */
+  readonly omitted: number;
+  /** Members that did not answer, so that their requests are not listed. */
+  readonly missing: readonly { readonly node: number; readonly error: BalsaError }[];
 }
 
 export class ClusterAdmin {
@@ -220,6 +235,73 @@ export class ClusterAdmin {
     return (await this.#call(address, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
   }
 
+  /**
+   * Lists the running statements and open transactions of all nodes, without their values. Needs no leader.
+   * Only administrators see user, client and SQL of other users' requests.
+   *
+   * @example
+   * const { requests } = await admin.activity();
+   * const blocker = requests.find(({ kind, blocks }) => kind === "transaction" && blocks > 0);
+   * if (blocker !== undefined) await admin.cancel(blocker.id);
+   * @throws BalsaError UNAVAILABLE if no node answers, WRONG_CLUSTER, UNAUTHENTICATED
+   */
+  async activity(): Promise<ClusterActivity> {
+    const requests: Activity[] = [];
+    const missing: { node: number; error: BalsaError }[] = [];
+    let omitted = 0;
+    const ask = async ([node, endpoint]: [number, string | null]) => {
+      try {
+        if (endpoint === null) throw silentNode(node);
+        const answer = await this.#call(endpoint, CLUSTER_METHODS.activity, {}, this.#deadlineMs);
+        requests.push(...answer.requests);
+        omitted += answer.omitted;
+      } catch (error) {
+        if (!(error instanceof BalsaError)) throw error;
+        missing.push({ node, error });
+      }
+    };
+    await Promise.all([...(await this.#endpointsById())].map(ask));
+    requests.sort((one, other) => other.blocks - one.blocks || other.ageMs - one.ageMs);
+    return { requests, omitted, missing: missing.sort((one, other) => one.node - other.node) };
+  }
+
+  /**
+   * Ends a request that `activity` lists. Nothing of it takes effect; its client gets CANCELLED, and does not retry.
+   * Resolves with its kind and its client's HOST:PORT. Only administrators may cancel the requests of other users.
+   *
+   * @example
+   * await admin.cancel("1-mjn4x0c2-7");
+   * @throws BalsaError REFUSED if it has ended or is being committed, PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
+   */
+  async cancel(id: string): Promise<Pick<Activity, "kind" | "client">> {
+    const node = Number(/^(\d+)-[0-9a-z]+-\d+$/.exec(id)?.[1]);
+    if (Number.isNaN(node)) {
+      const message = `"${id}" is not the id of a request, such as 1-mjn4x0c2-7; see balsa activity`;
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
+    const endpoint = (await this.#endpointsById()).get(node);
+    if (endpoint === null) throw silentNode(node);
+    if (endpoint === undefined) {
+      throw new BalsaError("REFUSED", `no request has this id: the cluster has no node ${node}`);
+    }
+    return this.#call(endpoint, CLUSTER_METHODS.cancelActivity, { id }, this.#deadlineMs);
+  }
+
+  /** The address at which each member answers; null: it does not. @throws BalsaError if none answers */
+  async #endpointsById(): Promise<Map<number, string | null>> {
+    const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
+    const answers = nodes.flatMap(({ status }) => status ?? []);
+    const [newest] = answers.sort(
+      (one, other) => other.configurationIndex - one.configurationIndex,
+    );
+    if (newest === undefined) {
+      const hopeless = nodes.find(({ error }) => error !== null && HOPELESS.has(error.code));
+      throw hopeless?.error ?? noLeader(nodes);
+    }
+    const endpointOf = (id: number) => nodes.find(({ status }) => status?.id === id)?.endpoint;
+    return new Map(newest.members.map(({ id }) => [id, endpointOf(id) ?? null]));
+  }
+
   close(): void {
     for (const client of this.#clients.values()) client.close();
     this.#clients.clear();
@@ -281,6 +363,10 @@ export class ClusterAdmin {
 }
 
 const NOTHING = { code: 13, details: "no answer" };
+
+function silentNode(id: number): BalsaError {
+  return new BalsaError("UNAVAILABLE", `node ${id} does not answer; see balsa status`);
+}
 
 function pause(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, PAUSE_MS));

@@ -35,6 +35,8 @@ export interface CallTerms {
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
   readonly writeOptions?: WriteOptions | undefined;
+  /** See `Carried`. */
+  readonly clientAddress?: string | undefined;
   /** Estimated memory while it is pending. */
   readonly bytes: number;
 }
@@ -53,6 +55,8 @@ export interface Carried {
   connection: Carrier | null;
   /** The node may have it. */
   isSent: boolean;
+  /** HOST:PORT of the client for which a node sends it. */
+  readonly clientAddress?: string | undefined;
   readonly owner: {
     answered(request: Carried): void;
     refused(request: Carried, failure: Failure, from: string): void;
@@ -80,6 +84,7 @@ export abstract class Call implements Carried {
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
   readonly writeOptions: WriteOptions | undefined;
+  readonly clientAddress: string | undefined;
   readonly bytes: number;
   deadline: number;
 
@@ -109,6 +114,7 @@ export abstract class Call implements Carried {
     this.deadline = terms.now + terms.deadlineMs;
     this.signal = terms.signal;
     this.writeOptions = terms.writeOptions;
+    this.clientAddress = terms.clientAddress;
     this.bytes = terms.bytes;
   }
 

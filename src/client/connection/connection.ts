@@ -61,7 +61,12 @@ export interface ConnectionOwner {
 type Answer<T> = (error: BalsaError | null, response: T | null) => void;
 
 /** A message about a request that was sent before. */
-type Control = { readonly id: number; readonly body: RequestBody; readonly connection?: never };
+type Control = {
+  readonly id: number;
+  readonly body: RequestBody;
+  readonly connection?: never;
+  readonly clientAddress?: never;
+};
 
 const ID_MAX = 0xffff_ffff;
 
@@ -281,7 +286,7 @@ export class Connection {
       const body = typeof item.body === "function" ? item.body(now) : item.body;
       bytes += requestSize(body);
       if (requests.length > 0 && bytes > FRAME_BYTES) break;
-      requests.push({ id: item.id, body });
+      requests.push({ id: item.id, body, clientAddress: item.clientAddress });
       if ("isSent" in item) item.isSent = true;
       outbox.shift();
     }

@@ -8,7 +8,7 @@ import type { NumberedCall } from "./write-call.ts";
 
 export interface WriteQueueOwner {
   /** Asks for a session until `deadline`, to end by `opened` or `openFailed`. */
-  openSession(deadline: number): void;
+  openSession(deadline: number, clientAddress: string | undefined): void;
   /** The write has its number. */
   numbered(call: NumberedCall): void;
 }
@@ -85,7 +85,8 @@ export class WriteQueue {
     let deadline = 0;
     for (const call of this.#waiting) deadline = Math.max(deadline, call.deadline);
     this.#isOpening = true;
-    this.#owner.openSession(deadline);
+    const [first] = this.#waiting;
+    this.#owner.openSession(deadline, first?.clientAddress);
   }
 
   #pump(): void {

@@ -108,7 +108,10 @@ async function runHeld<T>(
     await begin.opened;
     isCommitting = true;
     const commit = client.step(begin, { kind: "commit", batch: NO_BATCH }, call);
-    await outcomeOf(client, commit, begin, call);
+    await outcomeOf(client, commit, begin, call).catch((error: unknown) => {
+      // The commit crossed the node's cancellation, which must not be retried.
+      throw shared.ended?.facts["activity"] === undefined ? error : shared.ended;
+    });
     return result;
   } finally {
     takePlace?.(false);

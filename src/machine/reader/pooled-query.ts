@@ -15,7 +15,7 @@ export class PooledQuery implements RunningQuery {
   readonly statement: Uint8Array;
   readonly deadlineMs: number;
   readonly user: string;
-  readonly #sink: QuerySink;
+  readonly sink: QuerySink;
   readonly #owner: QueryOwner;
   /** Chunks that may still be delivered. */
   credit: number;
@@ -41,7 +41,7 @@ export class PooledQuery implements RunningQuery {
     this.user = limits.user ?? "";
     this.credit = Math.max(1, limits.window);
     this.isHeld = limits.isHeld === true;
-    this.#sink = parts.sink;
+    this.sink = parts.sink;
     this.#owner = parts.owner;
   }
 
@@ -74,12 +74,12 @@ export class PooledQuery implements RunningQuery {
     this.started = true;
     this.credit -= 1;
     if (done) this.ended = true;
-    this.#sink.chunk(bytes, done, index);
+    this.sink.chunk(bytes, done, index);
   }
 
   fail(failure: Failure): void {
     if (this.ended) return;
     this.ended = true;
-    this.#sink.failed(failure);
+    this.sink.failed(failure);
   }
 }

@@ -71,6 +71,10 @@ export class QueryQueue {
     this.#queueOf(query.user).rejoin(query);
   }
 
+  toArray(): PooledQuery[] {
+    return [...this.#queues.values()].flatMap((queue) => queue.toArray());
+  }
+
   drain(): PooledQuery[] {
     return [...this.#queues.values()].flatMap((queue) => queue.drain());
   }
@@ -131,6 +135,10 @@ class UserQueue {
   /** Puts a query that is no longer held at the end. */
   rejoin(query: PooledQuery): void {
     if (this.#held.delete(query)) this.#queue.push(query);
+  }
+
+  toArray(): PooledQuery[] {
+    return [...this.#queue.toArray(), ...this.#held].filter(({ ended }) => !ended);
   }
 
   drain(): PooledQuery[] {

@@ -98,6 +98,11 @@ export class ReaderClient {
     return this.#sent[0]?.query ?? null;
   }
 
+  /** The running query, and those behind it. */
+  get queries(): PooledQuery[] {
+    return this.#sent.flatMap(({ query }) => query ?? []);
+  }
+
   /** Is it certain that the process executes the first query? It may hold back answers to it and those behind it. */
   get isCertain(): boolean {
     return this.#isFlushed || this.#sent.length === 1;
@@ -176,7 +181,7 @@ export class ReaderClient {
 
   /** Returns all queries, because the process has ended or will be killed. */
   takeBackAll(): PooledQuery[] {
-    const queries = this.#sent.flatMap(({ query }) => query ?? []);
+    const { queries } = this;
     this.#sent.length = 0;
     return queries;
   }
@@ -184,7 +189,7 @@ export class ReaderClient {
   /** Execution time of the first query, without the time that it waited for its client. */
   ranMs(nowMs: number): number {
     if (this.#sent.length === 0) return 0;
-    return this.#ranMs + (this.#isPaused ? 0 : nowMs - this.#runningSinceMs);
+    return this.#ranMs + (this.isPaused ? 0 : nowMs - this.#runningSinceMs);
   }
 
   /** Age of the snapshot that a stream holds; 0 without a stream. */
@@ -194,7 +199,7 @@ export class ReaderClient {
 
   /** For how long a stream has waited for its client. */
   pausedMs(nowMs: number): number {
-    return this.#isPaused ? nowMs - this.#runningSinceMs : 0;
+    return this.isPaused ? nowMs - this.#runningSinceMs : 0;
   }
 
   idleMs(nowMs: number): number {
@@ -203,7 +208,7 @@ export class ReaderClient {
 
   /** Requests the answers that the process holds back, and then its memory periodically. */
   pokeIfSilent(nowMs: number, afterMs: number): void {
-    if (this.#isPaused) return;
+    if (this.isPaused) return;
     const silentMs = nowMs - this.#receivedAtMs;
     if (silentMs >= (this.#isFlushed ? MEMORY_MS : afterMs)) this.#child?.poke();
   }
@@ -221,7 +226,7 @@ export class ReaderClient {
   }
 
   /** Does a stream wait for its client? */
-  get #isPaused(): boolean {
+  get isPaused(): boolean {
     return this.isStreaming && this.#sent[0]?.ahead === 0 && this.running !== null;
   }
 

@@ -16,6 +16,7 @@ import type {
   Readers,
   RunningQuery,
   StepAnswer,
+  UnfinishedQuery,
 } from "../../ports/machine.ts";
 import { type Failure, failure } from "../../sql/errors.ts";
 import { overloaded } from "../../sql/overload.ts";
@@ -133,6 +134,20 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   readStep(bytes: Uint8Array): StepAnswer {
     const rest = bytes.subarray(1);
     return bytes[0] === STEP_ANSWER.result ? { result: rest } : { failure: decodeFailure(rest) };
+  }
+
+  queries(): UnfinishedQuery[] {
+    const waits = ({ sink }: PooledQuery) => ({ sink, state: "waiting", blocks: 0 }) as const;
+    const waiting = this.#waiting.toArray();
+    const blocked = waiting.filter(({ isHeld }) => !isHeld).length;
+    const sent = [...this.#readers].flatMap(({ queries, running, isPaused, isOccupied }) =>
+      queries.map((query): UnfinishedQuery => {
+        if (query !== running) return waits(query);
+        const state = isPaused ? "idle" : "running";
+        return { sink: query.sink, state, blocks: isOccupied ? blocked : 0 };
+      }),
+    );
+    return [...sent, ...waiting.map(waits)];
   }
 
   databaseBytes(): number {

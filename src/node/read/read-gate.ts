@@ -109,6 +109,13 @@ export class ReadGate {
     this.#schedule();
   }
 
+  /** Those that are neither admitted nor cancelled. */
+  waiters(): Waiter[] {
+    const groups = [...this.#rounds.values(), ...this.#applying];
+    const all = [...this.#gathering, ...groups.flatMap(({ waiters }) => waiters)];
+    return all.filter(({ cancelled }) => !cancelled);
+  }
+
   /** Time since this node was confirmed to be up to date; Infinity: never. */
   #ageMs(): number {
     return this.#parts.environment.monotonicMs() - this.#confirmedAtMs;

@@ -15,6 +15,7 @@ import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
 import type { Admission } from "../admission.ts";
+import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { Waiter } from "./read-gate.ts";
 import { REPLACED } from "./reads.ts";
@@ -22,6 +23,7 @@ import { REPLACED } from "./reads.ts";
 export interface ReadTransactionParts {
   readonly id: NodeId;
   readonly user: string;
+  readonly clientAddress: string | undefined;
   readonly environment: Environment;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
@@ -43,7 +45,7 @@ const EMPTY = new Uint8Array(0);
 /** Counted for each request in addition to its batch. */
 const REQUEST_BYTES = 64;
 
-export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
+export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, Listable {
   readonly deadlineAtMs: number;
   cancelled = false;
   readonly #sink: BeginSink;
@@ -56,6 +58,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
   #end: Failure | null = null;
   /** Steps without an answer, in order. */
   #steps: Step[] = [];
+  #lastBatch: Uint8Array = EMPTY;
   #idle: Timer | null = null;
   #total: Timer | null = null;
 
@@ -102,6 +105,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
       return { cancel: () => {} };
     }
     this.#idle?.cancel();
+    this.#lastBatch = call.batch;
     this.#steps.push({ sink, batch: call.batch, startedAtMs: metrics.nowMs() });
     this.#snapshot?.step?.(call.batch);
     return { cancel: () => this.cancel() };
@@ -109,6 +113,16 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink {
 
   cancel(): void {
     this.#abort(failure("CANCELLED", "the caller gave up the transaction"));
+  }
+
+  describe(): RequestFacts {
+    return {
+      kind: "readTransaction",
+      sender: this.#parts,
+      startedAtMs: this.#startedAtMs,
+      sql: { kind: "batch", bytes: this.#steps[0]?.batch ?? this.#lastBatch },
+      cancel: (why) => this.#abort(why),
+    };
   }
 
   /** The first chunk reports that the snapshot is held; each later one answers a step. */

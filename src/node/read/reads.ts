@@ -7,6 +7,7 @@ import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { failure } from "../../sql/errors.ts";
 import type { Admission } from "../admission.ts";
+import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
 
@@ -52,7 +53,7 @@ export const REPLACED = failure(
 const CANCELLED = failure("CANCELLED", "the caller gave up the read");
 
 /** One read: waits at the gate first, then streams its rows from a reader process. */
-class PendingQuery implements RunningQuery, Waiter, QuerySink {
+export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
   readonly bytes: number;
   readonly deadlineAtMs: number;
   cancelled = false;
@@ -95,6 +96,20 @@ class PendingQuery implements RunningQuery, Waiter, QuerySink {
     this.cancelled = true;
     this.#running?.cancel();
     this.#end(CANCELLED);
+  }
+
+  describe(): RequestFacts {
+    return {
+      kind: "read",
+      sender: this.#call,
+      startedAtMs: this.deadlineAtMs - this.#deadlineMs,
+      sql: { kind: "statement", bytes: this.#call.statement },
+      cancel: (why) => {
+        this.cancelled = true;
+        this.#running?.cancel();
+        this.failed(why);
+      },
+    };
   }
 
   /** The node is fresh enough. */

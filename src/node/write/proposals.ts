@@ -76,6 +76,12 @@ export class Proposals {
     return this.#pending.length + this.#orphans.length;
   }
 
+  /** Those whose answers wait for a majority. */
+  requests(): WriteRequest[] {
+    const all = [...this.#orphans, ...this.#pending.toArray()];
+    return all.map(({ request }) => request).filter(({ isOver }) => !isOver);
+  }
+
   /** Proposes `payload`; the request gets `result` when it is committed. @returns its entry; null: it was refused */
   propose(request: WriteRequest, payload: Uint8Array, result: Uint8Array): EntryId | null {
     const { raft, metrics, notLeader } = this.#parts;
@@ -86,7 +92,8 @@ export class Proposals {
       return null;
     }
     const at = proposed.last;
-    request.stage = "proposed";
+    // Its deadline may have passed in the writer, behind a long write.
+    if (request.stage !== "answered") request.stage = "proposed";
     const answer: Answer = { kind: "result", bytes: result, index: at.index };
     this.#pending.push({ at, kind: "write", request, answer, sinceMs: metrics.nowMs() });
     return at;

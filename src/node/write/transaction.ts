@@ -18,6 +18,7 @@ import { failure } from "../../sql/errors.ts";
 import type { WriteAction } from "../../sql/write-action.ts";
 import { Deque } from "../../std/deque.ts";
 import type { Admission } from "../admission.ts";
+import type { RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import {
   type HoldingTransaction,
@@ -42,6 +43,7 @@ export interface TransactionParts {
 
 export class Transaction implements HoldingTransaction, RunningTransaction {
   readonly waiting = new Deque<WriteRequest>();
+  openedAtMs: number | null = null;
   readonly #parts: TransactionParts;
   readonly #sink: BeginSink;
   readonly #call: BeginCall;
@@ -50,6 +52,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   /** Steps without an answer. */
   readonly #steps = new Set<WriteRequest>();
   #state: "waiting" | "open" | "committing" | "ended" = "waiting";
+  #lastBatch: Uint8Array;
   #end: Failure | null = null;
   #idle: Timer | null = null;
   #total: Timer | null = null;
@@ -58,6 +61,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
     this.#parts = parts;
     this.#sink = sink;
     this.#call = call;
+    this.#lastBatch = call.batch;
     this.#startedAtMs = parts.metrics.nowMs();
     this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
       done: (result, index) => this.#opened(index, result),
@@ -96,6 +100,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
       return { cancel: () => {} };
     }
     this.#steps.add(request);
+    if (step === "run") this.#lastBatch = batch;
     this.#idle?.cancel();
     if (isLast) this.#state = "committing";
     this.waiting.push(request);
@@ -111,10 +116,10 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
 
   abort(why: Failure): void {
     if (this.#state === "ended") return;
-    // Steps in the writer are stopped if they take long.
-    const running = [...this.#steps].filter((step) => step.stage !== "waiting");
+    const running = this.#running();
     if (running.some(isEnd)) return;
-    for (const step of running) step.deadlineAtMs = 0;
+    // Steps in the writer are stopped if they take long.
+    for (const step of [this.#begin, ...running]) step.deadlineAtMs = 0;
     const isBegun = this.#state !== "waiting" || this.#begin.stage === "executing";
     this.#fail(why);
     if (!isBegun) return;
@@ -125,6 +130,31 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
 
   lost(why: Failure): void {
     this.#fail(why);
+  }
+
+  get isOver(): boolean {
+    return this.#state === "ended";
+  }
+
+  describe(): RequestFacts {
+    const running = this.#running();
+    const action = running[0]?.call.action;
+    const cancel = (why: Failure) => {
+      if (this.#begin.stage === "waiting") this.#parts.driver.cancel(this.#begin, why);
+      this.abort(why);
+    };
+    return {
+      kind: "transaction",
+      sender: this.#call,
+      startedAtMs: this.#startedAtMs,
+      sql: { kind: "batch", bytes: action?.kind === "run" ? action.batch : this.#lastBatch },
+      cancel: running.some(isEnd) ? null : cancel,
+    };
+  }
+
+  /** The steps that the writer has received. */
+  #running(): WriteRequest[] {
+    return [...this.#steps].filter((step) => step.stage !== "waiting");
   }
 
   #request(action: WriteAction, deadlineAtMs: number, sink: ExecuteSink): WriteRequest {
@@ -150,6 +180,7 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   #opened(index: number, result: Uint8Array): void {
     if (this.#state !== "waiting") return;
     this.#state = "open";
+    this.openedAtMs = this.#parts.metrics.nowMs();
     const { environment, totalMs } = this.#parts;
     this.#total = environment.after(totalMs, () => this.abort(tooLong(totalMs)));
     this.#startIdleTimer();

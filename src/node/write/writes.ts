@@ -52,7 +52,7 @@ export class Writes {
         admission.leaveWrite(bytes, user);
         metrics.wrote(startedAtMs, why, action.kind === "batch" ? action.batch : undefined);
       },
-      cancelled: (request) => driver.cancel(request),
+      cancelled: (request, why) => driver.cancel(request, why),
     };
   }
 
@@ -74,7 +74,9 @@ export class Writes {
     const action = { kind: "setting", setting: { name, value } } as const;
     const call = { ...numbers, action, timeoutMs, user, token };
     const deadlineAtMs = this.#deadlineAtMs(timeoutMs);
-    this.#driver.submit(new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER));
+    const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER);
+    request.startedAtMs = this.#parts.metrics.nowMs();
+    this.#driver.submit(request);
   }
 
   begin(call: BeginCall, sink: BeginSink): RunningTransaction {
@@ -104,6 +106,7 @@ export class Writes {
       id: config.id,
       environment,
       user: call.user,
+      clientAddress: call.clientAddress,
       readers,
       driver,
       admission,

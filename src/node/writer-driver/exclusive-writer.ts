@@ -28,6 +28,10 @@ export class ExclusiveWriter {
   /** The last request had a SQLite transaction of its own: a COMMIT must follow it. */
   #wasApart = false;
 
+  get holder(): HoldingTransaction | null {
+    return this.#holder;
+  }
+
   get isHeld(): boolean {
     return this.#holder !== null;
   }

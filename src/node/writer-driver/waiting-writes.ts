@@ -1,11 +1,12 @@
 /** Queue of requests that wait for the writer. Settings, which include users, go before all other requests. */
 
-import { failure } from "../../sql/errors.ts";
+import { type Failure, failure } from "../../sql/errors.ts";
 import { CancellableQueue, type Deque } from "../../std/deque.ts";
-import { lateInLine, type WriteRequest } from "./write-request.ts";
+import type { WriteRequest } from "./write-request.ts";
 
 /** Most requests in the writer process: enough to keep its pipe full. */
 const EXECUTING_MAX = 256;
+const GAVE_UP = failure("CANCELLED", "the caller gave up before the request was executed");
 
 export class WaitingWrites extends CancellableQueue<WriteRequest> {
   constructor() {
@@ -46,16 +47,16 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
     return !isSuspect && executing.length < EXECUTING_MAX;
   }
 
-  /** Its caller gave up. */
-  withdraw(request: WriteRequest): void {
-    request.fail(failure("CANCELLED", "the caller gave up before the request was executed"));
+  withdraw(request: WriteRequest, why = GAVE_UP): void {
+    request.fail(why);
     this.cancelled();
   }
 
   /** Fails requests whose deadline has passed. */
-  expire(nowMs: number): void {
-    for (const late of this.filter((request) => request.deadlineAtMs > nowMs)) {
-      late.fail(lateInLine());
-    }
+  expire(nowMs: number, explain: () => Failure): void {
+    const late = this.filter((request) => request.deadlineAtMs > nowMs);
+    if (late.length === 0) return;
+    const why = explain();
+    for (const request of late) request.fail(why);
   }
 }

@@ -6,9 +6,14 @@ import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import { type Failure, failure, isBalsaCode } from "../../sql/errors.ts";
 import { batchBytes, withoutForeignKeys } from "../../sql/write-action.ts";
 import type { Deque } from "../../std/deque.ts";
+import type { Listable, RequestFacts } from "../listable.ts";
 
 /** An interactive transaction that holds the writer. */
-export interface HoldingTransaction {
+export interface HoldingTransaction extends Listable {
+  /** Monotonic time at which the writer opened it; null: it has not yet. */
+  readonly openedAtMs: number | null;
+  /** Its client has the last answer. */
+  readonly isOver: boolean;
   /** Steps that wait for the writer. */
   readonly waiting: Deque<WriteRequest>;
   /** Ends it; the writer can still roll it back. */
@@ -23,14 +28,15 @@ export type WriteStage = "waiting" | "executing" | "proposed" | "answered";
 export interface WriteOwner {
   /** `why`: the failure; null: it succeeded. */
   answered(request: WriteRequest, why: Failure | null): void;
-  cancelled(request: WriteRequest): void;
+  /** `why`: absent if its caller gave up. */
+  cancelled(request: WriteRequest, why?: Failure): void;
 }
 
 /** For requests that are neither counted nor cancelled. */
 export const NO_OWNER: WriteOwner = { answered: () => {}, cancelled: () => {} };
 
 /** It is also the caller's handle: one object each, because thousands wait during an overload. */
-export class WriteRequest {
+export class WriteRequest implements Listable {
   readonly id: number;
   readonly call: ExecuteCall;
   readonly bytes: number;
@@ -43,6 +49,8 @@ export class WriteRequest {
   isApart: boolean;
   /** Writer processes that ended while it was in them. Above 0 it is executed alone. */
   deaths = 0;
+  /** It was cancelled in the writer: its effects must not be proposed. */
+  isDiscarded = false;
   /** The interactive transaction of which this is a step. */
   readonly transaction: HoldingTransaction | null;
   readonly #sink: ExecuteSink;
@@ -74,6 +82,19 @@ export class WriteRequest {
   get isProvisional(): boolean {
     const { kind } = this.call.action;
     return this.transaction !== null && kind !== "commit" && kind !== "rollback";
+  }
+
+  get isOver(): boolean {
+    return this.stage === "answered";
+  }
+
+  describe(): RequestFacts {
+    const { call, startedAtMs } = this;
+    const facts = { kind: "write", sender: call, startedAtMs } as const;
+    // Other actions are short, and more than one call may depend on them.
+    if (call.action.kind !== "batch") return { ...facts, sql: null, cancel: null };
+    const sql = { kind: "batch", bytes: call.action.batch } as const;
+    return { ...facts, sql, cancel: (why) => this.#owner.cancelled(this, why) };
   }
 
   /** Prepares it for another execution, in a SQLite transaction of its own. */

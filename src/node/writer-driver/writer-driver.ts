@@ -21,6 +21,7 @@ import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.t
 import type { Failure } from "../../sql/errors.ts";
 import type { ClusterSettings } from "../../sql/settings.ts";
 import { Deque } from "../../std/deque.ts";
+import type { Listable } from "../listable.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { CachedClock } from "../time/cached-clock.ts";
 import type { LogClock } from "../time/log-clock.ts";
@@ -37,6 +38,7 @@ import {
   stoppedAfter,
   type WriteRequest,
 } from "./write-request.ts";
+import { LateWrites, type WriterHolder } from "./writer-holder.ts";
 
 export interface WriterDriverParts {
   readonly machine: Pick<Machine, "openWriter">;
@@ -54,6 +56,8 @@ export interface WriterDriverParts {
   isLowOnSpace(): boolean;
   /** Memory that the writer process may use while it executes a request. */
   memoryBytes(): number;
+  /** The id under which `balsa activity` shows a request. */
+  idOf(request: Listable): string;
   readonly events: WriterDriverEvents;
 }
 
@@ -88,6 +92,8 @@ const RUN_MS_MIN = 250;
 const SETTING_WAIT_MS = 2_000;
 /** Reads do not wait for a write that runs longer than this (docs/decisions/execute-then-replicate.md). */
 const LONG_WRITE_MS = 500;
+const CANCELLED = "a write was cancelled";
+const MAY_APPLY = "The write may still be applied";
 
 type Mode = "closed" | "suspended" | "starting" | "following" | "leading";
 
@@ -119,6 +125,7 @@ export class WriterDriver {
   readonly #waiting = new WaitingWrites();
   readonly #executing = new Deque<WriteRequest>();
   readonly #exclusive = new ExclusiveWriter();
+  readonly #late: LateWrites;
   readonly #group = new GroupCommit();
   /** Last index for which a COMMIT was sent or done. */
   #committing: LogIndex = 0;
@@ -146,6 +153,7 @@ export class WriterDriver {
     this.#events = events;
     this.#clock = new CachedClock(environment);
     this.#backoff = new RestartBackoff(environment, events.paused);
+    this.#late = new LateWrites(parts.idOf, parts.logger);
     this.#throttle = new ApplyThrottle(environment, isReadLocally, () => this.#pump());
   }
 
@@ -173,6 +181,22 @@ export class WriterDriver {
   /** Requests that wait for the writer or are in it. */
   get pending(): number {
     return this.#waiting.length + this.#executing.length;
+  }
+
+  /** The same requests, or their transactions. */
+  requests(): Listable[] {
+    const all = [...this.#executing.toArray(), ...this.#waiting.toArray()];
+    return all.map((request) => request.transaction ?? request).filter(({ isOver }) => !isOver);
+  }
+
+  /** The request for which all other writes wait; null: there is none. */
+  holder(): WriterHolder | null {
+    const head = this.#executing.first();
+    const request = head === undefined ? this.#exclusive.holder : (head.transaction ?? head);
+    if (request === null || this.#mode !== "leading") return null;
+    const openedAtMs = "openedAtMs" in request ? request.openedAtMs : null;
+    const heldMs = this.#environment.monotonicMs() - (openedAtMs ?? this.#headSinceMs);
+    return { request, heldMs, isIdle: head === undefined && !this.#exclusive.isBlocked };
   }
 
   start(onReady: (state: MachineState) => void): void {
@@ -273,10 +297,17 @@ export class WriterDriver {
     this.#pump();
   }
 
-  /** The caller gave up: a waiting request is withdrawn, an executing one is stopped if it takes long. */
-  cancel(request: WriteRequest): void {
-    if (request.stage === "waiting") this.#waiting.withdraw(request);
-    else if (request.stage === "executing") request.deadlineAtMs = 0;
+  /**
+   * Withdraws a waiting request. Without `why` its caller gave up, and an executing one is stopped if it takes long.
+   * With `why` it fails at once, and the writer is replaced when it gets there: the requests before it are not disturbed.
+   */
+  cancel(request: WriteRequest, why?: Failure): void {
+    if (request.stage === "waiting") return this.#waiting.withdraw(request, why);
+    if (request.stage !== "executing") return;
+    request.deadlineAtMs = 0;
+    if (why === undefined) return;
+    request.isDiscarded = true;
+    request.fail(why);
   }
 
   /** Before a handover: executes nothing new. `done` runs once everything executed is committed. */
@@ -389,8 +420,12 @@ export class WriterDriver {
     this.#exclusive.lose("its writer process ended");
     const requests = this.#executing.drain().filter((request) => {
       if (request === keptBegin) return true;
-      request.transaction?.lost(aborted("its writer process ended"));
-      return request.stage !== "answered" && request.transaction === null;
+      if (request.transaction === null) return request.stage !== "answered";
+      const why = aborted("its writer process ended");
+      request.transaction.lost(why);
+      // The rollback of an aborted transaction counts as pending until it has an answer.
+      request.fail(why);
+      return false;
     });
     for (const request of requests) request.stage = "waiting";
     this.#waiting.unshift(requests);
@@ -578,6 +613,7 @@ export class WriterDriver {
     if (request === undefined || request.id !== id) {
       return this.#events.broken(new Error(`the writer answered request ${id} out of turn`));
     }
+    if (request.isDiscarded) return this.#replace("cancel", CANCELLED, this.#releaseBegin());
     this.#backoff.progressed();
     this.#headSinceMs = this.#clock.nowMs();
     const { proposals } = this.#parts;
@@ -627,7 +663,7 @@ export class WriterDriver {
 
   #checkDeadlines(): void {
     const nowMs = this.#environment.monotonicMs();
-    this.#waiting.expire(nowMs);
+    this.#waiting.expire(nowMs, () => this.#late.explain(this.holder()));
     this.#exclusive.expire(nowMs);
     this.#preemptForSetting(nowMs);
     const head = this.#executing.first();
@@ -635,10 +671,27 @@ export class WriterDriver {
     const { writeDeadlineMs } = this.#parts;
     const ranMs = nowMs - this.#headSinceMs;
     const isOverdue = nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN;
-    if (ranMs < writeDeadlineMs && !isOverdue) return this.#restartIfLong(head, ranMs);
+    if (head.isDiscarded) return this.#replace("cancel", CANCELLED, this.#releaseBegin());
+    if (ranMs < writeDeadlineMs && !isOverdue) {
+      this.#restartIfLong(head, ranMs);
+      if (ranMs >= RUN_MS_MIN) this.#expireBehind(head, nowMs);
+      return;
+    }
     head.fail(stoppedAfter(ranMs, writeDeadlineMs));
     this.#executing.shift();
     this.#replace("deadline", "a write passed its deadline", this.#releaseBegin());
+  }
+
+  /** Fails late requests that wait inside the writer process behind a long one. It may still execute the plain writes. */
+  #expireBehind(head: WriteRequest, nowMs: number): void {
+    const holder = head.transaction ?? head;
+    for (const request of this.#executing.toArray()) {
+      const { transaction, isOver, deadlineAtMs } = request;
+      if (isOver || deadlineAtMs > nowMs || (transaction ?? request) === holder) continue;
+      const why = this.#late.explain(this.holder());
+      if (transaction !== null) transaction.abort(why);
+      else request.fail({ ...why, message: `${why.message}. ${MAY_APPLY}`, outcome: "unknown" });
+    }
   }
 
   /**

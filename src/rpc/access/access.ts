@@ -39,6 +39,9 @@ const NEEDED: { readonly [path: string]: Role | null } = {
   [SQL_METHODS.openSession.path]: "write",
   [CLUSTER_METHODS.status.path]: "read",
   [CLUSTER_METHODS.slowStatements.path]: "read",
+  // Only administrators see and cancel the requests of other users.
+  [CLUSTER_METHODS.activity.path]: "read",
+  [CLUSTER_METHODS.cancelActivity.path]: "read",
   [CLUSTER_METHODS.archive.path]: "write",
   "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": "read",
   "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": "read",
@@ -53,12 +56,16 @@ const OF_MEMBERS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.digest.path,
   CLUSTER_METHODS.users.path,
   CLUSTER_METHODS.slowStatements.path,
+  CLUSTER_METHODS.activity.path,
+  CLUSTER_METHODS.cancelActivity.path,
 ]);
 
 export interface Caller extends Sender {
   readonly role: Role;
   /** The token with which this node calls others for it; null: it needs none. */
   readonly delegation: string | null;
+  /** It may name the client for which it sends a request: it is a node, or needed no credentials. */
+  readonly isRelay?: boolean;
 }
 
 const ANYONE: Caller = { user: "", role: "admin", delegation: null };
@@ -95,7 +102,7 @@ export class Access {
   readonly strangers = new Strangers();
   readonly #connections = new UserConnections();
   readonly #parts: AccessParts;
-  readonly #audit: AuditLog;
+  readonly audit: AuditLog;
   readonly #pace = new RefusalPace({
     refusalsPerSecond: REFUSALS_PER_SECOND,
     restMs: REFUSAL_MS_MAX,
@@ -112,7 +119,7 @@ export class Access {
   constructor(parts: AccessParts) {
     this.#parts = parts;
     this.#memory = new CallMemory(parts.callMemoryBytes ?? CALL_MEMORY_BYTES);
-    this.#audit = new AuditLog(parts.logger);
+    this.audit = new AuditLog(parts.logger);
     this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
     this.#stopWatching = parts.node.watch(() => this.#sweep());
   }
@@ -158,7 +165,9 @@ export class Access {
       const charge = this.#meter(call, end);
       const admitted = (metadata: Metadata, credentials: Credentials, caller: Caller) => {
         if (isOver) return;
-        this.#callers.set(metadata, caller);
+        const isRelay = caller.user === "" || credentials.kind === "delegated";
+        const clientAddress = clientAddressOf(call.getPeer());
+        this.#callers.set(metadata, { ...caller, clientAddress, isRelay });
         this.#charges.set(metadata, charge);
         if (credentials.kind !== "none") {
           stream = { credentials, caller, end };
@@ -225,8 +234,9 @@ export class Access {
         : await new Promise<Caller | Failure>((resolve) =>
             this.#refuse(credentials, found, facts(), resolve),
           );
-    if ("role" in caller) this.#authenticated(remoteOf(socket), credentials, caller);
-    return caller;
+    if (!("role" in caller)) return caller;
+    this.#authenticated(remoteOf(socket), credentials, caller);
+    return { ...caller, clientAddress: clientAddressOf(remoteOf(socket)) };
   }
 
   #authenticated(remote: string, credentials: Credentials, { user, role }: Caller): void {
@@ -265,7 +275,7 @@ export class Access {
       }
       if (this.#parts.node.isRemoved && OF_MEMBERS.has(path)) return answer.refused(REMOVED);
       if (needed === "admin" && this.#parts.tls !== null) {
-        this.#audit.administered({ user: found.user, method: path });
+        this.audit.administered({ user: found.user, method: path });
       }
       answer.admitted(credentials, found);
     };
@@ -282,7 +292,7 @@ export class Access {
     answer: (found: Caller | Failure) => void,
   ): void {
     if (this.#waiting >= WAITING_MAX) {
-      this.#audit.write("warn", facts, why.message);
+      this.audit.write("warn", facts, why.message);
       return answer(why);
     }
     this.#waiting += 1;
@@ -291,7 +301,7 @@ export class Access {
         await currentIndex(this.#parts.node, CATCH_UP_MS).catch(() => undefined);
         this.#waiting -= 1;
         const found = this.#callerOf(credentials);
-        if (!("role" in found)) this.#audit.write("warn", facts, found.message);
+        if (!("role" in found)) this.audit.write("warn", facts, found.message);
         answer(found);
       },
       Math.max(REFUSAL_MS_MIN, this.#pace.rest(1)),
@@ -299,7 +309,7 @@ export class Access {
   }
 
   #denied(user: string, needed: Role, method: string): Failure {
-    this.#audit.write("warn", { user, method }, `refused: it needs the role ${needed}`);
+    this.audit.write("warn", { user, method }, `refused: it needs the role ${needed}`);
     return permissionDenied(user, needed);
   }
 
@@ -356,9 +366,14 @@ export class Access {
     if ("role" in now && now.role === caller.role && now.user === caller.user) return;
     // A client whose role has changed connects again.
     const why = "role" in now ? CHANGED : now;
-    this.#audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
+    this.audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
     end(why);
   }
+}
+
+/** Writes a socket's address as clients do: IPv6 in brackets, and IPv4 without the prefix of a dual-stack socket. */
+function clientAddressOf(remote: string): string {
+  return remote.replace(/^::ffff:(?=\d+\.)/, "").replace(/^([^[]*:.*):(\d+)$/, "[$1]:$2");
 }
 
 function unauthenticated(message: string): Failure {

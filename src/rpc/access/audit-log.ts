@@ -19,6 +19,11 @@ export class AuditLog {
     this.#logger.info({ audit: true, ...facts }, "an administrator's call");
   }
 
+  /** Never omitted. `owner`, `client`: of the request that `user` has cancelled. */
+  cancelled(facts: { readonly [name in "user" | "activity" | "owner" | "client"]: string }): void {
+    this.#logger.info({ audit: true, ...facts }, "cancelled a request");
+  }
+
   /** Omitted, and counted in the next line, above 20 lines a second. */
   write(level: "info" | "warn", facts: { readonly [name: string]: string }, message: string): void {
     const second = Math.floor(performance.now() / 1000);

@@ -9,8 +9,11 @@ import type { SnapshotFiles } from "../../ports/snapshot.ts";
 import { BalsaError, type Failure } from "../../sql/errors.ts";
 import { NO_USERS, type Users } from "../../sql/users.ts";
 import {
+  ActivityResponseCodec,
   ArchiveRequestCodec,
   ArchiveResponseCodec,
+  CancelActivityRequestCodec,
+  CancelActivityResponseCodec,
   ChangeMembersRequestCodec,
   ChangeMembersResponseCodec,
   SetSettingRequestCodec,
@@ -34,6 +37,7 @@ import type { Access } from "../access/access.ts";
 import { formatAddress, parseAddress } from "../addresses.ts";
 import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
 import { refuse, remainingMs } from "../grpc-calls.ts";
+import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type DigestCall, serveDigest } from "./digest-stream.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
 
@@ -56,7 +60,7 @@ export interface ServedArchiver {
 export interface ClusterServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "slowStatements">;
-  readonly access: Pick<Access, "callerOf">;
+  readonly access: Pick<Access, "callerOf" | "audit">;
   /** The node's copies of its database, once it has them. */
   readonly files: () => SnapshotFiles | null;
   /** Null: the node has no archive. */
@@ -115,6 +119,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         node.set({ ...request, timeoutMs, user, token }, sink);
       });
     },
+    ...activityMethods(parts),
     archive: archiveMethod(archiver),
     vacuum: (_call: UnaryCall, callback: UnaryCallback) => {
       const encode = (before: number, after: number) =>
@@ -139,6 +144,21 @@ function archiveFacts(archiver: ServedArchiver | null, problems: readonly Proble
   const own = problems.filter(({ code }) => code.startsWith("ARCHIVE_"));
   const archiveProblem = own.map(({ message }) => message).join("; ");
   return { archiveProblem, archive: { archivedIndex, lagMs: Math.ceil(lagMs) } };
+}
+
+function activityMethods({ node, access }: ClusterServiceParts): UntypedServiceImplementation {
+  return {
+    activity: (call: UnaryCall, callback: UnaryCallback) => {
+      callback(null, ActivityResponseCodec.encode(listActivity(node, access.callerOf(call))));
+    },
+    cancelActivity: (call: UnaryCall, callback: UnaryCallback) => {
+      answer(callback, () => {
+        const { id } = CancelActivityRequestCodec.decode(call.request);
+        const cancelled = cancelActivity(node, id, access.callerOf(call), access.audit);
+        callback(null, CancelActivityResponseCodec.encode(cancelled));
+      });
+    },
+  };
 }
 
 function archiveMethod(archiver: ServedArchiver | null) {

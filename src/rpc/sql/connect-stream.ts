@@ -49,6 +49,8 @@ const CHUNKS_AHEAD = 4;
 const CHUNKS_FIRST = 1;
 /** What gRPC puts before each message. */
 const PREFIX_BYTES = 5;
+/** Characters of an IPv6 address with its zone and port. */
+const ADDRESS_MAX = 80;
 
 type Settle = (write: StreamWrite, body: ResponseBody) => void;
 
@@ -232,18 +234,21 @@ export class ConnectStream implements QueryOwner {
     this.#regulate();
   }
 
-  #dispatch({ id, body }: Request): void {
+  #dispatch({ id, body, clientAddress: named }: Request): void {
+    const { caller } = this.#parts;
+    const isNamed = named !== undefined && caller.isRelay === true && named.length <= ADDRESS_MAX;
+    const clientAddress = isNamed && named !== "" ? named : caller.clientAddress;
     switch (body.kind) {
       case "execute":
-        return this.#execute(id, toWrite(body, this.#parts.caller));
+        return this.#execute(id, toWrite(body, caller, clientAddress));
       case "openSession":
-        return this.#execute(id, toOpenSession(body, this.#parts.caller));
+        return this.#execute(id, toOpenSession(body, caller, clientAddress));
       case "begin":
-        return this.#begin(id, body);
+        return this.#begin(id, body, clientAddress);
       case "step":
         return this.#step(id, body);
       case "query":
-        return this.#query(id, body);
+        return this.#query(id, body, clientAddress);
       case "fetch": {
         const query = this.#queries.get(id);
         if (query === null) return;
@@ -289,12 +294,18 @@ export class ConnectStream implements QueryOwner {
     write.running = gate.execute(request, write);
   }
 
-  #begin(id: number, request: BeginRequest): void {
+  #begin(id: number, request: BeginRequest, clientAddress: string | undefined): void {
     const { access, caller } = this.#parts;
     if (!this.#admit(id)) return;
     if (!request.readOnly && this.#isRefused(id, access.writeDenial(caller))) return;
     const { user, token } = caller;
-    this.#transactions.begin(id, { ...request, batch: detached(request.batch), user, token });
+    this.#transactions.begin(id, {
+      ...request,
+      batch: detached(request.batch),
+      user,
+      token,
+      clientAddress,
+    });
   }
 
   #step(id: number, request: StepRequest): void {
@@ -315,7 +326,7 @@ export class ConnectStream implements QueryOwner {
     this.#answer(write.id, body);
   };
 
-  #query(id: number, request: QueryRequest): void {
+  #query(id: number, request: QueryRequest, clientAddress: string | undefined): void {
     const { node, bounds, caller } = this.#parts;
     if (!this.#admit(id) || this.#isRefused(id, node.overloaded("read", caller.user))) return;
     if (this.#queries.size >= bounds.openQueries) {
@@ -336,6 +347,7 @@ export class ConnectStream implements QueryOwner {
       timeoutMs: request.timeoutMs,
       window: first,
       user: caller.user,
+      clientAddress,
       forward: this.#forwardRead,
     };
     query.running = node.query(call, query);

@@ -17,10 +17,12 @@ export class ForwardedRead implements Carried, RunningQuery {
   connection: Carrier | null = null;
   isSent = false;
   readonly owner: Carried["owner"];
+  readonly clientAddress: string | undefined;
   readonly #call: QueryCall;
   readonly #sink: QueryCallSink;
 
   constructor(call: QueryCall, sink: QueryCallSink) {
+    this.clientAddress = call.clientAddress;
     this.#call = call;
     this.#sink = sink;
     this.owner = {

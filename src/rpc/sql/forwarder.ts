@@ -213,6 +213,7 @@ class ForwardedWrite implements Carried, RunningWrite {
   readonly owner: Forwarder;
   readonly leader: string;
   readonly user: string;
+  readonly clientAddress: string | undefined;
   readonly bytes: number;
   readonly sink: ExecuteSink;
   readonly deadlineAtMs: number;
@@ -229,6 +230,7 @@ class ForwardedWrite implements Carried, RunningWrite {
     this.owner = owner;
     this.leader = leader;
     this.user = call.user;
+    this.clientAddress = call.clientAddress;
     this.bytes = batchBytes(call.action);
     this.sink = sink;
     this.deadlineAtMs = performance.now() + timeoutMs + GRACE_MS;

@@ -156,6 +156,7 @@ export class SqlService {
           timeoutMs,
           window: CHUNKS_AHEAD,
           user: caller.user,
+          clientAddress: caller.clientAddress,
           forward: this.#parts.gate.readForwarderOf(caller),
         },
         {

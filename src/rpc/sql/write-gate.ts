@@ -23,7 +23,11 @@ export interface WriteRequest extends ForwardedCall {
 }
 
 /** Converts a request from the wire. Without spreads: they are slow in V8, and this runs for each write. */
-export function toWrite(request: ExecuteRequest, caller: Caller): WriteRequest {
+export function toWrite(
+  request: ExecuteRequest,
+  caller: Caller,
+  clientAddress = caller.clientAddress,
+): WriteRequest {
   return {
     action:
       request.resolveTransaction === true
@@ -36,12 +40,17 @@ export function toWrite(request: ExecuteRequest, caller: Caller): WriteRequest {
     noForward: request.noForward,
     user: caller.user,
     token: caller.token,
+    clientAddress,
     delegation: caller.delegation,
     writeOptions: request.writeOptions,
   };
 }
 
-export function toOpenSession(request: OpenSessionRequest, caller: Caller): WriteRequest {
+export function toOpenSession(
+  request: OpenSessionRequest,
+  caller: Caller,
+  clientAddress = caller.clientAddress,
+): WriteRequest {
   const { timeoutMs, noForward } = request;
   const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0 };
   return {
@@ -51,6 +60,7 @@ export function toOpenSession(request: OpenSessionRequest, caller: Caller): Writ
     noForward,
     user: caller.user,
     token: caller.token,
+    clientAddress,
     delegation: caller.delegation,
   };
 }

@@ -1,14 +1,10 @@
 /** The slowest statements of a node since its start, without their values. */
 
 import type { SlowRequest } from "../../node/node-metrics.ts";
-import { BalsaError } from "../../sql/errors.ts";
-import { tokenize } from "../../sql/tokenizer.ts";
 import type { SlowStatement } from "../../wire/generated/messages.ts";
-import { peekBatch, peekStatement } from "../../wire/statement-codec.ts";
+import { textOf } from "../../wire/statement-text.ts";
 
 const STATEMENTS_MAX = 100;
-/** Characters that are kept of each text. */
-const LENGTH_MAX = 1_000;
 const THRESHOLD_MS_MIN = 10;
 /** Requests that are examined in a second before the threshold doubles: under load all are slow. */
 const RATE_MAX = 100;
@@ -57,34 +53,4 @@ export class SlowStatements {
     }
     return true;
   }
-}
-
-/** Empty if there is none, or if it cannot be separated from its values. */
-function textOf({ kind, bytes }: SlowRequest): string {
-  try {
-    if (kind === "statement") return withoutValues(peekStatement(bytes));
-    const { sql, count } = peekBatch(bytes);
-    const text = withoutValues(sql);
-    return count > 1 && text !== "" ? `${text}; and ${count - 1} more` : text;
-  } catch (error) {
-    if (error instanceof BalsaError) return "";
-    throw error;
-  }
-}
-
-/** The start of an SQL text, with `?` in place of each literal, and without comments. */
-export function withoutValues(sql: string): string {
-  const start = sql.slice(0, LENGTH_MAX);
-  const isCut = start.length < sql.length;
-  let text = "";
-  let end = 0;
-  for (const token of tokenize(start)) {
-    // An unclosed quote: other parts of the text may be values.
-    if (token.kind === "illegal" && !isCut) return "";
-    const isValue = ["string", "blob", "number", "illegal"].includes(token.kind);
-    if (text !== "" && token.start > end) text += " ";
-    text += isValue ? "?" : start.slice(token.start, token.end);
-    end = token.end;
-  }
-  return isCut ? `${text} …` : text;
 }

@@ -1554,6 +1554,302 @@ function SlowStatement$decode(r,l,e,n){
   return m
 }
 
+export const ActivityRequestCodec: Codec<messages.ActivityRequest> = new Codec(ActivityRequest$encode, ActivityRequest$decode);
+function ActivityRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function ActivityRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ActivityResponseCodec: Codec<messages.ActivityResponse> = new Codec(ActivityResponse$encode, ActivityResponse$decode);
+function ActivityResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.requests!=null&&m.requests.length){
+    for(var i=0;i<m.requests.length;++i)
+      Activity$encode(m.requests[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  if(m.omitted)
+    w.uint32(16).uint64(m.omitted)
+  return w
+}
+function ActivityResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={requests:[],omitted:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.requests&&m.requests.length))
+          m.requests=[]
+        m.requests.push(Activity$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 16:{
+        m.omitted=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ActivityCodec: Codec<messages.Activity> = new Codec(Activity$encode, Activity$decode);
+function Activity$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(10).string(m.id)
+  if(m.node)
+    w.uint32(16).uint64(m.node)
+  if(m.kind!==undefined)
+    w.uint32(24).uint32(tags.ACTIVITY_KIND_VALUES.indexOf(m.kind))
+  if(m.state!==undefined)
+    w.uint32(32).uint32(tags.ACTIVITY_STATE_VALUES.indexOf(m.state))
+  if(m.ageMs)
+    w.uint32(40).uint64(m.ageMs)
+  if(m.user)
+    w.uint32(50).string(m.user)
+  if(m.client)
+    w.uint32(58).string(m.client)
+  if(m.sql)
+    w.uint32(66).string(m.sql)
+  if(m.blocks)
+    w.uint32(72).uint64(m.blocks)
+  if(m.blockedBy)
+    w.uint32(82).string(m.blockedBy)
+  if(m.hidden)
+    w.uint32(88).bool(m.hidden)
+  return w
+}
+function Activity$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:"",node:0,kind:undefined,state:undefined,ageMs:0,user:"",client:"",sql:"",blocks:0,blockedBy:"",hidden:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.id=r.string()
+        break
+      }
+      case 16:{
+        m.node=r.uint64()
+        break
+      }
+      case 24:{
+        m.kind=tags.ACTIVITY_KIND_VALUES[r.uint64()]??unknownValue("ActivityKind")
+        break
+      }
+      case 32:{
+        m.state=tags.ACTIVITY_STATE_VALUES[r.uint64()]??unknownValue("ActivityState")
+        break
+      }
+      case 40:{
+        m.ageMs=r.uint64()
+        break
+      }
+      case 50:{
+        m.user=r.string()
+        break
+      }
+      case 58:{
+        m.client=r.string()
+        break
+      }
+      case 66:{
+        m.sql=r.string()
+        break
+      }
+      case 72:{
+        m.blocks=r.uint64()
+        break
+      }
+      case 82:{
+        m.blockedBy=r.string()
+        break
+      }
+      case 88:{
+        m.hidden=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.kind===undefined)
+    throw missing("Activity.kind")
+  if(m.state===undefined)
+    throw missing("Activity.state")
+  return m
+}
+
+export const CancelActivityRequestCodec: Codec<messages.CancelActivityRequest> = new Codec(CancelActivityRequest$encode, CancelActivityRequest$decode);
+function CancelActivityRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(10).string(m.id)
+  return w
+}
+function CancelActivityRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.id=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CancelActivityResponseCodec: Codec<messages.CancelActivityResponse> = new Codec(CancelActivityResponse$encode, CancelActivityResponse$decode);
+function CancelActivityResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.kind!==undefined)
+    w.uint32(8).uint32(tags.ACTIVITY_KIND_VALUES.indexOf(m.kind))
+  if(m.client)
+    w.uint32(18).string(m.client)
+  return w
+}
+function CancelActivityResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={kind:undefined,client:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.kind=tags.ACTIVITY_KIND_VALUES[r.uint64()]??unknownValue("ActivityKind")
+        break
+      }
+      case 18:{
+        m.client=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.kind===undefined)
+    throw missing("CancelActivityResponse.kind")
+  return m
+}
+
 export const DigestRequestCodec: Codec<messages.DigestRequest> = new Codec(DigestRequest$encode, DigestRequest$decode);
 function DigestRequest$encode(m,w,q){
   if(q===undefined)q=0
@@ -3227,6 +3523,8 @@ function Request$encode(m,w,q){
     BeginRequest$encode(m.body,w.uint32(58).fork(m.body.batch.length),q+1).ldelim()
   if(m.body.kind==="step")
     StepRequest$encode(m.body,w.uint32(66).fork(m.body.batch.length),q+1).ldelim()
+  if(m.clientAddress!==undefined)
+    w.uint32(74).string(m.clientAddress)
   return w
 }
 function Request$decode(r,l,e,n){
@@ -3243,7 +3541,7 @@ function Request$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,body:undefined}
+  m={id:0,body:undefined,clientAddress:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3284,6 +3582,10 @@ function Request$decode(r,l,e,n){
       case 66:{
         m.body=StepRequest$decode(r,r.uint64(),undefined,n+1)
         m.body.kind="step"
+        break
+      }
+      case 74:{
+        m.clientAddress=r.string()
         break
       }
       default:

@@ -8,6 +8,10 @@ export type MemberRole = "voter" | "learner" | "leaving";
 
 export type MemberStepKind = "add" | "promote" | "remove";
 
+export type ActivityKind = "read" | "write" | "transaction" | "readTransaction";
+
+export type ActivityState = "waiting" | "running" | "idle" | "committing";
+
 export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
@@ -240,6 +244,48 @@ export interface SlowStatement {
   /** of these */
   readonly totalMs: number;
   readonly slowestMs: number;
+}
+
+export interface ActivityRequest {}
+
+export interface ActivityResponse {
+  /** at most 200: the oldest, and first those that run or are idle */
+  readonly requests: readonly Activity[];
+  /** further ones */
+  readonly omitted: number;
+}
+
+/** A statement or a transaction that a node is processing. */
+export interface Activity {
+  /** begins with the node's id; never that of another request */
+  readonly id: string;
+  readonly node: number;
+  readonly kind: ActivityKind;
+  readonly state: ActivityState;
+  /** since it reached the node */
+  readonly ageMs: number;
+  /** empty: it needed no credentials */
+  readonly user: string;
+  /** HOST:PORT; empty: the node's own request */
+  readonly client: string;
+  /** with ? in place of all values; of a transaction, its latest statement */
+  readonly sql: string;
+  /** writes that wait for it; of a read, the reads that wait for any reader process */
+  readonly blocks: number;
+  /** id of the request that holds the writer, if this one waits for that */
+  readonly blockedBy: string;
+  /** user, client and sql are empty, because only administrators see those of other users */
+  readonly hidden: boolean;
+}
+
+export interface CancelActivityRequest {
+  readonly id: string;
+}
+
+export interface CancelActivityResponse {
+  readonly kind: ActivityKind;
+  /** HOST:PORT of the client that sent it */
+  readonly client: string;
 }
 
 export interface DigestRequest {
@@ -492,6 +538,8 @@ export interface QueryResponse {
 export interface Request {
   /** chosen by the client, unique while in use */
   readonly id: number;
+  /** HOST:PORT of the client for which a node sends this request. Ignored from users. */
+  readonly clientAddress?: string | undefined;
   readonly body:
     | ({ readonly kind: "execute" } & ExecuteRequest)
     | ({ readonly kind: "query" } & QueryRequest)

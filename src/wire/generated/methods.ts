@@ -74,6 +74,22 @@ export const CLUSTER_METHODS = {
     request: codecs.SlowStatementsRequestCodec,
     response: codecs.SlowStatementsResponseCodec,
   },
+  /** The statements and transactions that this node is processing. */
+  activity: {
+    path: "/balsa.v1.Cluster/Activity",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.ActivityRequestCodec,
+    response: codecs.ActivityResponseCodec,
+  },
+  /** Ends one of them without an effect. Its client gets CANCELLED. */
+  cancelActivity: {
+    path: "/balsa.v1.Cluster/CancelActivity",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.CancelActivityRequestCodec,
+    response: codecs.CancelActivityResponseCodec,
+  },
   /** The users that this node knows, and their tokens. */
   users: {
     path: "/balsa.v1.Cluster/Users",

@@ -169,7 +169,7 @@ async function peer(target: Target): Promise<void> {
   await closed(socket, integer(random, 2_000));
 }
 
-const READING = ["Connect", "Query", "Status", "SlowStatements"];
+const READING = ["Connect", "Query", "Status", "SlowStatements", "Activity"];
 
 /** What a reader may not do. */
 export const WRITES = [

@@ -1,0 +1,48 @@
+/** `balsa activity`: lists the running statements and open transactions of all nodes. */
+
+import type { Command } from "commander";
+import type { Activity } from "../../client/index.ts";
+import { cellText } from "../cell.ts";
+import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
+import { EXIT, type Finish, type Output } from "../result.ts";
+import { type Column, formatTable } from "../table.ts";
+
+interface ActivityOptions extends ConnectionOptions {
+  readonly json?: boolean;
+}
+
+const COLUMNS: readonly Column[] = [
+  { title: "ID" },
+  { title: "KIND" },
+  { title: "STATE" },
+  { title: "AGE", align: "right" },
+  { title: "USER" },
+  { title: "CLIENT" },
+  { title: "BLOCKS" },
+  { title: "SQL" },
+];
+
+export function define(command: Command, output: Output, finish: Finish): void {
+  connectionOptions(command, "for the answer of a node", 10_000);
+  command
+    .option("--json", "print a JSON array with one object for each request")
+    .action(async (options: ActivityOptions) => {
+      const { requests, omitted, missing } = await withAdmin(options, (admin) => admin.activity());
+      if (options.json === true) output.out(`${JSON.stringify(requests, null, 2)}\n`);
+      else if (requests.length > 0) output.out(formatTable(COLUMNS, requests.map(rowOf)));
+      else if (missing.length === 0) output.err("no statement or transaction is running\n");
+      if (omitted > 0) output.err(`${omitted} more requests are not shown\n`);
+      for (const { node, error } of missing) {
+        output.err(`balsa: the requests of node ${node} are missing: ${error.message}\n`);
+      }
+      finish(missing.length === 0 ? EXIT.ok : EXIT.failed);
+    });
+}
+
+function rowOf(request: Activity): string[] {
+  const { id, kind, state, ageMs, blocks, user, client, sql, hidden } = request;
+  const blocked = `${blocks} ${kind.startsWith("read") ? "read" : "write"}${blocks === 1 ? "" : "s"}`;
+  const text = (value: string) => (hidden ? "(hidden)" : cellText(value) || "-");
+  const age = `${(ageMs / 1_000).toFixed(1)} s`;
+  return [id, kind, state, age, text(user), text(client), blocks === 0 ? "-" : blocked, text(sql)];
+}

@@ -1,0 +1,17 @@
+/** `balsa cancel`: ends one statement or transaction that `balsa activity` lists. */
+
+import type { Command } from "commander";
+import { cellText } from "../cell.ts";
+import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
+import { EXIT, type Finish, type Output } from "../result.ts";
+
+export function define(command: Command, output: Output, finish: Finish): void {
+  connectionOptions(command, "for the answer of a node", 10_000);
+  command
+    .argument("<id>", "from balsa activity")
+    .action(async (id: string, options: ConnectionOptions) => {
+      const { kind, client } = await withAdmin(options, (admin) => admin.cancel(id));
+      output.out(`cancelled ${kind} ${id} of ${cellText(client)}\n`);
+      finish(EXIT.ok);
+    });
+}

@@ -1,0 +1,179 @@
+/** `balsa activity` and `balsa cancel` on real nodes with users. */
+
+import { readFileSync } from "node:fs";
+import { request } from "node:https";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { tlsFlags } from "../../../src/cli/options.ts";
+import { type Activity, ClusterAdmin, type Database } from "../../../src/client/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa } from "../../cli/command.ts";
+import { gate } from "../../support/gate.ts";
+
+const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT";
+const PATIENT = { deadlineMs: 60_000 };
+const HELD = { idleMs: 60_000, totalMs: 60_000 };
+const CANCELLED = {
+  code: "CANCELLED",
+  outcome: "not-applied",
+  message: expect.stringContaining("with balsa cancel"),
+};
+
+let cluster: TestCluster;
+let db: Database;
+let flags: string[];
+let ca: string;
+const tokens = { ana: "", eva: "" };
+
+beforeAll(async () => {
+  cluster = await TestCluster.start({ tls: true, directConnections: true });
+  await cluster.ready();
+  const certificates = join(cluster.dir, "certs");
+  ca = join(certificates, "ca.pem");
+  flags = ["--endpoints", cluster.endpoints.join(","), ...tlsFlags(certificates, "client-admin")];
+  for (const user of ["ana", "eva"] as const) {
+    await cluster.admin.addUser(user, "write");
+    tokens[user] = await cluster.admin.addToken(user);
+  }
+  db = cluster.connect({ ...PATIENT, tls: { ca }, token: tokens.ana });
+  await db.exec("CREATE TABLE t (a)");
+  await cluster.caughtUp();
+});
+
+afterAll(() => cluster?.stop());
+
+function listed(matches: (request: Activity) => boolean): Promise<Activity> {
+  return cluster.until("the request was not listed", 60_000, async () => {
+    return (await cluster.admin.activity()).requests.find(matches) ?? null;
+  });
+}
+
+async function follower() {
+  const { id } = await cluster.leader();
+  return cluster.node((id % 3) + 1);
+}
+
+const errorOf = (call: Promise<unknown>) => call.then(String, (error: unknown) => error);
+const takeRows = () => db.prepare("DELETE FROM t RETURNING a").all();
+
+test("a transaction that blocks writes is shown, and cancelled without harm to them", async () => {
+  const resume = gate();
+  let runs = 0;
+  // Without foreign keys it holds the writer although it has retries.
+  const options = { ...HELD, retries: 3, foreignKeys: false };
+  const held = errorOf(
+    db.transaction(async (tx) => {
+      runs += 1;
+      await tx.prepare("INSERT INTO t VALUES ('secret' || ?)").run("secret");
+      await resume.opened;
+    }, options),
+  );
+  await listed(({ state }) => state === "idle");
+  const other = cluster.connect(PATIENT).prepare("INSERT INTO t VALUES ('other')").run();
+  const { id, client } = await listed(({ blocks }) => blocks === 1);
+
+  const { code, out } = await balsa("activity", ...flags);
+  expect(code).toBe(0);
+  const row = `${id} +transaction +idle +[\\d.]+ s +ana +${client} +1 write +INSERT INTO t VALUES`;
+  expect(out).toMatch(new RegExp(row));
+  const json = (await balsa("activity", "--json", ...flags)).out;
+  expect(JSON.parse(json)).toMatchObject([{ id, user: "ana" }, { blockedBy: id }]);
+  expect(out + json).not.toContain("secret");
+
+  expect(await balsa("cancel", id, ...flags)).toMatchObject({ code: 0 });
+  resume.open();
+  expect(await held).toMatchObject(CANCELLED);
+  await other;
+  expect([runs, await takeRows()]).toEqual([1, [{ a: "other" }]]);
+  const again = await balsa("cancel", id, ...flags);
+  expect(again).toMatchObject({ code: 1, err: expect.stringContaining("no request has this id") });
+  expect(cluster.lastWords(200)).toMatch(new RegExp(`${id}.*ana.*cancelled a request`));
+});
+
+test("a read on a follower and a write that it forwards show the same client", async () => {
+  const { id: node, endpoint } = await follower();
+  const security = { tls: { ca }, token: tokens.ana };
+  const near = cluster.connect({ ...PATIENT, ...security, endpoints: [endpoint], discover: false });
+  const reading = errorOf(near.prepare(`${ENDLESS} max(i) FROM n`).all());
+  const read = await listed(({ kind, state }) => kind === "read" && state === "running");
+  expect(read).toMatchObject({ node, user: "ana" });
+  await cluster.admin.cancel(read.id);
+  expect(await reading).toMatchObject(CANCELLED);
+
+  const insert = near.prepare("INSERT INTO t VALUES (?)");
+  const endless = near.prepare(`INSERT INTO t ${ENDLESS} max(i) FROM n`);
+  const results = [insert.run(1), endless.run(), insert.run(2)].map(errorOf);
+  const write = await listed(({ sql, state }) => sql.includes("RECURSIVE") && state === "running");
+  expect(write).toMatchObject({ kind: "write", user: "ana", client: read.client });
+  await cluster.admin.cancel(write.id);
+  expect((await Promise.all(results))[1]).toMatchObject(CANCELLED);
+  expect(await takeRows()).toEqual([{ a: 1 }, { a: 2 }]);
+  await cluster.assertIdentical();
+});
+
+test.each([`${ENDLESS} max(i) FROM n`, `INSERT INTO t ${ENDLESS} max(i) FROM n`])(
+  "a statement of a libSQL client shows that client's address: %s",
+  async (sql) => {
+    const headers = { authorization: `Bearer ${tokens.eva}` };
+    const url = `https://${(await follower()).endpoint}/v1/execute`;
+    const call = request(url, { method: "POST", headers, ca: readFileSync(ca), agent: false });
+    const answer = new Promise((resolve) => call.on("response", (body) => resolve(text(body))));
+    call.end(JSON.stringify({ stmt: { sql } }));
+    const found = await listed((one) => one.user === "eva" && one.sql.includes("RECURSIVE"));
+    expect(found.client).toBe(`127.0.0.1:${call.socket?.localPort}`);
+    await cluster.admin.cancel(found.id);
+    expect(await answer).toContain("CANCELLED");
+  },
+);
+
+test("a user sees and cancels only its own requests", async () => {
+  const resume = gate();
+  const held = errorOf(
+    db.transaction(
+      async (tx) => {
+        await tx.prepare("SELECT a FROM t").all();
+        await resume.opened;
+        await tx.prepare("SELECT a FROM t").all();
+      },
+      { ...HELD, readOnly: true },
+    ),
+  );
+  const { id } = await listed(({ kind, sql }) => kind === "readTransaction" && sql !== "");
+  const adminOf = (token: string) =>
+    new ClusterAdmin({ endpoints: cluster.endpoints, tls: { ca }, token });
+  const [ana, eva] = [adminOf(tokens.ana), adminOf(tokens.eva)];
+  const hidden = { id, hidden: true, user: "", client: "", sql: "" };
+  expect((await eva.activity()).requests).toContainEqual(expect.objectContaining(hidden));
+  await expect(eva.cancel(id)).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+  const own = { id, user: "ana", sql: "SELECT a FROM t" };
+  expect((await ana.activity()).requests).toContainEqual(expect.objectContaining(own));
+  await ana.cancel(id);
+  resume.open();
+  expect(await held).toMatchObject(CANCELLED);
+  ana.close();
+  eva.close();
+});
+
+test("an optimistic transaction that is cancelled does not run again", async () => {
+  let runs = 0;
+  const transaction = db.transaction(
+    async (tx) => {
+      runs += 1;
+      await tx.exec("INSERT INTO t VALUES (1)");
+      await tx.exec(`INSERT INTO t ${ENDLESS} max(i) FROM n`);
+    },
+    { retries: 3 },
+  );
+  const ended = errorOf(transaction);
+  await cluster.admin.cancel((await listed(({ sql }) => sql.includes("RECURSIVE"))).id);
+  expect(await ended).toMatchObject(CANCELLED);
+  expect([runs, await takeRows()]).toEqual([1, []]);
+});
+
+test("balsa activity fails and names the node if one does not answer", async () => {
+  const node = await follower();
+  await node.stop();
+  const { code, err } = await balsa("activity", ...flags);
+  expect([code, err]).toEqual([1, expect.stringContaining(`of node ${node.id} are missing`)]);
+});

@@ -1,0 +1,222 @@
+/** Listing and cancelling writes and transactions, and the errors of the writes that wait behind them. */
+
+import { beforeEach, expect, test } from "vitest";
+import { NodeActivity } from "../../src/node/activity.ts";
+import { Admission } from "../../src/node/admission.ts";
+import { checkOptions } from "../../src/node/config.ts";
+import { NodeMetrics } from "../../src/node/node-metrics.ts";
+import { Proposals } from "../../src/node/write/proposals.ts";
+import { Writes } from "../../src/node/write/writes.ts";
+import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
+import { failure } from "../../src/sql/errors.ts";
+import { Clock, FakeLog, FakeMachine, FakeRaft, makeDriver } from "./fakes.ts";
+
+const NOTHING = new Uint8Array(0);
+const ANSWER = { kind: "answer", result: NOTHING, index: 0 } as const;
+const CANCELLED = failure("CANCELLED", "by an operator");
+const NUMBERS = { session: 0, sequence: 0, acknowledgedThrough: 0, clientAddress: "10.0.0.1:5" };
+
+let clock: Clock;
+let log: FakeLog;
+let machine: FakeMachine;
+let driver: WriterDriver;
+let proposals: Proposals;
+let admission: Admission;
+let writes: Writes;
+let activity: NodeActivity;
+
+beforeEach(() => {
+  clock = new Clock();
+  log = new FakeLog();
+  machine = new FakeMachine();
+  const { environment } = clock;
+  const { readers } = machine;
+  const address = "127.0.0.1:1";
+  const peers = new Map([[1, address]]);
+  const config = checkOptions({ id: 1, dir: "unused", peers, advertise: address });
+  const metrics = new NodeMetrics(environment);
+  const propose = () => {
+    const at = { index: log.terms.push(2) - 1, term: 2 };
+    return { kind: "accepted", first: at, last: at } as const;
+  };
+  const raft = { propose, status: () => new FakeRaft(() => ({})).status() };
+  proposals = new Proposals({ raft, metrics, notLeader: () => CANCELLED, barrier() {} });
+  driver = makeDriver(
+    { machine, log, clock },
+    {
+      propose: (...given) => proposals.propose(...given),
+      respond: (...given) => proposals.respond(...given),
+      idOf: (request) => activity.idOf(request),
+    },
+  );
+  admission = new Admission(config.limits);
+  const gate = { admit() {}, waiters: () => [] };
+  const refusals = { refuseWrite: () => null, refuseRead: () => null };
+  writes = new Writes({
+    config,
+    environment,
+    driver,
+    admission,
+    metrics,
+    gate,
+    readers,
+    ...refusals,
+  });
+  activity = new NodeActivity({ id: 1, environment, driver, proposals, gate, readers });
+  driver.start(() => {});
+  log.terms.push(2);
+  driver.lead({ index: 1, term: 2 });
+  catchUp();
+});
+
+/** A new writer applies the whole log, which is committed. */
+function catchUp(): void {
+  machine.writer.ready(0);
+  driver.applicable(log.lastIndex());
+  machine.writer.events.applied({ index: log.lastIndex(), term: 2 }, null);
+}
+
+/** @returns its answers: "done" or a failure */
+function write(user: string, timeoutMs = 20_000): unknown[] {
+  const answers: unknown[] = [];
+  writes.execute(
+    { ...NUMBERS, user, timeoutMs, action: { kind: "batch", batch: Uint8Array.of(1) } },
+    { done: () => answers.push("done"), failed: (why) => answers.push(why) },
+  );
+  return answers;
+}
+
+function begin(user: string, timeoutMs = 20_000) {
+  const answers: unknown[] = [];
+  const reading = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 } as const;
+  const limits = { timeoutMs, idleMs: 0, totalMs: 0 };
+  const running = writes.begin(
+    { ...NUMBERS, ...reading, ...limits, user, readOnly: false, batch: Uint8Array.of(1) },
+    { opened: () => answers.push("open"), failed: (why) => answers.push(why) },
+  );
+  const step = (kind: "run" | "commit") =>
+    running.step({ step: kind, batch: Uint8Array.of(2), timeoutMs: 0 }, { done() {}, failed() {} });
+  return { answers, step };
+}
+
+function open(user: string) {
+  const transaction = begin(user);
+  machine.writer.answer(ANSWER, machine.writer.jobs.length - 1);
+  return transaction;
+}
+
+function requestOf(user: string) {
+  const found = activity.list().find((request) => request.user === user);
+  if (found === undefined) throw new Error(`no request of ${user} is listed`);
+  return found;
+}
+
+const executed = () => machine.writer.jobs.map(({ user, action }) => `${user} ${action.kind}`);
+
+test("an idle transaction is listed with the writes that it blocks", () => {
+  open("ana");
+  write("eva");
+  clock.advance(1_000);
+  const holder = requestOf("ana");
+  expect(holder).toMatchObject({ kind: "transaction", state: "idle", blocks: 1, ageMs: 1_000 });
+  expect(requestOf("eva")).toMatchObject({ state: "waiting", blockedBy: holder.id() });
+});
+
+test("a writer that is held for long is a problem until the holder is cancelled", () => {
+  const { answers } = open("ana");
+  clock.advance(4_000);
+  expect(activity.problems()).toEqual([]);
+  clock.advance(2_000);
+  const { id, cancel } = requestOf("ana");
+  expect(activity.problems()).toMatchObject([{ fix: expect.stringContaining(`cancel ${id()}`) }]);
+  cancel?.(CANCELLED);
+  expect(answers).toEqual(["open", CANCELLED]);
+  expect(activity.problems()).toEqual([]);
+});
+
+test("the id of a request that has ended finds no later request", () => {
+  write("ana");
+  const id = requestOf("ana").id();
+  expect(activity.find(id)?.user).toBe("ana");
+  machine.writer.proposal(0);
+  proposals.committed(2, () => 2);
+  write("ana");
+  expect(requestOf("ana").id()).not.toBe(id);
+  expect(activity.find(id)).toBeNull();
+});
+
+test("a cancelled write is not proposed although the writer has finished it", () => {
+  const answers = write("ana");
+  write("eva");
+  requestOf("ana").cancel?.(CANCELLED);
+  machine.writer.proposal(0);
+  expect([answers, log.lastIndex()]).toEqual([[CANCELLED], 1]);
+  catchUp();
+  expect(executed()).toEqual(["eva batch"]);
+});
+
+test("cancelling a write behind a long one does not interrupt the long one", () => {
+  write("ana");
+  write("eva");
+  requestOf("eva").cancel?.(CANCELLED);
+  clock.advance(2_000);
+  expect(machine.writers).toHaveLength(1);
+  machine.writer.proposal(0);
+  clock.advance(100);
+  expect([machine.writers.length, log.lastIndex()]).toEqual([2, 2]);
+});
+
+test.each(["a write", "a step", "a first step"])(
+  "a transaction keeps its place when %s that runs before it is cancelled",
+  (what) => {
+    if (what === "a write") write("ana");
+    else if (what === "a step") open("ana").step("run");
+    else begin("ana");
+    const { answers } = begin("eva");
+    requestOf("ana").cancel?.(CANCELLED);
+    clock.advance(1_000);
+    catchUp();
+    expect([machine.writers.length, executed(), answers]).toEqual([2, ["eva begin"], []]);
+    expect(admission.pending.writes).toBe(1);
+  },
+);
+
+test("a waiting write and a waiting transaction that are cancelled never reach the writer", () => {
+  open("ana");
+  const answers = [write("eva"), begin("ida").answers];
+  write("uta");
+  for (const user of ["eva", "ida", "ana"]) requestOf(user).cancel?.(CANCELLED);
+  expect(answers).toEqual([[CANCELLED], [CANCELLED]]);
+  expect(executed()).toEqual(["ana begin", "ana rollback", "uta batch"]);
+});
+
+test("a transaction cannot be cancelled once the writer has its commit, nor once that is proposed", () => {
+  open("ana").step("commit");
+  expect(requestOf("ana").cancel).toBeNull();
+  machine.writer.proposal(1);
+  expect(requestOf("ana")).toMatchObject({ state: "committing", cancel: null });
+});
+
+test.each([
+  ["idle transaction", "not-applied", () => open("ana")],
+  ["write", "unknown", () => write("ana")],
+])("writes that time out behind a long %s name it", (what, outcome, hold) => {
+  hold();
+  const late = [write("eva", 1_000), begin("ida", 1_000).answers];
+  clock.advance(1_100);
+  const id = requestOf("ana").id();
+  const message = expect.stringContaining(`${what} ${id} has held the writer for 1.`);
+  const error = { code: "DEADLINE_EXCEEDED", message, facts: { blockedBy: id } };
+  expect(late).toMatchObject([[{ ...error, outcome }], [{ ...error, outcome: "not-applied" }]]);
+  expect(JSON.stringify(late)).not.toContain("ana");
+});
+
+test("a write that timed out inside the writer is answered only once when it is applied later", () => {
+  write("ana");
+  const answers = write("eva", 1_000);
+  clock.advance(1_100);
+  machine.writer.proposal(0);
+  machine.writer.proposal(1);
+  proposals.committed(3, () => 2);
+  expect([answers.length, admission.pending.writes]).toEqual([1, 0]);
+});

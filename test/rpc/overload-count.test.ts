@@ -1,0 +1,22 @@
+import { afterEach, expect, test } from "vitest";
+import { overloaded } from "../../src/sql/overload.ts";
+import { ask, FakeNode, MONITOR, refusal, serve, sqlClient } from "./fake-node.ts";
+import { closeEverything } from "./loopback.ts";
+
+afterEach(closeEverything);
+
+test("a refusal is reported once, whether it ends a call or one request of a stream", async () => {
+  const node = new FakeNode();
+  node.onExecute = (_call, sink) => sink.failed(overloaded("rememberedBytes", 1));
+  const limits: unknown[] = [];
+  const { address } = await serve(node, {
+    monitor: { ...MONITOR, sent: ({ facts }) => limits.push(facts["limit"]) },
+  });
+  const client = sqlClient(address);
+  await refusal(ask((answer) => client.Execute({}, answer)));
+  node.full = overloaded("pendingWrites", 1);
+  const stream = client.Connect().on("error", () => {});
+  stream.write({ requests: [{ id: 1, execute: {} }] });
+  await new Promise((resolve) => stream.once("data", resolve));
+  expect(limits).toEqual(["rememberedBytes", "pendingWrites"]);
+});
