@@ -206,7 +206,7 @@ export class Archive {
     try {
       return await read((step) =>
         step.catch((error: unknown) => {
-          isOutside = !(error instanceof ObjectMissing);
+          isOutside = !isLost(error);
           throw error;
         }),
       );
@@ -224,4 +224,12 @@ export class Archive {
 function logFolder(index: LogIndex): string {
   const digits = indexText(index);
   return `${digits.slice(0, 7)}/${digits.slice(7, 10)}/${digits.slice(10, 13)}/`;
+}
+
+/** Whether an error of the store concerns one object and will last: it is missing, on a bad sector, or in cold storage. */
+function isLost(error: unknown): boolean {
+  if (error instanceof ObjectMissing) return true;
+  const { code, name, syscall } = error as NodeJS.ErrnoException;
+  const isUnreadable = syscall === "read" && (code === "EIO" || code === "EISDIR");
+  return isUnreadable || [code, name].includes("InvalidObjectState");
 }

@@ -6,6 +6,7 @@ import { readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { Archive } from "../../src/archive/archive.ts";
 import {
   type BaseManifest,
   baseFolder,
@@ -20,7 +21,7 @@ import { checkCopy } from "../../src/machine/snapshot/snapshot-main.ts";
 import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
-import { ArchivingCluster, CLUSTER } from "./harness.ts";
+import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 let cluster: ArchivingCluster;
 
@@ -265,6 +266,21 @@ describe("a copy with a damaged page", () => {
 });
 
 describe("checks", () => {
+  test.each([{ code: "EIO", syscall: "read" }, { code: "InvalidObjectState" }])(
+    "an old copy that fails with %o does not stop a restore from a newer one",
+    async (facts) => {
+      cluster.nowMs += 86_400_000;
+      const index = insert("a");
+      await cluster.pass(4_000);
+      const store = new FaultyStore(cluster.store);
+      store.fault = (operation) => {
+        if (/^get .*base\/0+1-/.test(operation)) throw Object.assign(new Error("failed"), facts);
+      };
+      const restored = await cluster.restore({ kind: "latest" }, {}, new Archive(store, CLUSTER));
+      expect(restored).toMatchObject({ index });
+    },
+  );
+
   test("a changed digit in a manifest is damage", async () => {
     const [base] = await cluster.archive.bases();
     const path = join(

@@ -51,6 +51,21 @@ async function addOldNodes(cluster: TestCluster): Promise<void> {
   }
 }
 
+function shiftClocks(cluster: TestCluster): void {
+  for (const node of cluster.nodes) node.signal("SIGUSR2");
+}
+
+async function writeWithWrongClocks(cluster: TestCluster): Promise<void> {
+  const db = cluster.connect();
+  await db.exec("CREATE TABLE times (s)");
+  shiftClocks(cluster);
+  await cluster.until("log time does not follow the clocks", 30_000, async () => {
+    const row = await db.prepare("INSERT INTO times VALUES (unixepoch()) RETURNING s").get();
+    return Number(row?.["s"]) * 1_000 > Date.now() + 50_000 || null;
+  });
+  shiftClocks(cluster);
+}
+
 testFaults({ env }, [
   {
     fault: "a killed node",
@@ -93,5 +108,13 @@ testFaults({ env }, [
     exitCode: 1,
     inject: returnAfterRecover,
     repair: addOldNodes,
+  },
+  {
+    fault: "a write while all clocks were a minute ahead",
+    code: "LOG_TIME_AHEAD",
+    exitCode: 4,
+    inject: writeWithWrongClocks,
+    // A minute passes.
+    repair: shiftClocks,
   },
 ]);

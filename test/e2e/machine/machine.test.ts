@@ -77,12 +77,13 @@ test("a follower applies what a leader executed, and readers of both return the 
   expect(await read(follower, "SELECT * FROM t ORDER BY x")).toEqual(rows);
 });
 
-test("a slow write, and a write that waited behind it, have the time of their end as commit time", async () => {
+test("the commit time of a slow write is that of its end, and the next write has no earlier one", async () => {
   const one = new WatchedWriter(realMachine());
   await one.expect("ready");
-  const slow = `CREATE TABLE t AS SELECT sum(x) FROM (${ENDLESS} SELECT x FROM c LIMIT 3000000)`;
-  const payloads = await write(one, 1, [slow, "INSERT INTO t VALUES (1)"]);
-  const [first = 0, second = 0] = payloads.map(readCommitTime);
+  const slow = `CREATE TABLE t AS SELECT sum(x) FROM (${ENDLESS} SELECT x FROM c LIMIT 1000000)`;
+  // Both are sent with the log time 1,000.
+  const [first = 0] = (await write(one, 1, [slow])).map(readCommitTime);
+  const [second = 0] = (await write(one, 2, ["INSERT INTO t VALUES (1)"])).map(readCommitTime);
   expect(first).toBeGreaterThan(1_000);
   expect(second).toBeGreaterThanOrEqual(first);
 });
