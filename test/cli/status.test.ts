@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { formatJson, machineText } from "../../src/cli/commands/status.ts";
+import { backupText, formatJson, machineText } from "../../src/cli/commands/status.ts";
 import type { ClusterStatus, NodeStatus } from "../../src/client/index.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
@@ -40,4 +40,27 @@ test("balsa status --json prints null as the lag of a node that has not caught u
   });
   const printed = JSON.parse(formatJson({ leader: null, nodes, problems: [], canLose: 0 }));
   expect(printed.nodes).toMatchObject([{ lagMs: null }, { lagMs: 7 }]);
+});
+
+test.each([
+  [[{}], "no continuous backup\n"],
+  [[{ archive: { archivedIndex: 0, lagMs: 0 } }], "continuous backup: nothing is archived yet\n"],
+  [
+    [
+      { archive: { archivedIndex: 5, lagMs: 9_000 } },
+      { archive: { archivedIndex: 7, lagMs: 1_500 } },
+    ],
+    "continuous backup: up to log entry 7, 2 s behind\n",
+  ],
+  [
+    [{ archive: { archivedIndex: 7, lagMs: 0 } }, { archiveProblem: "objects are missing" }],
+    "continuous backup: see below\n",
+  ],
+])("balsa status shows the backup of nodes that report %j", (reports, text) => {
+  const nodes = reports.map((status) => ({
+    endpoint: "",
+    status: status as NodeStatus,
+    error: null,
+  }));
+  expect(backupText({ leader: null, nodes, problems: [], canLose: 0 })).toBe(text);
 });

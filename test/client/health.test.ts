@@ -3,6 +3,7 @@
 import { expect, test } from "vitest";
 import { healthExitCode, healthText } from "../../src/cli/health-text.ts";
 import { healthOf } from "../../src/client/admin/health.ts";
+import { summarize } from "../../src/client/admin/status.ts";
 import {
   type BalsaCode,
   BalsaError,
@@ -103,4 +104,14 @@ test("a cluster without a majority points to balsa recover", () => {
 
 test("a cluster whose disks are all full does not claim that writes work until a node fails", () => {
   expect(healthText(assess({ nodes: FULL }))).toContain("writes may fail: 0 of 3 voters");
+});
+
+test("a member does not count as healthy if another node answers at its address", () => {
+  const members = [1, 2].map((id) => ({ id, address: "n:1", role: "voter", connected: true }));
+  const own = { id: 1, address: "n:1", role: "leader", term: 1, leader: 1, clusterId: "a" };
+  const status = { ...own, members, problems: [] } as unknown as NodeStatus;
+  const { problems } = summarize([{ endpoint: "n:1", status, error: null }], ["n:1"]);
+  expect(problems.map(({ message }) => message).join()).toMatch(
+    /1 of 2 voters.*node 1 answers there/,
+  );
 });

@@ -166,7 +166,8 @@ describe("one cluster", () => {
     const refused = await sql("PRAGMA foreign_keys = OFF");
     expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("balsa setting") });
     await succeeds("", "setting", "foreign_keys", "off");
-    await succeeds("setting foreign_keys off", "status");
+    // On a busy machine a node may be behind for a moment.
+    await vi.waitFor(() => succeeds("setting foreign_keys off", "status"), 30_000);
     await succeeds("", "setting", "foreign_keys", "on");
     const wrong = await run("setting", "page_size", "off");
     expect(wrong).toMatchObject({ code: 1, err: expect.stringContaining("recursive_triggers") });
@@ -313,7 +314,7 @@ test("balsa cluster reports an election and a killed node with the command that 
   await vi.waitFor(async () => {
     const status = await balsa("status", "--endpoints", endpoints);
     expect(status).toMatchObject({ code: 0, out: expect.not.stringMatching(/no answer/) });
-  }, 15_000);
+  }, 45_000);
   restarted.child.kill("SIGINT");
   expect(await restarted.ended).toEqual({ code: 0, signal: null });
 

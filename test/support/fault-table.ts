@@ -73,7 +73,10 @@ export function testFaults(options: TestClusterOptions, faults: readonly Fault[]
       const repairedMs = performance.now();
       await healthy();
       const clearedMs = Math.round(performance.now() - repairedMs);
-      console.log(`${fault}: reported after ${reportedMs} ms, cleared after ${clearedMs} ms`);
+      // Vitest hides console.log of a test that passes.
+      process.stdout.write(
+        `${fault}: reported after ${reportedMs} ms, cleared after ${clearedMs} ms\n`,
+      );
     });
   }
 }

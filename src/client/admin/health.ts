@@ -72,7 +72,8 @@ function mixedClusters(answers: readonly Answer[], silences: readonly Silence[])
 
 function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Problem[] {
   if (error.code === "WRONG_CLUSTER") return [];
-  const member = answers.flatMap(({ members }) => members).find((one) => one.address === endpoint);
+  const there = answers.flatMap(({ members }) => members).filter((one) => one.address === endpoint);
+  const member = there.find((one) => !answers.some(({ id }) => id === one.id)) ?? there[0];
   const name = member === undefined ? endpoint : nameOf(member);
   const why = error.message.replace(`${endpoint}: `, "");
   if (REFUSALS.includes(error.code)) {
@@ -81,7 +82,7 @@ function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Pr
   }
   const isStray = member === undefined && answers.length > 0;
   const fix = isStray
-    ? "no member has this address: correct the endpoints"
+    ? "start the node, or take the address out of the endpoints if it is no member's"
     : "start the node, or check the network";
   return [problem("NODE_UNREACHABLE", `${name} does not answer: ${why}`, fix)];
 }
@@ -112,7 +113,7 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   const fix =
     working === voters
       ? "add a third node with balsa member add"
-      : "repair the other nodes, and stop no node until then";
+      : "correct the other problems, and stop no healthy node until then";
   const effect =
     working + unknown < needed ? "writes may fail" : "writes may stop if one more node fails";
   return {
@@ -166,7 +167,7 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const { members } = answers.find((one) => one.members.length > 0) ?? first;
   const voters = members.filter(({ role }) => role === "voter");
   const present = voters.filter((voter) => answers.some(({ id }) => id === voter.id)).length;
-  if (answers.every(({ role }) => role === "blank" || role === "forming")) {
+  if (answers.every(({ clusterId }) => clusterId === "")) {
     const message = `the new cluster forms once all ${voters.length} nodes reach each other; ${present} answer`;
     const fix = "start all nodes with the same --peers, and correct what they report";
     return problem("NO_LEADER", message, fix);

@@ -75,5 +75,16 @@ export function summarize(
   }
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   const silences = nodes.filter((node) => node.error !== null);
-  return { leader, nodes, ...healthOf(statuses, silences) };
+  return { leader, nodes, ...healthOf(statuses, [...silences, ...misdirected(answers)]) };
+}
+
+/** Members at whose address another node has answered, so that their own state is unknown. */
+function misdirected(answers: readonly EndpointStatus[]) {
+  const members = answers.flatMap(({ status }) => status?.members ?? []);
+  const unheard = members.filter(({ id }) => !answers.some(({ status }) => status?.id === id));
+  return answers.flatMap(({ endpoint, status }) => {
+    if (status === null || !unheard.some(({ address }) => address === endpoint)) return [];
+    const message = `node ${status.id} answers there; give each node its own --advertise`;
+    return { endpoint, error: new BalsaError("UNAVAILABLE", message) };
+  });
 }
