@@ -32,6 +32,7 @@ function assess({ size = 3, nodes = {}, members: changes = {} }: Situation) {
   const shared = {
     ...log,
     clusterId: "a",
+    unavailableReason: "",
     leader: 1,
     leaderAddress: "n1:1",
     members,
@@ -52,6 +53,7 @@ function assess({ size = 3, nodes = {}, members: changes = {} }: Situation) {
 
 const having = (code: ProblemCode, id = 3) => ({ problems: [problem(code, `node ${id}`, "")] });
 const [DOWN, CUT] = ["UNAVAILABLE", { connected: false }] as const;
+const STOPPED = { ...having("NOT_SERVING"), unavailableReason: "no" };
 const ARCHIVING = { archive: { archivedIndex: 1, lagMs: 0 } };
 const FULL = { 1: having("DISK_FULL", 1), 2: having("DISK_FULL", 2), 3: having("DISK_FULL") };
 
@@ -71,7 +73,7 @@ const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exit
   ["a voter with old data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a started voter that applies", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
-  ["a node that does not serve", { nodes: { 3: having("NOT_SERVING") } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
+  ["a node that does not serve", { nodes: { 3: STOPPED } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
   ["three full disks", { nodes: FULL }, "DISK_FULL DISK_FULL DISK_FULL NO_SPARE_VOTER", 0, 1],
   ["a certificate that expires soon", { nodes: { 3: having("CERTIFICATE_EXPIRING") } }, "CERTIFICATE_EXPIRING", 1, 4],
   ["a failing archive", { nodes: { 3: having("ARCHIVE_FAILING") } }, "ARCHIVE_FAILING", 1, 1],
@@ -109,7 +111,7 @@ test("a cluster whose disks are all full does not claim that writes work until a
 test("a member does not count as healthy if another node answers at its address", () => {
   const members = [1, 2].map((id) => ({ id, address: "n:1", role: "voter", connected: true }));
   const own = { id: 1, address: "n:1", role: "leader", term: 1, leader: 1, clusterId: "a" };
-  const status = { ...own, members, problems: [] } as unknown as NodeStatus;
+  const status = { ...own, members, problems: [], unavailableReason: "" } as unknown as NodeStatus;
   const { problems } = summarize([{ endpoint: "n:1", status, error: null }], ["n:1"]);
   expect(problems.map(({ message }) => message).join()).toMatch(
     /1 of 2 voters.*node 1 answers there/,

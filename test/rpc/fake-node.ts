@@ -14,7 +14,6 @@ import {
 } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { expect, vi } from "vitest";
-import { notServingProblem } from "../../src/node/node-status.ts";
 import type { RunningQuery } from "../../src/ports/machine.ts";
 import type { Monitor } from "../../src/ports/monitor.ts";
 import type {
@@ -253,11 +252,10 @@ export class FakeNode implements NodeService {
     };
   }
 
-  otherProblems: Problem[] = [];
+  reported: Problem[] = [];
 
   problems(): Problem[] {
-    const { id, unavailableReason: reason } = this.status();
-    return [...(reason === "" ? [] : [notServingProblem(id, reason)]), ...this.otherProblems];
+    return this.reported;
   }
 
   status(): NodeStatus {

@@ -82,16 +82,16 @@ describe("health checks", () => {
     expect((await fetchText(address, "/livez")).status).toBe(503);
   });
 
-  test("of all problems, only those with which a node serves no client fail a probe", () => {
+  test("on a node that serves, no problem but an invalid certificate fails a probe", () => {
     const node = new FakeNode();
     const health = new HealthChecks(node);
     const failing = (Object.keys(PROBLEMS) as ProblemCode[]).filter((code) => {
-      node.otherProblems = [problem(code, "secret", "secret")];
+      node.reported = [problem(code, "secret", "secret")];
       const checks = [...health.live(), ...health.ready()];
       expect(JSON.stringify(checks)).not.toContain("secret");
       return checks.some((check) => check.problem !== "");
     });
-    expect(failing).toEqual(["NOT_SERVING", "CERTIFICATE_INVALID"]);
+    expect(failing).toEqual(["CERTIFICATE_INVALID"]);
   });
 
   test("/readyz fails while the node does not serve, without the reason", async () => {

@@ -28,12 +28,8 @@ interface Silence {
 const BEHIND_ENTRIES = 10_000;
 /** Age of its data from which a member is behind. */
 const BEHIND_MS = 5_000;
-/** A voter with one of these problems does not count as a spare. */
-const DISABLING: readonly string[] = [
-  "NOT_SERVING",
-  "DISK_FULL",
-  "CERTIFICATE_INVALID",
-] satisfies ProblemCode[];
+/** A voter that does not serve, or has one of these problems, does not count as a spare. */
+const DISABLING: readonly string[] = ["DISK_FULL", "CERTIFICATE_INVALID"] satisfies ProblemCode[];
 /** Errors of an endpoint at which a process runs. */
 const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
 
@@ -95,7 +91,8 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   for (const member of view.members) {
     const own = answers.find(({ id }) => id === member.id);
     const isSilent = own === undefined && isAmong(silences, member.address);
-    const isDisabled = own?.problems.some(({ code }) => DISABLING.includes(code)) === true;
+    const isDisabled =
+      own !== undefined && (own.unavailableReason !== "" || own.problems.some(isDisabling));
     const found = ofMember(member, own, view);
     // A node that is silent or disabled is reported already.
     if (found !== null && !isSilent && !isDisabled) problems.push(found);
@@ -189,6 +186,10 @@ function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
     const message = `node ${id} runs without an archive, while other nodes have one`;
     return problem("ARCHIVE_NOT_ON_ALL_NODES", message, "restart it with their --archive URL");
   });
+}
+
+function isDisabling({ code }: Problem): boolean {
+  return DISABLING.includes(code);
 }
 
 function isAmong(silences: readonly Silence[], address: string): boolean {

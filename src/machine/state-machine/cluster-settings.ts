@@ -25,14 +25,14 @@ import { MachineFault, toStatementFailure } from "../machine-fault.ts";
 const MACHINE = 1;
 
 /**
- * Identifies how this program applies log entries, such as `better-sqlite3 12.6.2, machine 1`. The version of better-sqlite3
+ * Identifies how this program applies log entries, such as `better-sqlite3 12.6.2, executor 1`. The version of better-sqlite3
  * determines SQLite's version and build options. Nodes with the same value get the same results; others may not, so only nodes
  * with the cluster's value execute (docs/decisions/settings-and-upgrades.md).
  */
 export function ownMachineVersion(): string {
   const manifest: unknown = createRequire(import.meta.url)("better-sqlite3/package.json");
   const { version } = manifest as { readonly version: string };
-  return `better-sqlite3 ${version}, machine ${MACHINE}`;
+  return `better-sqlite3 ${version}, executor ${MACHINE}`;
 }
 
 export class ActiveSettings {

@@ -18,13 +18,13 @@ const READ_MS = 2_000;
 /** Roles of a node that belongs to no running cluster. */
 const OUTSIDE: readonly NodeStatus["role"][] = ["blank", "forming", "halted"];
 
-/** Problems with which a node serves no client. Others, such as a full disk or an old backup, fail no probe. */
-const NOT_READY: readonly string[] = ["NOT_SERVING", "CERTIFICATE_INVALID"] satisfies ProblemCode[];
-
-/** Whether this node can serve at least stale reads. */
+/** Whether this node can serve at least stale reads. A full disk or an old backup does not prevent that. */
 export function isServing(node: Pick<NodeService, "status" | "problems">): boolean {
-  if (OUTSIDE.includes(node.status().role)) return false;
-  return !node.problems().some(({ code }) => NOT_READY.includes(code));
+  const { role, unavailableReason } = node.status();
+  if (unavailableReason !== "" || OUTSIDE.includes(role)) return false;
+  return !node
+    .problems()
+    .some(({ code }) => code === ("CERTIFICATE_INVALID" satisfies ProblemCode));
 }
 
 export class HealthChecks {

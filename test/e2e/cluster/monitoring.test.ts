@@ -145,5 +145,7 @@ scrape_configs:
     await eventually(async () =>
       expect(await query('ALERTS{alertname="BalsaNodeDown"}')).toEqual([1]),
     );
+    const firing = 'count(ALERTS{alertname="BalsaNoSpareVoter",alertstate="firing"}) > bool 0';
+    await eventually(async () => expect(await query(firing)).toEqual([1]));
   });
 });
