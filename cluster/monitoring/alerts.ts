@@ -65,23 +65,13 @@ export const ALERTS: readonly Alert[] = [
     runbook: "docs/operating/runbooks.md#a-disk-is-full",
   },
   {
-    name: "BalsaArchiveBehind",
-    expr: "balsa_archive_lag_seconds > 300",
-    for: "1m",
-    severity: "critical",
-    summary: "Writes of the last {{ $value | humanizeDuration }} are not in the continuous backup",
-    description:
-      "The log of {{ $labels.instance }} names the reason. The cluster keeps the log for some time (--archive-hold-bytes).",
-    runbook: "docs/operating/runbooks.md#the-archive-cannot-be-written",
-  },
-  {
-    name: "BalsaArchiveGap",
+    name: "BalsaArchiveMomentsLost",
     expr: "delta(balsa_archive_gaps[1h]) > 0",
     for: "0m",
     severity: "critical",
     summary: "Some moments of the last hours cannot be restored from the continuous backup",
     description: "`balsa archive status` shows which. The backup has continued with a new copy.",
-    runbook: "docs/operating/runbooks.md#the-archive-cannot-be-written",
+    runbook: "docs/operating/runbooks.md#the-archive-has-lost-objects",
   },
   {
     name: "BalsaWriterRestarts",

@@ -92,6 +92,42 @@ groups:
           description: "`balsa status` shows the facts, and the fix."
           runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
 
+      - alert: BalsaArchiveBehind
+        expr: "balsa_problem{code=\"ARCHIVE_BEHIND\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "The archive is behind (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#the-archive-is-behind"
+
+      - alert: BalsaArchiveCopyFailing
+        expr: "balsa_problem{code=\"ARCHIVE_COPY_FAILING\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "The database is not copied to the archive (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#the-database-is-not-copied-to-the-archive"
+
+      - alert: BalsaArchiveGap
+        expr: "balsa_problem{code=\"ARCHIVE_GAP\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "The archive has lost objects (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#the-archive-has-lost-objects"
+
+      - alert: BalsaArchiveForked
+        expr: "balsa_problem{code=\"ARCHIVE_FORKED\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "Two clusters use one archive (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#two-clusters-use-one-archive"
+
       - alert: BalsaCertificateInvalid
         expr: "balsa_problem{code=\"CERTIFICATE_INVALID\"} > 0"
         for: 5s
@@ -164,23 +200,14 @@ groups:
           description: "Nodes need a second copy while they send or receive the database, and for backups."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
-      - alert: BalsaArchiveBehind
-        expr: "balsa_archive_lag_seconds > 300"
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "Writes of the last {{ $value | humanizeDuration }} are not in the continuous backup"
-          description: "The log of {{ $labels.instance }} names the reason. The cluster keeps the log for some time (--archive-hold-bytes)."
-          runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
-
-      - alert: BalsaArchiveGap
+      - alert: BalsaArchiveMomentsLost
         expr: "delta(balsa_archive_gaps[1h]) > 0"
         for: 0m
         labels: { severity: critical }
         annotations:
           summary: "Some moments of the last hours cannot be restored from the continuous backup"
           description: "`balsa archive status` shows which. The backup has continued with a new copy."
-          runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
+          runbook_url: "docs/operating/runbooks.md#the-archive-has-lost-objects"
 
       - alert: BalsaWriterRestarts
         expr: "sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~\"leadership|long_write\"}[10m])) > 3"

@@ -25,6 +25,8 @@ export interface ListedCopies {
   /** A line for each damaged copy. */
   readonly damaged: readonly string[];
   readonly forks: readonly ForkMark[];
+  /** Key of the last object of any copy, also of one that is being uploaded; empty: there is none. */
+  readonly lastKey: string;
 }
 
 export interface ArchiveCoverage {
@@ -48,19 +50,26 @@ export interface RestorePlan {
   readonly archivedIndex: LogIndex;
 }
 
-/** Reads the manifests, and compares them with the names and sizes of the pieces. */
+/**
+ * Reads the manifests, and compares them with the names and sizes of the pieces.
+ * @param from leaves out the copies before this one
+ */
 export async function listCopies(
   archive: Archive,
   damage: KnownDamage = new Map(),
+  from: BaseManifest | null = null,
 ): Promise<ListedCopies> {
   const [manifests, usable]: [BaseManifest[], BaseManifest[]] = [[], []];
   const [indexes, damaged, forks]: [LogIndex[], string[], ForkMark[]] = [[], [], []];
   // A manifest sorts after its pieces.
   const sizes = new Map<string, number>();
-  for await (const { key, bytes } of archive.baseObjects()) {
+  const after = from === null ? "" : `${archive.cluster}/base/${baseFolder(from)}`;
+  let lastKey = "";
+  for await (const { key, bytes } of archive.baseObjects(after)) {
     sizes.set(key, bytes);
     const fork = archive.forkOf(key);
     if (fork !== null) forks.push(fork);
+    else lastKey = key;
     const manifest = await archive.readManifest(key).catch((error: unknown) => {
       if (error instanceof ArchiveDamaged) return error;
       throw error;
@@ -78,7 +87,7 @@ export async function listCopies(
     }
     sizes.clear();
   }
-  return { manifests, usable, indexes, damaged, forks };
+  return { manifests, usable, indexes, damaged, forks, lastKey };
 }
 
 function pieceProblem(

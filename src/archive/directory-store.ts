@@ -4,7 +4,7 @@
  * The directory itself must exist: otherwise a file system that is not mounted would be replaced by a folder on the local disk.
  */
 
-import type { Dirent } from "node:fs";
+import type { Dirent, Stats } from "node:fs";
 import { mkdir, open, readdir, readFile, rename, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPath, writeFully } from "../std/files.ts";
@@ -27,13 +27,15 @@ export class DirectoryStore implements ObjectStore {
 
   async put(key: string, content: Uint8Array, mayBegin = false): Promise<void> {
     await this.#demandFolder(this.#root);
-    if (!mayBegin) await this.#demandFolder(join(this.#root, key.split("/")[0] ?? ""));
+    const folders = key.split("/").slice(0, -1);
+    const top = join(this.#root, folders[0] ?? "");
+    if (!mayBegin) await this.#demandFolder(top);
     const path = join(this.#root, key);
-    const folder = dirname(path);
-    await this.#makeFolder(folder);
     this.#partials += 1;
-    const partial = join(folder, `${PARTIAL}${process.pid}-${this.#partials}-${Date.now()}`);
+    // In the top folder, so that leftovers are found without reading the whole archive.
+    const partial = join(top, `${PARTIAL}${process.pid}-${this.#partials}-${Date.now()}`);
     try {
+      await this.#makeFolders(folders);
       const file = await open(partial, "wx", PRIVATE_FILE);
       try {
         await writeFully(file, content, 0);
@@ -42,20 +44,33 @@ export class DirectoryStore implements ObjectStore {
         await file.close();
       }
       await rename(partial, path);
-      await syncPath(folder);
+      await syncPath(dirname(path));
     } catch (error) {
       await rm(partial, { force: true }).catch(() => undefined);
-      throw error;
+      if ((error as NodeJS.ErrnoException).code !== "EROFS") throw error;
+      const fix = "mount it writable, or under systemd add it to ReadWritePaths";
+      const message = `${this.#root} is on a read-only file system (EROFS): ${fix}`;
+      throw new Error(message, { cause: error });
     }
   }
 
-  /** Durable, like what is put into it. */
-  async #makeFolder(folder: string): Promise<void> {
-    const first = await mkdir(folder, { recursive: true, mode: PRIVATE_DIRECTORY });
-    if (first === undefined) return;
-    for (let made = folder; made.length >= first.length; made = dirname(made)) {
-      await syncPath(dirname(made));
+  /** Durably, and one by one: a recursive `mkdir` reports a read-only file system as ENOENT. */
+  async #makeFolders(names: readonly string[]): Promise<void> {
+    let parent = this.#root;
+    for (const name of names) {
+      try {
+        await mkdir(join(parent, name), PRIVATE_DIRECTORY);
+        await syncPath(parent);
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== "EEXIST") throw error;
+      }
+      parent = join(parent, name);
     }
+  }
+
+  /** The number of the directory's inode, which unlike that of its device is the same after a reboot. */
+  async volume(): Promise<string> {
+    return String((await stat(this.#root, { bigint: true })).ino);
   }
 
   async get(key: string): Promise<Buffer> {
@@ -79,7 +94,7 @@ export class DirectoryStore implements ObjectStore {
         continue;
       }
       if (key <= after || entry.name.startsWith(PARTIAL)) continue;
-      const found = await stat(join(this.#root, key)).catch(() => null);
+      const found = await statIfPresent(join(this.#root, key));
       if (found !== null) yield { key, bytes: found.size };
     }
   }
@@ -102,31 +117,39 @@ export class DirectoryStore implements ObjectStore {
   }
 
   async remove(key: string): Promise<void> {
-    const path = join(this.#root, key);
-    await rm(path, { force: true });
+    await rm(join(this.#root, key), { force: true });
     // Only an empty folder can be removed. An upload that wants to write into it is repeated.
-    await rmdir(dirname(path)).catch(() => undefined);
+    for (let folder = dirname(key); folder.includes("/"); folder = dirname(folder)) {
+      try {
+        await rmdir(join(this.#root, folder));
+      } catch {
+        return;
+      }
+    }
   }
 
   async removeLeftovers(prefix: string): Promise<void> {
-    for (const entry of await this.#read(prefix)) {
-      const key = `${prefix}${entry.name}`;
-      if (entry.isDirectory()) await this.removeLeftovers(`${key}/`);
-      if (!entry.name.startsWith(PARTIAL)) continue;
-      const found = await stat(join(this.#root, key)).catch(() => null);
-      if (found !== null && Date.now() - found.mtimeMs >= UPLOAD_MS_MAX) await this.remove(key);
+    for (const { name } of await this.#read(prefix)) {
+      if (!name.startsWith(PARTIAL)) continue;
+      const found = await statIfPresent(join(this.#root, prefix, name));
+      if (found !== null && Date.now() - found.mtimeMs >= UPLOAD_MS_MAX)
+        await this.remove(prefix + name);
     }
   }
 
   /** @throws Error with the way out */
   async #demandFolder(path: string): Promise<void> {
-    const found = await stat(path).catch((error: unknown) => {
-      if (isMissing(error)) return null;
-      throw error;
-    });
+    const found = await statIfPresent(path);
     if (found?.isDirectory() === true) return;
     throw new Error(`the directory ${path} does not exist: create it, or mount its disk`);
   }
+}
+
+function statIfPresent(path: string): Promise<Stats | null> {
+  return stat(path).catch((error: unknown) => {
+    if (isMissing(error)) return null;
+    throw error;
+  });
 }
 
 function isMissing(error: unknown): boolean {

@@ -25,6 +25,8 @@ export interface ObjectStore {
   remove(key: string): Promise<void>;
   /** Removes what killed uploads have left in the folder `prefix`. */
   removeLeftovers(prefix: string): Promise<void>;
+  /** Identifies what is behind the address, if that can change, as a mount point does when its disk is unmounted. */
+  volume?(): Promise<string>;
 }
 
 /** The store works, but has no object with this key. */

@@ -230,6 +230,8 @@ export interface NodeParts {
   readonly contentReader?: ContentReader;
   /** Log entries that an archive still needs; null: none. undefined: there is no archive. */
   readonly archiveHold?: () => LogHold | null;
+  /** The node is stopping and applies nothing more. Its log can be read until `done`. */
+  readonly beforeLogCloses?: (done: () => void) => void;
   /** The problems of parts outside the node, such as the archiver. */
   readonly problems?: () => Problem[];
 }

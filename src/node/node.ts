@@ -740,11 +740,11 @@ export class Node implements NodeService {
     this.#stopped = true;
     this.#stopParts();
     if (!already) this.#refuseAll(failure("CLOSED", "the node is stopping"));
-    const { transport, machine, log } = this.#parts;
+    const { transport, machine, log, beforeLogCloses = (next) => next() } = this.#parts;
     let running = 2;
     const ended = (): void => {
       running -= 1;
-      if (running === 0) log.close(done);
+      if (running === 0) beforeLogCloses(() => log.close(done));
     };
     transport.stop(() => {
       // Together: while a reader is open, the writer cannot copy all of its WAL into the file.

@@ -89,17 +89,21 @@ export interface SnapshotFiles {
   digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest;
 }
 
-/** What the check of an intact copy has read in it. */
-export interface CopyFacts {
-  /** As `ContentDigests.content`. */
-  readonly contentDigest: string;
-  /** The cluster's machine version; empty: none was set yet. */
-  readonly machineVersion: string;
-}
+/** The result of checking a copy of the database. */
+export type CopyCheck =
+  /** `damage`: the first line of SQLite's integrity check. */
+  | { readonly kind: "damaged"; readonly damage: string }
+  | {
+      readonly kind: "intact";
+      /** As `ContentDigests.content`. */
+      readonly contentDigest: string;
+      /** The cluster's machine version; empty: none was set yet. */
+      readonly machineVersion: string;
+    };
 
 export interface CopyChecker {
-  /** Runs SQLite's integrity check on a copy from `offer` that is not released yet. Fails if the copy is damaged. */
-  checkCopy(id: string, done: Completion<CopyFacts>): void;
+  /** Runs SQLite's integrity check on a copy from `offer` that is not released yet. */
+  checkCopy(id: string, done: Completion<CopyCheck>): void;
 }
 
 /** Reads the whole content of a node's database while the node goes on. */

@@ -3,9 +3,9 @@
 import { statfs } from "node:fs";
 import { totalmem } from "node:os";
 import { join } from "node:path";
-import { Archiver, type ArchiverParts } from "../archive/archiver.ts";
+import { Archiver, type ArchiverParts } from "../archive/archiver/archiver.ts";
+import { KnownArchives } from "../archive/archiver/known-archives.ts";
 import { ownEngine } from "../archive/engine.ts";
-import { KnownArchives } from "../archive/known-archives.ts";
 import { openStore } from "../archive/open-store.ts";
 import type { ArchiveCredentials } from "../archive/s3-credentials.ts";
 import { LogUntrustedError } from "../log/errors.ts";
@@ -118,14 +118,15 @@ export async function openNode(
       ...logTime.problems(node),
       ...(parts.problems?.() ?? []),
     ];
-    const outside = { contentReader: files, archiveHold, problems };
+    const beforeLogCloses = (done: () => void) =>
+      archiver === null ? done() : void archiver.close().then(done);
+    const outside = { contentReader: files, archiveHold, problems, beforeLogCloses };
     const node: Node = new Node(config, { ...own, ...rest, ...outside });
     snapshots.start(machine.snapshots, () => node.status());
     // The method below replaces the node's own.
     const stopNode = node.stop.bind(node);
     const stop = () =>
       new Promise<void>((resolve) => {
-        archiver?.stop();
         stopNode(() => {
           snapshots.stop(() => machine.close(() => resolve(lock.release())));
         });

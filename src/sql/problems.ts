@@ -34,6 +34,13 @@ export const PROBLEMS = {
   // Continuous backup.
   ARCHIVE_NOT_ON_ALL_NODES: { severity: "warning", title: "Only some nodes have an archive" },
   ARCHIVE_FAILING: { severity: "critical", title: "The archive cannot be written" },
+  ARCHIVE_BEHIND: { severity: "critical", title: "The archive is behind" },
+  ARCHIVE_COPY_FAILING: {
+    severity: "critical",
+    title: "The database is not copied to the archive",
+  },
+  ARCHIVE_GAP: { severity: "critical", title: "The archive has lost objects" },
+  ARCHIVE_FORKED: { severity: "critical", title: "Two clusters use one archive" },
 
   // Certificates and clocks.
   CLIENTS_REFUSED: { severity: "critical", title: "Clients cannot connect to a node" },

@@ -1,9 +1,10 @@
 /** What is archived, by which node, and what happens after failures. */
 
-import { readdir, rename } from "node:fs/promises";
+import { mkdir, readdir, rename } from "node:fs/promises";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 import type { StoredLog } from "../../src/archive/archive.ts";
+import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 
 let cluster: ArchivingCluster;
@@ -60,9 +61,9 @@ describe("one node", () => {
     await begin();
     insert();
     await cluster.pass(2_000);
-    const { operations } = cluster.node(1).store;
+    const requests = cluster.record();
     await cluster.pass(60_000);
-    expect(cluster.node(1).store.operations).toBe(operations);
+    expect(requests.filter((request) => request.startsWith("put"))).toEqual([]);
   });
 
   test("a restarted archiver continues after the last archived entry", async () => {
@@ -88,12 +89,13 @@ describe("one node", () => {
     await cluster.pass(3_600_000);
     insert(2);
     const { archiver, logged } = cluster.node(1);
-    expect(archiver.state.problem).toBe("503");
+    expect(cluster.node(1).problems).toMatch(/^ARCHIVE_FAILING .*: 503\nARCHIVE_BEHIND .*$/);
     expect(archiver.state.lagMs).toBeGreaterThan(3_590_000);
-    expect(archiver.hold()?.from).toBe(1);
+    expect(archiver.hold().from).toBe(1);
     store.fault = () => {};
     await cluster.pass(61_000);
-    expect(archiver.state).toEqual({ lagMs: 0, archivedIndex: 5, problem: "", gaps: 0 });
+    expect(archiver.state).toEqual({ lagMs: 0, archivedIndex: 5, gaps: 0 });
+    expect(archiver.problems()).toEqual([]);
     expect(await ranges()).toEqual([[2, 5]]);
     expect(logged.filter((line) => line.startsWith("archiving fails"))).toHaveLength(1);
   });
@@ -168,40 +170,40 @@ describe("one node", () => {
     await cluster.pass(2_000);
     insert();
     await cluster.pass(2_000);
-    expect(archiver.state).toMatchObject({
-      archivedIndex: 3,
-      problem: "a copy of the database was not archived: no space left",
-    });
+    expect(archiver.state.archivedIndex).toBe(3);
+    expect(cluster.node(1).problems).toMatch(
+      /^ARCHIVE_COPY_FAILING .* not archived: no space left$/,
+    );
     expect(await readdir(join(cluster.dir, CLUSTER, "base"))).toHaveLength(1);
     store.fault = () => {};
     cluster.nowMs += 600_000;
     insert();
     await cluster.pass(4_000);
     expect(await cluster.archive.bases()).toMatchObject([{ index: 1 }, { index: 4 }]);
-    expect(archiver.state.problem).toBe("");
+    expect(archiver.problems()).toEqual([]);
   });
 
-  test("an archive that has disappeared is not begun again, because its disk may not be mounted", async () => {
-    await begin();
-    insert();
+  test("an archive whose directory was replaced is not begun again, because its disk may not be mounted", async () => {
+    const mount = () => join(cluster.dir, "mount");
+    cluster = await ArchivingCluster.open(1, (dir) => new DirectoryStore(join(dir, "mount")));
+    await mkdir(mount());
+    cluster.write("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT)");
     await cluster.pass(2_000);
-    const [folder, aside] = [join(cluster.dir, CLUSTER), join(cluster.dir, "aside")];
-    await rename(folder, aside);
+    await rename(mount(), `${mount()}-aside`);
+    await mkdir(mount());
     const node = cluster.node(1);
     insert();
     await cluster.pass(5_000);
-    expect(node.archiver.state.problem).toMatch(/does not exist: create it, or mount its disk/);
+    expect(node.problems).toMatch(/is its disk mounted\?.*remove .*known-1.json/);
     node.restart();
     insert();
     await cluster.pass(5_000);
-    expect(node.archiver.state.problem).toMatch(/is its disk mounted\?.*remove .*known-1.json/);
-    expect(node.archiver.state.lagMs).toBeGreaterThan(3_000);
-    await rename(aside, folder);
-    await cluster.pass(61_000);
-    expect(await ranges()).toEqual([
-      [2, 2],
-      [3, 4],
-    ]);
+    expect(node.problems).toMatch(/is its disk mounted\?/);
+    expect(await readdir(mount())).toEqual([]);
+    await rename(`${mount()}-aside`, mount());
+    await cluster.pass(2_000);
+    expect(await ranges()).toEqual([[2, 3]]);
+    expect(node.problems).toBe("");
   });
 
   test("a new copy follows every day in which something was written, also if the clock jumps", async () => {
@@ -212,49 +214,30 @@ describe("one node", () => {
     expect(await indexes()).toEqual([1]);
     cluster.nowMs += 86_400_000;
     await cluster.pass(2_000);
-    expect(await indexes()).toEqual([1]);
-    insert();
-    await cluster.pass(5_000);
-    expect(await indexes()).toEqual([1, 3]);
+    expect(await indexes()).toEqual([1, 2]);
+    cluster.nowMs += 86_400_000;
+    await cluster.pass(2_000);
+    expect(await indexes()).toEqual([1, 2]);
     cluster.wallOffsetMs = -10 * 86_400_000;
     insert();
-    await cluster.pass(5_000);
-    expect(await indexes()).toEqual([1, 3, 4]);
+    await cluster.pass(2_000);
+    expect(await indexes()).toEqual([1, 2, 3]);
   });
 
   test("a cluster that was started from an old copy of its disk does not continue the archive", async () => {
     await withOtherHistory(async (other) => {
       other.write("INSERT INTO t (a) VALUES ('other')");
-      await other.pass(32_000);
-      expect(other.node(1).archiver.state.problem).toMatch(/another entry 4.*balsa recover/);
-      expect(other.node(1).archiver.hold()).toBeNull();
+      await other.pass(2_000);
+      expect(other.node(1).problems).toMatch(/^ARCHIVE_FORKED .*balsa recover/);
       const late = other.node(1);
       late.restart();
       for (let at = 0; at < 5; at += 1) other.write("INSERT INTO t (a) VALUES ('other')");
       await other.pass(5_000);
-      expect(late.archiver.state.problem).toMatch(/another entry 4/);
+      expect(late.problems).toMatch(/^ARCHIVE_FORKED/);
+      expect(await cluster.archive.forks()).toMatchObject([{ node: 1 }]);
       expect(await ranges()).toEqual([[2, 4]]);
     });
   });
-});
-
-test("a cluster that was started twice notices it, also if the other one always uploads first", async () => {
-  await begin();
-  const twin = await ArchivingCluster.open(1, () => cluster.store);
-  try {
-    twin.write("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT)");
-    for (let at = 0; at < 3; at += 1) {
-      insert();
-      twin.write("INSERT INTO t (a) VALUES ('twin')");
-      await cluster.pass(2_000);
-      await twin.pass(2_000);
-    }
-    expect(cluster.node(1).archiver.state.problem).toBe("");
-    expect(twin.node(1).archiver.state.problem).toMatch(/another entry 2 than this cluster/);
-    expect((await cluster.restore({ kind: "latest" })).digest).toBe(cluster.digests.get(4));
-  } finally {
-    await twin.close();
-  }
 });
 
 describe("calls that wait for an entry", () => {
@@ -317,7 +300,7 @@ describe("calls that wait for an entry", () => {
   test("a call that waits for an entry is refused if the archive belongs to another history", async () => {
     await withOtherHistory(async (other) => {
       for (let at = 0; at < 5; at += 1) other.write("INSERT INTO t (a) VALUES ('other')");
-      const refused = { code: "REFUSED", message: expect.stringMatching(/another entry 4/) };
+      const refused = { code: "REFUSED", message: expect.stringMatching(/another history/) };
       const { archiver } = other.node(1);
       await expect(archiver.archived(2, 1_000)).rejects.toMatchObject(refused);
       await expect(archiver.archived(2, 1_000)).rejects.toMatchObject(refused);

@@ -6,7 +6,6 @@ import { baseFolder, writePieces } from "../../src/archive/base-copy.ts";
 import { type RestoreTarget, readCoverage } from "../../src/archive/coverage.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
-import { checkCopy } from "../../src/machine/snapshot/snapshot-main.ts";
 import { BalsaError } from "../../src/sql/errors.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
@@ -42,7 +41,7 @@ async function fill(cluster: ArchivingCluster, below: (count: number) => number)
     times.set(index, cluster.nowMs);
     if (index === 1 || below(6) === 0) {
       const copy = await cluster.copy();
-      const { contentDigest } = checkCopy(cluster.copyPaths.get(copy.manifest.id) ?? "");
+      const contentDigest = cluster.digests.get(index) ?? "";
       const facts = { cluster: CLUSTER, node: 1, madeAtMs: cluster.nowMs, contentDigest };
       const all = { ...facts, ...cluster.engine, entryChecksum: null, missing: null };
       const manifest = await writePieces(copy, all, (...piece) => archive.putPiece(...piece));

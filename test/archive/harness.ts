@@ -5,11 +5,11 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Archive } from "../../src/archive/archive.ts";
-import { Archiver } from "../../src/archive/archiver.ts";
+import { Archiver } from "../../src/archive/archiver/archiver.ts";
+import { KnownArchives } from "../../src/archive/archiver/known-archives.ts";
 import type { RestoreTarget } from "../../src/archive/coverage.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine.ts";
-import { KnownArchives } from "../../src/archive/known-archives.ts";
 import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
@@ -70,6 +70,10 @@ export class FaultyStore implements ObjectStore {
     return this.#pass(`remove ${key}`, () => this.#inner.remove(key));
   }
 
+  async volume(): Promise<string> {
+    return (await this.#inner.volume?.()) ?? "";
+  }
+
   removeLeftovers(prefix: string): Promise<void> {
     return this.#pass(`remove leftovers in ${prefix}`, () => this.#inner.removeLeftovers(prefix));
   }
@@ -85,6 +89,8 @@ export class ArchivingNode {
   /** It does not apply new entries for now. */
   isBehind = false;
   archiver: Archiver;
+  /** Changes each copy of the database that the node makes, before its check. */
+  damage: (path: string) => void = () => {};
   readonly logged: string[] = [];
 
   constructor(id: number, cluster: ArchivingCluster, store: ObjectStore) {
@@ -106,9 +112,17 @@ export class ArchivingNode {
     this.archiver = this.#open();
   }
 
+  /** One line for each: its code and its message. */
+  get problems(): string {
+    return this.archiver
+      .problems()
+      .map(({ code, message }) => `${code} ${message}`)
+      .join("\n");
+  }
+
   /** Drops the start of the log as far as the archiver allows. */
   compact(): void {
-    const from = this.archiver.hold()?.from ?? this.applied + 1;
+    const from = this.archiver.hold().from;
     this.firstIndex = Math.max(this.firstIndex, Math.min(from, this.applied + 1));
   }
 
@@ -135,7 +149,11 @@ export class ArchivingNode {
         tailFrom: () => this.firstIndex,
       },
       files: {
-        checkCopy: (id, done) => done(null, checkCopy(cluster.copyPaths.get(id) ?? "")),
+        checkCopy: (id, done) => {
+          const path = cluster.copyPaths.get(id) ?? "";
+          this.damage(path);
+          done(null, checkCopy(path));
+        },
         offer: (_atLeast, _id, done) => {
           cluster.copy().then(
             (copy) => {
@@ -149,7 +167,7 @@ export class ArchivingNode {
       environment: cluster.environment,
       logger,
       status: () => this.#status(),
-      intervalMs: 1_000,
+      intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,
       keepMs: cluster.keepMs,
       known: new KnownArchives(join(cluster.dir, `known-${this.id}.json`)),
@@ -185,6 +203,8 @@ export class ArchivingCluster {
   nowMs = START_MS;
   /** Error of the wall clock. */
   wallOffsetMs = 0;
+  /** These three apply to a node from its next restart. */
+  intervalMs = 1_000;
   keepMs = 0;
   engine = ownEngine([]);
   #copies = 0;
@@ -252,6 +272,15 @@ export class ArchivingCluster {
       pageHashes: (_chunk, done) => done(null, new Uint8Array(0)),
       release() {},
     };
+  }
+
+  /** The requests of all nodes from now on, such as `put KEY`. It replaces their faults. */
+  record(): string[] {
+    const requests: string[] = [];
+    for (const { store } of this.nodes) {
+      store.fault = (operation, stage) => void (stage === "before" && requests.push(operation));
+    }
+    return requests;
   }
 
   /** Lets time pass, in which the archivers of these nodes work. */

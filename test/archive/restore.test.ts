@@ -17,7 +17,6 @@ import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { openArchive } from "../../src/archive/open-archive.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
-import { checkCopy } from "../../src/machine/snapshot/snapshot-main.ts";
 import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
@@ -231,7 +230,7 @@ describe("a copy with a damaged page", () => {
   async function putDamagedCopy(): Promise<void> {
     const copy = await cluster.copy();
     const path = cluster.copyPaths.get(copy.manifest.id) ?? "";
-    const { contentDigest } = checkCopy(path);
+    const contentDigest = readFileContent(path).digest;
     const bytes = await readFile(path);
     bytes.fill(0, bytes.length - 4_096);
     const manifest = { ...copy.manifest, digest: createHash("sha256").update(bytes).digest("hex") };

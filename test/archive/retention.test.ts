@@ -1,14 +1,16 @@
 /** Old parts of an archive are removed, but nothing that a restore within the period needs. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { removeExpired } from "../../src/archive/retention.ts";
-import { ArchivingCluster } from "./harness.ts";
+import { removeExpired } from "../../src/archive/archiver/retention.ts";
+import { baseFolder } from "../../src/archive/base-copy.ts";
+import { ArchivingCluster, CLUSTER } from "./harness.ts";
+import { MemoryStore } from "./memory-store.ts";
 
 const DAY_MS = 86_400_000;
 let cluster: ArchivingCluster;
 
 beforeEach(async () => {
-  cluster = await ArchivingCluster.open();
+  cluster = await ArchivingCluster.open(1, () => new MemoryStore());
   cluster.write("CREATE TABLE t (a)");
   await cluster.pass(2_000);
 });
@@ -91,4 +93,21 @@ test("a removal that was interrupted leaves a whole archive, and is completed la
   await cluster.pass(2_000);
   const [first = 0] = await indexes();
   expect(await firstLog()).toBe(first + 1);
+});
+
+test("copies that have lost a piece do not replace the last complete ones", async () => {
+  await days(3);
+  const bases = await cluster.archive.bases();
+  for (const base of bases.slice(1, -1)) {
+    await cluster.store.remove(`${CLUSTER}/base/${baseFolder(base)}/00001.gz`);
+  }
+  await removeExpired(cluster.archive, -10 * DAY_MS);
+  expect((await cluster.restore({ kind: "index", index: 2 })).digest).toBe(cluster.digests.get(2));
+});
+
+test("nothing is removed from an archive that two clusters have used", async () => {
+  await days(2);
+  await cluster.archive.putFork(2, 1);
+  await removeExpired(cluster.archive, -10 * DAY_MS);
+  expect(await indexes()).toHaveLength(3);
 });

@@ -44,7 +44,7 @@ test("an object that could not be written whole is not listed, and leaves no fil
 test("a directory removes what killed uploads have left, but not what is being written", async () => {
   const store = new DirectoryStore(dir);
   await store.put("a/1/x", Buffer.from("x"), true);
-  const [old, fresh] = [join(dir, "a", "1", ".part-1"), join(dir, "a", ".part-2")];
+  const [old, fresh] = [join(dir, "a", ".part-1"), join(dir, "a", ".part-2")];
   await writeFile(old, "half");
   await writeFile(fresh, "half");
   const yesterday = Date.now() / 1_000 - 86_401;

@@ -11,7 +11,8 @@ import { writePieces } from "../../src/archive/base-copy.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine.ts";
 import { LogObjectWriter, parseLogObjectName } from "../../src/archive/log-object.ts";
-import { checkCopy, copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
+import { readFileContent } from "../../src/machine/content/content-digest.ts";
+import { copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -100,7 +101,7 @@ class ArchiveWriter {
     const facts = {
       ...own,
       ...ownEngine([]),
-      contentDigest: checkCopy(path).contentDigest,
+      contentDigest: readFileContent(path).digest,
       missing: null,
     };
     const base = await writePieces(copy, facts, (folder, name, content) =>

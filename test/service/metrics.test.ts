@@ -35,7 +35,7 @@ function makeSources(): MetricSources {
     logSyncs,
     roundTrips: new Map([[2, new Histogram()]]),
     files: { wal: 5, log: 6, free: 7 },
-    archive: { lagMs: 1_500, archivedIndex: 5, problem: "", gaps: 1 },
+    archive: { lagMs: 1_500, archivedIndex: 5, gaps: 1 },
     certificateExpiresMs: 2_000_000_000_000,
     processes: [
       { process: "node", cpuSeconds: 1.5, memoryBytes: 8, startedAt: 9, openFiles: null },

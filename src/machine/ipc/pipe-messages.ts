@@ -119,7 +119,7 @@ export type SnapshotTask =
   | { readonly kind: "digest"; readonly deep: boolean }
   /** Checks the database, which no other process may have open; answers with its last applied entry. */
   | { readonly kind: "inspect" }
-  /** Checks the copy at `path` and reads its whole content; answers with CopyFacts. */
+  /** Checks the copy at `path` and reads its whole content; answers with CopyCheck. */
   | { readonly kind: "checkCopy"; readonly path: string }
   /** Compares the file at `path` with its description, and syncs it. */
   | { readonly kind: "check"; readonly path: string; readonly expected: SnapshotFacts };

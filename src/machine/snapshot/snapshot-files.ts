@@ -10,8 +10,8 @@ import type { Logger } from "../../ports/environment.ts";
 import type {
   Compactor,
   Completion,
+  CopyCheck,
   CopyChecker,
-  CopyFacts,
   DigestEvents,
   IncomingSnapshot,
   OutgoingSnapshot,
@@ -103,14 +103,14 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     return this.#use(await this.#making);
   }
 
-  checkCopy(id: string, done: Completion<CopyFacts>): void {
+  checkCopy(id: string, done: Completion<CopyCheck>): void {
     notify(this.#checkCopy(id), done);
   }
 
-  async #checkCopy(id: string): Promise<CopyFacts> {
+  async #checkCopy(id: string): Promise<CopyCheck> {
     const copy = [...this.#copies].find(({ manifest }) => manifest.id === id);
     if (copy === undefined) throw new Error("the copy of the database was removed");
-    return (await this.#run({ kind: "checkCopy", path: copy.path })) as CopyFacts;
+    return (await this.#run({ kind: "checkCopy", path: copy.path })) as CopyCheck;
   }
 
   #use(copy: Copy): OutgoingSnapshot {

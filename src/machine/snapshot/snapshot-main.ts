@@ -5,7 +5,7 @@ import { closeSync, openSync, readSync, rmSync, statfsSync, statSync, writeSync 
 import { dirname } from "node:path";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
-import type { CopyFacts, SnapshotManifest } from "../../ports/snapshot.ts";
+import type { CopyCheck, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import type { Extension } from "../../sql/extension.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -178,16 +178,16 @@ export function checkSnapshot(
   syncPathNow(path);
 }
 
-/** Checks a copy, also its indexes, and reads all of its values. @throws Error if it is damaged */
-export function checkCopy(path: string, extensions: readonly Extension[] = []): CopyFacts {
+/** Checks a copy, also its indexes, and reads all of its values. */
+export function checkCopy(path: string, extensions: readonly Extension[] = []): CopyCheck {
   const database = new Database(path, { readonly: true });
   try {
     loadExtensions(database, extensions);
     const damage = firstDamage(database);
-    if (damage !== undefined) throw new Error(`this node's database is damaged: ${damage}`);
+    if (damage !== undefined) return { kind: "damaged", damage };
     const settings = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
     const { machineVersion } = decodeSettings(settings.pluck().get() ?? "{}");
-    return { contentDigest: readContent(database).digest, machineVersion };
+    return { kind: "intact", contentDigest: readContent(database).digest, machineVersion };
   } finally {
     database.close();
     for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });

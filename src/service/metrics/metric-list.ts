@@ -1,6 +1,6 @@
 /** All metrics of a node: name, type, meaning and value. The dashboard and the alerts are checked against this list. */
 
-import type { ArchiveState } from "../../archive/archiver.ts";
+import type { ArchiveState } from "../../archive/archiver/archiver.ts";
 import type { NodeGauges } from "../../node/node.ts";
 import type { NodeMetrics, RequestKind } from "../../node/node-metrics.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
@@ -185,7 +185,7 @@ export const METRICS: readonly Metric[] = [
   ),
   gauge(
     "balsa_archive_gaps",
-    "Times that log entries were lost before they were in the continuous backup.",
+    "Gaps in the continuous backup: those that its copies declare, and a hole in the log after the newest copy.",
     ({ archive }) => archive?.gaps ?? null,
   ),
   gauge(

@@ -5,10 +5,11 @@
  * so each new copy removes at most a few.
  */
 
-import type { Archive } from "./archive.ts";
-import type { BaseManifest } from "./base-copy.ts";
+import type { Archive } from "../archive.ts";
+import type { BaseManifest } from "../base-copy.ts";
+import { listCopies } from "../coverage.ts";
 
-/** Copies that always stay. */
+/** Complete copies that always stay. */
 const BASES_MIN = 2;
 /** There is a new copy every day, so this is enough to catch up. */
 const REMOVED_MAX = 2;
@@ -34,10 +35,13 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
   return bases[first] ?? null;
 }
 
-/** After an interruption the next call removes the rest. */
+/** Damaged copies do not count as a start for restores. After an interruption the next call removes the rest. */
 export async function removeExpired(archive: Archive, keepMs: number): Promise<void> {
-  const first = firstToKeep(await archive.bases(), keepMs);
-  if (first === null) return;
+  const { usable: bases, forks } = await listCopies(archive);
+  // The newer copies may be those of the wrong cluster.
+  if (forks.length > 0) return;
+  const first = firstToKeep(bases, keepMs);
+  if (first === null || bases.length < BASES_MIN) return;
   const expired: string[] = [];
   for await (const { key } of archive.baseObjects()) {
     if (archive.baseIndexOf(key) >= first.index) break;

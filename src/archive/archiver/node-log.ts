@@ -1,8 +1,9 @@
 /** Reads a node's log for the archive, in small parts, so that the node is not delayed. */
 
-import type { Log } from "../ports/log.ts";
-import type { LogIndex } from "../raft/entry.ts";
-import { LogObjectWriter, type LogRange, logObjectName } from "./log-object.ts";
+import type { Log } from "../../ports/log.ts";
+import type { LogIndex } from "../../raft/entry.ts";
+import { checksum } from "../../std/crc.ts";
+import { LogObjectWriter, type LogRange, logObjectName } from "../log-object.ts";
 
 const PART_BYTES = 256 * 1024;
 const PART_ENTRIES = 4_096;
@@ -42,4 +43,10 @@ export async function hasSameEntries(
 ): Promise<boolean> {
   const writer = await collectEntries(log, cluster, range, turn, true);
   return logObjectName(writer.seal()) === logObjectName(range);
+}
+
+/** CRC-32 of the entry's payload; null if the log does not hold the entry. */
+export function entryChecksum(log: ReadableLog, index: LogIndex): number | null {
+  const [entry] = index < log.firstIndex() ? [] : log.entries(index, index + 1, 1);
+  return entry === undefined ? null : checksum(entry.payload, 0, entry.payload.length);
 }

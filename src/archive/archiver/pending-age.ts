@@ -1,6 +1,6 @@
 /** Measures how long log entries have been waiting for their upload. */
 
-import type { LogIndex } from "../raft/entry.ts";
+import type { LogIndex } from "../../raft/entry.ts";
 
 /** Entries up to `index` were applied at `atMs` or before. */
 interface Mark {
@@ -25,6 +25,7 @@ export class PendingAge {
   }
 
   archived(index: LogIndex): void {
+    // After a loss, `index` is lower than before, and the entries after it count as new.
     this.#archived = index;
     this.#marks = this.#marks.filter((mark) => mark.index > index);
   }

@@ -1,9 +1,9 @@
 /** Calls that wait until the archive contains an entry. */
 
-import type { Environment } from "../ports/environment.ts";
-import type { LogIndex } from "../raft/entry.ts";
-import { BalsaError, toError } from "../sql/errors.ts";
-import { overloaded } from "../sql/overload.ts";
+import type { Environment } from "../../ports/environment.ts";
+import type { LogIndex } from "../../raft/entry.ts";
+import { BalsaError, toError } from "../../sql/errors.ts";
+import { overloaded } from "../../sql/overload.ts";
 
 const CALLS_MAX = 10_000;
 
@@ -53,9 +53,12 @@ export class WaitingCalls {
     });
   }
 
-  /** The archive contains all entries up to `index`. */
-  archived(index: LogIndex): void {
-    for (const call of this.#calls) if (call.index <= index) call.end(null);
+  /** Returns a function that resolves the calls which wait now, if the archive contains their entry. Later calls keep waiting. */
+  select(): (archived: LogIndex) => void {
+    const selected = [...this.#calls];
+    return (archived) => {
+      for (const call of selected) if (call.index <= archived) call.end(null);
+    };
   }
 
   fail(code: "REFUSED" | "UNAVAILABLE", reason: string): void {

@@ -1,0 +1,81 @@
+/** The problems that an archiver reports to operators. */
+
+import type { LogIndex, NodeId } from "../../raft/entry.ts";
+import { type Problem, problem } from "../../sql/problems.ts";
+import type { ForkMark } from "../archive.ts";
+import type { Situation } from "./situation.ts";
+
+export interface ArchiverFacts {
+  readonly node: NodeId;
+  readonly situation: Situation;
+  /** The error of the last round, and of the last copy; empty: none. */
+  readonly failure: string;
+  readonly copyFailure: string;
+  readonly lagMs: number;
+  readonly intervalMs: number;
+  readonly forks: readonly ForkMark[];
+  /** Age of the newest copy, and for how long a new one has been due. */
+  readonly copyAgeMs: number;
+  readonly copyDueMs: number;
+}
+
+const HOUR_MS = 3_600_000;
+/** Entries wait this much longer than the interval. */
+const BEHIND_MS = 300_000;
+const COPY_AGE_MS_MAX = 48 * HOUR_MS;
+
+const FORK_FIX =
+  "stop the cluster that is a copy; then remove the marks, or run balsa recover if the archive holds the copy's writes";
+
+export function forkText(index: LogIndex): string {
+  return (
+    `the archive has another history than this cluster, from entry ${index} or later: a copy of a data directory was ` +
+    "started with the same archive. This node has stopped archiving. If this cluster is the right one, stop its nodes, " +
+    "run balsa recover on one of them, and add the others again: it then begins an archive of its own"
+  );
+}
+
+/** For the cluster that continues an archive with fork marks. */
+export function markedText(forks: readonly ForkMark[]): string {
+  const marks = forks.map(({ address }) => address).join(", ");
+  return (
+    "a second cluster with this cluster's id has used the archive, so a restore refuses the latest writes. Stop the " +
+    `cluster that is a copy; if that is the other one, then remove ${marks}`
+  );
+}
+
+export function archiveProblems(facts: ArchiverFacts): Problem[] {
+  const { node, situation, failure, copyFailure, lagMs, copyAgeMs } = facts;
+  const found: Problem[] = [];
+  if (failure !== "") {
+    const message = `node ${node} cannot archive: ${failure}`;
+    found.push(problem("ARCHIVE_FAILING", message, "make the archive writable for this node"));
+  }
+  if (copyFailure !== "") {
+    const fix =
+      "free space on the node or in the archive; replace the node if its database is damaged";
+    found.push(problem("ARCHIVE_COPY_FAILING", `on node ${node}, ${copyFailure}`, fix));
+  } else if (copyAgeMs >= COPY_AGE_MS_MAX && facts.copyDueMs >= HOUR_MS) {
+    const hours = Math.floor(copyAgeMs / HOUR_MS);
+    const message = `node ${node} finds no archived copy of the database from the last ${hours} hours`;
+    found.push(problem("ARCHIVE_COPY_FAILING", message, "see the logs of the followers"));
+  }
+  if (situation.kind === "needsCopy" && situation.loss !== "") {
+    const message = `node ${node} finds that the latest writes cannot be restored: ${situation.loss}`;
+    const fix = "wait for the new copy of the database, and stop whatever removes objects";
+    found.push(problem("ARCHIVE_GAP", message, fix));
+  }
+  if (situation.kind === "forked") {
+    found.push(
+      problem("ARCHIVE_FORKED", `on node ${node}, ${forkText(situation.index)}`, FORK_FIX),
+    );
+  } else if (facts.forks.length > 0) {
+    found.push(problem("ARCHIVE_FORKED", `on node ${node}, ${markedText(facts.forks)}`, FORK_FIX));
+  }
+  if (lagMs >= facts.intervalMs + BEHIND_MS) {
+    const message = `a write on node ${node} has been waiting for the archive for ${Math.round(lagMs / 1_000)} s`;
+    const fix = "fix the archive's other problems; without any, its store hangs or is too slow";
+    found.push(problem("ARCHIVE_BEHIND", message, fix));
+  }
+  return found;
+}

@@ -1,0 +1,71 @@
+/** When an archiver makes a copy of the database, and what it checks and records. */
+
+import Database from "better-sqlite3";
+import { afterEach, expect, test } from "vitest";
+import { ArchivingCluster } from "./harness.ts";
+import { MemoryStore } from "./memory-store.ts";
+
+const DAY_MS = 86_400_000;
+let cluster: ArchivingCluster;
+
+afterEach(() => cluster.close());
+
+async function begin(nodes = 1): Promise<void> {
+  cluster = await ArchivingCluster.open(nodes, () => new MemoryStore());
+  cluster.write("CREATE TABLE t (a, b); CREATE INDEX by_a ON t (a); INSERT INTO t VALUES (1, 2)");
+  await cluster.pass(1_000);
+}
+
+test("a manifest has the digest of the stored values and the engine, and each change of the engine starts a copy", async () => {
+  await begin();
+  const extension = { name: "vec", sha256: "ab", entry: null, deterministic: true };
+  const changes = [
+    {},
+    { platform: "arm64 musl" },
+    { extensions: [extension] },
+    { extensions: [{ ...extension, sha256: "cd" }] },
+    { machineVersion: "better-sqlite3 99.0.0, machine 1" },
+  ];
+  for (const [at, change] of changes.entries()) {
+    cluster.engine = { ...cluster.engine, ...change };
+    cluster.node(1).restart();
+    const index = cluster.write("INSERT INTO t VALUES (1, 2)");
+    // The call must wait for the copy.
+    const bases = cluster
+      .node(1)
+      .archiver.archived(index, 1_000)
+      .then(() => cluster.archive.bases());
+    await cluster.pass(2_000);
+    const copied = at === 0 ? 1 : index;
+    expect((await bases).at(-1)).toMatchObject({
+      ...cluster.engine,
+      index: copied,
+      contentDigest: cluster.digests.get(copied),
+    });
+  }
+});
+
+test("a copy whose index does not match its table is not published, and the damage is reported until it is repaired", async () => {
+  await begin(3);
+  const node = cluster.node(2);
+  node.damage = (path) => {
+    const database = new Database(path).unsafeMode(true);
+    database.exec(`PRAGMA writable_schema = ON;
+      UPDATE sqlite_schema SET sql = 'CREATE INDEX by_a ON t (b)' WHERE name = 'by_a'`);
+    database.close();
+  };
+  const makers = async () => (await cluster.archive.bases()).map((base) => base.node);
+  cluster.nowMs += 2 * DAY_MS;
+  cluster.write("INSERT INTO t VALUES (1, 2)");
+  await cluster.pass(2_000);
+  expect(await makers()).toEqual([2]);
+  cluster.nowMs += 3_600_000;
+  await cluster.pass(500);
+  expect(cluster.node(1).problems).toMatch(/^ARCHIVE_COPY_FAILING .*from the last 49 hours$/);
+  await cluster.pass(2_000);
+  expect(await makers()).toEqual([2, 3]);
+  expect(node.problems).toMatch(/^ARCHIVE_COPY_FAILING .*database is damaged: .*by_a$/);
+  node.damage = () => {};
+  await cluster.pass(2_000);
+  expect(node.problems).toBe("");
+});

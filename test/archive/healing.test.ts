@@ -1,0 +1,163 @@
+/** An archiver repairs what disappears from the archive, and recovers from any request that fails. */
+
+import { readdirSync, rmSync, truncateSync } from "node:fs";
+import { join } from "node:path";
+import { afterEach, expect, test } from "vitest";
+import { ArchivingCluster, CLUSTER } from "./harness.ts";
+import { MemoryStore } from "./memory-store.ts";
+
+let cluster: ArchivingCluster;
+
+afterEach(() => cluster.close());
+
+/** A copy of entry 1, and an object for each of the entries 2 to 4. */
+async function begin(nodes = 1): Promise<void> {
+  cluster = await ArchivingCluster.open(nodes);
+  cluster.write("CREATE TABLE t (a)");
+  await cluster.pass(1_000);
+  for (let count = 0; count < 3; count += 1) {
+    cluster.write("INSERT INTO t VALUES (1)");
+    await cluster.pass(1_500);
+  }
+}
+
+function pathOf(pattern: RegExp): string {
+  const names = readdirSync(join(cluster.dir, CLUSTER), { recursive: true, encoding: "utf8" });
+  return join(cluster.dir, CLUSTER, names.find((name) => pattern.test(name)) ?? "none");
+}
+
+async function expectLatestRestores(): Promise<void> {
+  const { digest } = await cluster.restore({ kind: "latest" });
+  expect(digest).toBe(cluster.digests.get(cluster.writer.log.length));
+  expect(cluster.nodes.map(({ problems }) => problems).join("")).toBe("");
+}
+
+const LOSSES = {
+  everything: () => rmSync(join(cluster.dir, CLUSTER), { recursive: true }),
+  "the manifest": () => rmSync(pathOf(/manifest/)),
+  "the manifest's content": () => truncateSync(pathOf(/manifest/)),
+  "a piece": () => rmSync(pathOf(/00001\.gz/)),
+  "the end of a piece": () => truncateSync(pathOf(/00001\.gz/), 100),
+  "a log object in the middle": () => rmSync(pathOf(/0003-0+3-/)),
+  "a log object's content": () => truncateSync(pathOf(/0003-0+3-/)),
+  "the last log object": () => rmSync(pathOf(/0004-0+4-/)),
+};
+
+test.each(Object.entries(LOSSES))(
+  "after the loss of %s, a call for an old write resolves only when that can be restored",
+  async (_name, lose) => {
+    await begin();
+    cluster.node(1).compact();
+    lose();
+    const { archiver } = cluster.node(1);
+    const restored = archiver.archived(4, 1_000).then(() => {
+      archiver.stop();
+      return expectLatestRestores();
+    });
+    await cluster.pass(3_000);
+    await restored;
+  },
+);
+
+test("an idle cluster notices an emptied archive, reports it, and uploads one new copy", async () => {
+  await begin(3);
+  LOSSES.everything();
+  const requests = cluster.record();
+  const problems = new Set<string>();
+  for (let ms = 0; ms < 100_000; ms += 2_000) {
+    await cluster.pass(500);
+    problems.add(cluster.node(2).problems);
+    cluster.nowMs += 1_500;
+  }
+  expect([...problems]).toEqual(["", expect.stringMatching(/^ARCHIVE_GAP .*lost its copies/)]);
+  expect(requests.filter((request) => /^put.*manifest/.test(request))).toHaveLength(1);
+  await expectLatestRestores();
+});
+
+test("a lost log object is uploaded again from the log, or else declared as a gap by a new copy", async () => {
+  await begin();
+  const { archiver } = cluster.node(1);
+  LOSSES["a log object in the middle"]();
+  cluster.nowMs += 30_000;
+  await cluster.pass(1_000);
+  expect((await cluster.restore({ kind: "index", index: 3 })).digest).toBe(cluster.digests.get(3));
+  expect(archiver.state).toEqual({ lagMs: 0, archivedIndex: 4, gaps: 0 });
+  cluster.node(1).compact();
+  LOSSES["a log object in the middle"]();
+  cluster.nowMs += 30_000;
+  await cluster.pass(500);
+  expect(archiver.state).toMatchObject({ archivedIndex: 2, gaps: 1 });
+  expect(cluster.node(1).problems).toMatch(/^ARCHIVE_GAP .*lacks the log from entry 3 on/);
+  await cluster.pass(500);
+  expect(archiver.state).toEqual({ lagMs: 0, archivedIndex: 4, gaps: 1 });
+  await expectLatestRestores();
+});
+
+test.each(["before", "after"])(
+  "an archiver recovers if any one request fails %s it takes effect, from its start to its restart",
+  async (failedStage) => {
+    for (let failed = 1, count = 1; failed <= count; failed += 1) {
+      if (failed > 1) await cluster.close();
+      cluster = await ArchivingCluster.open(1, () => new MemoryStore());
+      const node = cluster.node(1);
+      count = 0;
+      node.store.fault = (_operation, stage) => {
+        if (stage !== failedStage) return;
+        count += 1;
+        if (count === failed) throw new Error("status 503");
+      };
+      cluster.write("CREATE TABLE t (a)");
+      await cluster.pass(3_000);
+      node.restart();
+      cluster.write("INSERT INTO t VALUES (1)");
+      await cluster.pass(4_000);
+      expect(node.archiver.state, `request ${failed}`).toEqual({
+        lagMs: 0,
+        archivedIndex: 2,
+        gaps: 0,
+      });
+      expect(node.logged.join("\n"), `request ${failed}`).not.toMatch(/lost|lacks/);
+      await expectLatestRestores();
+    }
+  },
+);
+
+test("the error of a node's copy ends when another node has made the copy", async () => {
+  cluster = await ArchivingCluster.open(3);
+  cluster.node(2).store.fault = (operation) => {
+    if (operation.startsWith("put")) throw new Error("read-only");
+  };
+  cluster.write("CREATE TABLE t (a)");
+  await cluster.pass(1_000);
+  expect(cluster.node(2).problems).toMatch(/^ARCHIVE_COPY_FAILING .*read-only/);
+  cluster.leader = 2;
+  await cluster.pass(3_000);
+  await expectLatestRestores();
+});
+
+test("an archiver that is closed uploads what is pending", async () => {
+  await begin(3);
+  cluster.write("INSERT INTO t VALUES (2)");
+  await cluster.node(1).archiver.close();
+  await expectLatestRestores();
+  expect(cluster.node(1).logged).toEqual([]);
+});
+
+test("an archiver that is closed warns if the store fails, and waits only for its time limit if that hangs", async () => {
+  await begin(3);
+  cluster.write("INSERT INTO t VALUES (2)");
+  const [failing, hanging] = [cluster.node(1), cluster.node(3)];
+  failing.store.fault = () => {
+    throw new Error("status 503");
+  };
+  await failing.archiver.close();
+  hanging.store.put = () => new Promise(() => {});
+  cluster.environment.after = (_ms, run) => {
+    const timer = setImmediate(run);
+    return { cancel: () => clearImmediate(timer) };
+  };
+  await hanging.archiver.close();
+  for (const { logged } of [failing, hanging]) {
+    expect(logged.at(-1)).toMatch(/stops before its last writes are archived/);
+  }
+});

@@ -1,0 +1,38 @@
+/** A store in memory, for tests with many requests. */
+
+import { ObjectMissing, type ObjectStore, type StoredObject } from "../../src/archive/store.ts";
+
+export class MemoryStore implements ObjectStore {
+  readonly name = "memory";
+  readonly objects = new Map<string, Buffer>();
+  /** Keys that listings have returned. */
+  listed = 0;
+
+  async put(key: string, content: Uint8Array): Promise<void> {
+    this.objects.set(key, Buffer.from(content));
+  }
+
+  async get(key: string): Promise<Buffer> {
+    const content = this.objects.get(key);
+    if (content === undefined) throw new ObjectMissing(key);
+    return content;
+  }
+
+  async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
+    const keys = [...this.objects.keys()].filter((key) => key.startsWith(prefix) && key > after);
+    for (const key of keys.sort()) {
+      this.listed += 1;
+      yield { key, bytes: this.objects.get(key)?.length ?? 0 };
+    }
+  }
+
+  async folders(): Promise<string[]> {
+    return [...new Set([...this.objects.keys()].map((key) => key.split("/")[0] ?? ""))].sort();
+  }
+
+  async remove(key: string): Promise<void> {
+    this.objects.delete(key);
+  }
+
+  async removeLeftovers(): Promise<void> {}
+}
