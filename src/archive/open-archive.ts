@@ -15,7 +15,7 @@ import { Archive } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
 import { restoreDatabase } from "./restore.ts";
-import type { ArchiveCredentials } from "./s3-credentials.ts";
+import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
   /** Everything that was committed up to this time. Default: everything that was archived. */
@@ -26,7 +26,7 @@ export interface OpenArchiveOptions {
   readonly cluster?: string;
   /** Extensions of the cluster. Default none. */
   readonly extensions?: readonly ExtensionOptions[];
-  /** Returns the credentials of a bucket. Default: from the environment or a file, as the AWS tools have them. */
+  /** Returns the credentials of a bucket. Default: the AWS SDK's provider chain, which includes IAM roles. */
   readonly credentials?: ArchiveCredentials;
   /** Replays writes that the cluster executed with another SQLite, platform or extensions; values may differ. Default false. */
   readonly allowOtherEngine?: boolean;

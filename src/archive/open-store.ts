@@ -4,16 +4,12 @@ import { fileURLToPath } from "node:url";
 import { BalsaError } from "../sql/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { DirectoryStore } from "./directory-store.ts";
-import { type ArchiveCredentials, rememberCredentials } from "./s3-credentials.ts";
-import { parseS3Url, S3Store } from "./s3-store.ts";
+import { type ArchiveCredentials, parseS3Url, S3Store } from "./s3-store.ts";
 import type { ObjectStore } from "./store.ts";
 
-/** @param credentials of a bucket; default: from the environment. @throws BalsaError INVALID_ARGUMENT with an example */
+/** @param credentials of a bucket; default: the AWS SDK's provider chain. @throws BalsaError INVALID_ARGUMENT with an example */
 export function openStore(url: string, credentials?: ArchiveCredentials): ObjectStore {
-  if (url.startsWith("s3:")) {
-    const provider = credentials === undefined ? undefined : rememberCredentials(credentials);
-    return new S3Store(parseS3Url(url), provider);
-  }
+  if (url.startsWith("s3:")) return new S3Store(parseS3Url(url), credentials);
   if (!url.startsWith("file:")) {
     throw wrong(url.startsWith("/") ? `write file://${url}` : "unknown kind of URL");
   }

@@ -1,31 +1,55 @@
-/**
- * Keeps an archive in an S3 bucket, or in another store with the same interface.
- *
- * It needs only plain signed requests: PUT, GET, DELETE and LIST. Objects are at most some MiB.
- */
+/** Keeps an archive in an S3 bucket, or in another store with the same interface, through the AWS SDK. */
 
 import { createHash } from "node:crypto";
-import { AwsClient } from "aws4fetch";
+import type { Readable } from "node:stream";
+import type * as Sdk from "@aws-sdk/client-s3";
 import { BalsaError } from "../sql/errors.ts";
 import { messageOf } from "../std/error-message.ts";
-import { readCredentials, type S3Credentials } from "./s3-credentials.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
+/** Time limit of a request with its credentials and its retries. Objects are at most some MiB. */
 const REQUEST_MS_MAX = 120_000;
-/** Attempts of a request after temporary errors, with exponential backoff. */
 const ATTEMPTS_MAX = 4;
-const RETRY_MS = 200;
+/** A restore fetches 64 objects at once. */
+const AGENT = { keepAlive: true, maxSockets: 128 };
+/** An attempt fails after this time without a connection, or without any data. */
+const HTTP = {
+  connectionTimeout: 10_000,
+  socketTimeout: 30_000,
+  httpAgent: AGENT,
+  httpsAgent: AGENT,
+};
+/** Without a logger the SDK prints to the console, into the node's JSON log. */
+const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
+const NO_VERSION_WARNING = "AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED";
 
-/** Error of an S3 server. */
-class S3Error extends Error {
-  readonly status: number;
-  readonly code: string;
+const NO_CREDENTIALS =
+  "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, give this machine an IAM role, " +
+  "or check the profile (AWS_PROFILE) in ~/.aws/credentials";
 
-  constructor(status: number, code: string, message: string) {
-    super(message);
-    this.status = status;
-    this.code = code;
-  }
+/** What to do about an error code of S3. */
+const ADVICE: { readonly [code: string]: string } = {
+  AccessDenied:
+    "allow s3:PutObject, s3:GetObject, s3:ListBucket and s3:DeleteObject for these credentials",
+  BadDigest: "the upload was damaged on its way; check the network",
+  ExpiredToken: "renew the credentials",
+  InvalidAccessKeyId: "check the access key, and the endpoint in the URL",
+  NoSuchBucket: "create the bucket, or correct the URL",
+  RequestTimeTooSkewed: "correct the clock of this machine",
+  SignatureDoesNotMatch: "the secret key is wrong",
+};
+
+/**
+ * A function that returns credentials, such as a provider of the AWS SDK. It is called again five minutes before `expiration`,
+ * and after a request has failed.
+ */
+export type ArchiveCredentials = () => Promise<ProvidedCredentials>;
+
+export interface ProvidedCredentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string;
+  readonly expiration?: Date;
 }
 
 export interface S3StoreOptions {
@@ -66,51 +90,83 @@ function wrong(why: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", `the archive must be given as ${example}: ${why}`);
 }
 
+type Send<T> = (
+  sdk: typeof Sdk,
+  client: Sdk.S3Client,
+  options: { abortSignal: AbortSignal },
+) => Promise<T>;
+
 export class S3Store implements ObjectStore {
   readonly name: string;
   readonly #options: S3StoreOptions;
-  readonly #base: string;
-  readonly #credentials: () => Promise<S3Credentials>;
+  readonly #credentials: ArchiveCredentials | undefined;
+  /** Loading blocks the thread, so it begins before the node does. Programs without a bucket never load it. */
+  readonly #sdk = import("@aws-sdk/client-s3");
+  #client: Sdk.S3Client | null = null;
+  /** Of the first client. Later ones keep its connections. */
+  #http: Sdk.S3Client["config"]["requestHandler"] | null = null;
 
-  constructor(options: S3StoreOptions, credentials = readCredentials) {
-    const { bucket, prefix, region, endpoint } = options;
+  /** @param credentials default: the SDK's provider chain */
+  constructor(options: S3StoreOptions, credentials?: ArchiveCredentials) {
     this.#options = options;
-    this.#credentials = () => credentials();
-    this.name = `s3://${bucket}/${prefix}`.replace(/\/$/, "");
-    // The certificate for names below the endpoint does not cover a bucket with a dot.
-    const host = `s3.${region}.amazonaws.com`;
-    if (endpoint !== null) this.#base = `${endpoint}/${bucket}`;
-    else
-      this.#base = bucket.includes(".") ? `https://${host}/${bucket}` : `https://${bucket}.${host}`;
+    this.#credentials = credentials;
+    this.name = `s3://${options.bucket}/${options.prefix}`.replace(/\/$/, "");
+    // Each request reports it.
+    this.#sdk.catch(() => {});
   }
 
   async put(key: string, content: Uint8Array): Promise<void> {
-    await this.#request("PUT", this.#pathOf(key), content);
+    // Unlike the SDK's default checksum, all stores know this one.
+    const md5 = createHash("md5").update(content).digest("base64");
+    const input = { ...this.#objectOf(key), Body: content, ContentMD5: md5 };
+    await this.#request((sdk, client, options) =>
+      client.send(new sdk.PutObjectCommand(input), options),
+    );
   }
 
   async get(key: string): Promise<Buffer> {
-    try {
-      return await this.#request("GET", this.#pathOf(key));
-    } catch (error) {
-      if (error instanceof S3Error && error.code === "NoSuchKey") throw new ObjectMissing(key);
-      throw error;
-    }
+    const content = await this.#request(async (sdk, client, options) => {
+      const command = new sdk.GetObjectCommand(this.#objectOf(key));
+      let bytes: Uint8Array = new Uint8Array(0);
+      // Inside the SDK's retries, which would not cover a download that breaks off.
+      command.middlewareStack.add(
+        (next) => async (input) => {
+          const result = await next(input);
+          bytes = (await result.output.Body?.transformToByteArray()) ?? bytes;
+          return result;
+        },
+        { step: "finalizeRequest", priority: "low" },
+      );
+      try {
+        await client.send(command, options);
+      } catch (error) {
+        if (error instanceof sdk.NoSuchKey) return null;
+        throw error;
+      }
+      return bytes;
+    });
+    if (content === null) throw new ObjectMissing(key);
+    return Buffer.from(content.buffer, content.byteOffset, content.length);
   }
 
   async remove(key: string): Promise<void> {
-    await this.#request("DELETE", this.#pathOf(key));
+    const input = this.#objectOf(key);
+    await this.#request((sdk, client, options) =>
+      client.send(new sdk.DeleteObjectCommand(input), options),
+    );
   }
 
   /** A request that was broken off leaves nothing, because no object is uploaded in parts. */
   async removeLeftovers(): Promise<void> {}
 
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
-    const from = after === "" ? {} : { "start-after": this.#options.prefix + after };
-    for await (const page of this.#pages({ prefix: this.#options.prefix + prefix, ...from })) {
-      for (const [, object = ""] of page.matchAll(/<Contents>([\s\S]*?)<\/Contents>/g)) {
-        const key = textOf(object, "Key").slice(this.#options.prefix.length);
+    const root = this.#options.prefix;
+    const from = after === "" ? {} : { StartAfter: root + after };
+    for await (const page of this.#pages({ Prefix: root + prefix, ...from })) {
+      for (const { Key = "", Size = 0 } of page.Contents ?? []) {
+        const key = Key.slice(root.length);
         // Not every store begins after `after`.
-        if (key > after) yield { key, bytes: Number(textOf(object, "Size")) };
+        if (key > after) yield { key, bytes: Size };
       }
     }
   }
@@ -118,95 +174,157 @@ export class S3Store implements ObjectStore {
   async folders(): Promise<string[]> {
     const { prefix } = this.#options;
     const names: string[] = [];
-    for await (const page of this.#pages({ prefix, delimiter: "/" })) {
-      for (const [, found = ""] of page.matchAll(/<CommonPrefixes>([\s\S]*?)<\/CommonPrefixes>/g)) {
-        names.push(textOf(found, "Prefix").slice(prefix.length, -1));
-      }
+    for await (const page of this.#pages({ Prefix: prefix, Delimiter: "/" })) {
+      for (const { Prefix = "" } of page.CommonPrefixes ?? [])
+        names.push(Prefix.slice(prefix.length, -1));
     }
     return names.sort();
   }
 
-  async *#pages(query: { readonly [name: string]: string }): AsyncGenerator<string> {
-    let token = "";
-    do {
-      const rest = token === "" ? {} : { "continuation-token": token };
-      const parameters = new URLSearchParams({ "list-type": "2", ...query, ...rest });
-      // Not all servers accept "+" for a space.
-      const text = parameters.toString().replaceAll("+", "%20");
-      const page = (await this.#request("GET", `/?${text}`)).toString();
-      yield page;
-      token = textOf(page, "IsTruncated") === "true" ? textOf(page, "NextContinuationToken") : "";
-    } while (token !== "");
-  }
-
-  #pathOf(key: string): string {
-    return `/${(this.#options.prefix + key).split("/").map(encodeURIComponent).join("/")}`;
-  }
-
-  async #request(method: string, path: string, body?: Uint8Array): Promise<Buffer> {
-    const credentials = await this.#credentials();
-    for (let attempt = 1; ; attempt += 1) {
-      try {
-        return await this.#send(credentials, method, path, body);
-      } catch (error) {
-        const mayPass =
-          error instanceof S3Error ? error.status >= 500 || error.status === 429 : true;
-        if (!mayPass || attempt === ATTEMPTS_MAX) throw error;
-        await new Promise((resolve) => setTimeout(resolve, RETRY_MS * 4 ** (attempt - 1)));
+  async *#pages(query: Partial<Sdk.ListObjectsV2Request>): AsyncGenerator<Sdk.ListObjectsV2Output> {
+    for (let token: string | undefined; ; ) {
+      const input = { ...query, Bucket: this.#options.bucket, ContinuationToken: token };
+      const page = await this.#request((sdk, client, options) =>
+        client.send(new sdk.ListObjectsV2Command(input), options),
+      );
+      const next = page.NextContinuationToken;
+      if (page.IsTruncated === true && (!next || next === token)) {
+        throw new Error(
+          `${this.name} returns an incomplete listing: the store must support ListObjectsV2`,
+        );
       }
+      yield page;
+      if (page.IsTruncated !== true) return;
+      token = next;
     }
   }
 
-  async #send(
-    credentials: S3Credentials,
-    method: string,
-    path: string,
-    body?: Uint8Array,
-  ): Promise<Buffer> {
-    const { region } = this.#options;
-    const client = new AwsClient({ ...credentials, service: "s3", region, retries: 0 });
-    const sha256 = createHash("sha256")
-      .update(body ?? "")
-      .digest("hex");
+  #objectOf(key: string): { readonly Bucket: string; readonly Key: string } {
+    return { Bucket: this.#options.bucket, Key: this.#options.prefix + key };
+  }
+
+  async #request<T>(send: Send<T>): Promise<T> {
+    const sdk = await this.#sdk;
+    const client = this.#client ?? this.#connect(sdk);
+    const late = new AbortController();
+    let timer: NodeJS.Timeout | undefined;
+    // The signal alone would not end the wait for credentials.
+    const timeout = new Promise<never>((_resolve, reject) => {
+      timer = setTimeout(() => {
+        reject(
+          new Error(`no answer from it, or no credentials, within ${REQUEST_MS_MAX / 1_000} s`),
+        );
+        late.abort();
+      }, REQUEST_MS_MAX);
+    });
     try {
-      const response = await client.fetch(this.#base + path, {
-        method,
-        headers: { "x-amz-content-sha256": sha256 },
-        signal: AbortSignal.timeout(REQUEST_MS_MAX),
-        ...(body === undefined ? {} : { body: body as Uint8Array<ArrayBuffer> }),
-      });
-      const answer = Buffer.from(await response.arrayBuffer());
-      if (response.ok) return answer;
-      throw this.#explain(response, answer.toString());
+      return await Promise.race([timeout, send(sdk, client, { abortSignal: late.signal })]);
     } catch (error) {
-      if (error instanceof S3Error) throw error;
-      const { cause } = error as { readonly cause?: unknown };
-      throw new Error(`${this.name} cannot be reached: ${messageOf(cause ?? error)}`);
+      // A client keeps its credentials. The next one reads them again, so that keys can be replaced without a restart.
+      if (this.#client === client) this.#client = null;
+      throw new Error(this.#explain(error));
+    } finally {
+      clearTimeout(timer);
     }
   }
 
-  /** Quotes only the error's code: the rest may contain parts of the credentials. */
-  #explain({ status, headers }: Response, answer: string): S3Error {
-    const code = textOf(answer, "Code") || `status ${status}`;
-    const region = headers.get("x-amz-bucket-region");
-    const hint =
-      status === 301 || code === "AuthorizationHeaderMalformed"
-        ? `; add ?region=${region ?? "…"} to the URL`
-        : code === "SignatureDoesNotMatch"
-          ? "; the secret key is wrong"
-          : "";
-    return new S3Error(status, code, `${this.name} refuses the request: ${code}${hint}`);
+  #connect(sdk: typeof Sdk): Sdk.S3Client {
+    const { region, endpoint } = this.#options;
+    const provider = this.#credentials;
+    const config = {
+      region,
+      ...(endpoint === null ? {} : { endpoint, forcePathStyle: true }),
+      ...(provider === undefined ? {} : { credentials: () => callProvider(provider) }),
+      ignoreCache: true,
+      maxAttempts: ATTEMPTS_MAX,
+      requestHandler: this.#http ?? HTTP,
+      requestChecksumCalculation: "WHEN_REQUIRED",
+      // The archive checks its objects itself, and must tell a damaged one from a failed request.
+      responseChecksumValidation: "WHEN_REQUIRED",
+      logger: SILENT,
+    } as const;
+    const before = process.env[NO_VERSION_WARNING];
+    process.env[NO_VERSION_WARNING] = "true";
+    try {
+      this.#client = new sdk.S3Client(config);
+    } finally {
+      if (before === undefined) delete process.env[NO_VERSION_WARNING];
+      else process.env[NO_VERSION_WARNING] = before;
+    }
+    this.#client.middlewareStack.add(refuseWebPages, { step: "deserialize", priority: "low" });
+    this.#http = this.#client.config.requestHandler;
+    return this.#client;
+  }
+
+  /** Quotes neither a server's message nor a provider's: they may contain parts of the credentials. */
+  #explain(error: unknown): string {
+    if (error instanceof ExplainedError) return error.message;
+    const { name = "", code, $response: response } = error as SdkError;
+    if (name.endsWith("ProviderError"))
+      return `no credentials for the archive ${this.name}: ${NO_CREDENTIALS}`;
+    if (response === undefined) {
+      return `${this.name} cannot be reached: ${messageOf(error) || code}; check the network, and the region and endpoint in the URL`;
+    }
+    const { statusCode: status, headers } = response;
+    const reason = /^(Unknown|Error$)/.test(name) ? `status ${status}` : name;
+    const advice =
+      status === 301 || name === "AuthorizationHeaderMalformed"
+        ? `add ?region=${headers["x-amz-bucket-region"] ?? "…"} to the URL`
+        : status >= 500 || status === 429
+          ? "the store is busy or has a fault; try again later"
+          : (ADVICE[name] ?? "check the URL, and the store's log");
+    return `${this.name} refuses the request: ${reason}; ${advice}`;
   }
 }
 
-/** Content of the first element with this name; empty: there is none. */
-function textOf(xml: string, name: string): string {
-  const text = new RegExp(`<${name}>([^<]*)</${name}>`).exec(xml)?.[1] ?? "";
-  return text.replaceAll(
-    /&(amp|lt|gt|quot|apos|#(\d+));/g,
-    (_, entity: string, number?: string) => {
-      if (number !== undefined) return String.fromCodePoint(Number(number));
-      return { amp: "&", lt: "<", gt: ">", quot: '"', apos: "'" }[entity] ?? "";
-    },
-  );
+interface SdkError {
+  readonly name?: string;
+  readonly code?: string;
+  /** Absent if no server has answered. */
+  readonly $response?: HttpResponse;
+}
+
+interface HttpResponse {
+  readonly statusCode: number;
+  readonly headers: Record<string, string>;
+}
+
+/** Its message needs no explanation. */
+class ExplainedError extends Error {}
+
+/** The SDK would take a web page, such as a store's console, for an empty listing or for an object. */
+const refuseWebPages =
+  <I, R extends { response: unknown }>(next: (input: I) => Promise<R>) =>
+  async (input: I) => {
+    const result = await next(input);
+    const { statusCode, headers, body } = result.response as HttpResponse & { body: Readable };
+    if (statusCode >= 300 || !headers["content-type"]?.startsWith("text/html")) return result;
+    body.destroy();
+    throw new ExplainedError(
+      "the archive's endpoint answers with a web page: give the address of its S3 API",
+    );
+  };
+
+async function callProvider(provider: ArchiveCredentials): Promise<ProvidedCredentials> {
+  try {
+    return checkCredentials(await provider());
+  } catch (error) {
+    const name = error instanceof Error ? error.name : typeof error;
+    throw new ExplainedError(
+      `the function that returns the credentials of the archive failed with ${name}`,
+    );
+  }
+}
+
+/** Copies only the known fields, which can be sent to another thread. @throws TypeError without the two keys */
+export function checkCredentials(given: ProvidedCredentials): ProvidedCredentials {
+  const { accessKeyId, secretAccessKey, sessionToken, expiration } = given;
+  const hasKeys = [accessKeyId, secretAccessKey].every((key) => typeof key === "string" && key);
+  if (!hasKeys) throw new TypeError("accessKeyId and secretAccessKey must be strings");
+  return {
+    accessKeyId,
+    secretAccessKey,
+    ...(sessionToken ? { sessionToken } : {}),
+    ...(expiration ? { expiration } : {}),
+  };
 }

@@ -6,7 +6,7 @@
 
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
-import { type ArchiveCredentials, checkCredentials } from "../archive/s3-credentials.ts";
+import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
 import { type CallOptions, connect, type Database } from "../client/index.ts";
 import { readExtensions } from "../machine/extension/extension-files.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";

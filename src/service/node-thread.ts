@@ -1,7 +1,7 @@
 /** The thread of an embedded node: runs the node, and reports to the app's thread when it is open, has failed or has halted. */
 
 import { parentPort, workerData } from "node:worker_threads";
-import type { ArchiveCredentials, ProvidedCredentials } from "../archive/s3-credentials.ts";
+import type { ArchiveCredentials, ProvidedCredentials } from "../archive/s3-store.ts";
 import type { NodeOptions } from "../node/config.ts";
 import { type Failure, toFailure } from "../sql/errors.ts";
 import { invariant } from "../std/invariant.ts";

@@ -7,7 +7,7 @@ import { Archiver, type ArchiverParts } from "../archive/archiver/archiver.ts";
 import { KnownArchives } from "../archive/archiver/known-archives.ts";
 import { ownEngine } from "../archive/engine.ts";
 import { openStore } from "../archive/open-store.ts";
-import type { ArchiveCredentials } from "../archive/s3-credentials.ts";
+import type { ArchiveCredentials } from "../archive/s3-store.ts";
 import { LogUntrustedError } from "../log/errors.ts";
 import { makeDirectoryDurably, NodeDisk } from "../log/node-disk.ts";
 import { openLog } from "../log/open-log.ts";
@@ -39,7 +39,7 @@ import { LogTimeCheck } from "./log-time-check.ts";
 const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
 
 export interface ArchivingNodeOptions extends NodeOptions {
-  /** Returns the credentials of a bucket. Default: from the environment or a file, as the AWS tools have them. */
+  /** Returns the credentials of a bucket. Default: the AWS SDK's provider chain, which includes IAM roles. */
   readonly archiveCredentials?: ArchiveCredentials;
 }
 

@@ -58,7 +58,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   archive: {
     values: ["std", "sql", "wire", "machine"],
     types: ["raft", "ports"],
-    packages: ["aws4fetch"],
+    packages: ["@aws-sdk/client-s3"],
   },
   node: { values: ["std", "sql", "raft"], types: ["ports", MESSAGES], packages: [] },
   rpc: {

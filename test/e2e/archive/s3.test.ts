@@ -8,7 +8,7 @@ import { readFileSync, rmSync } from "node:fs";
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { AwsClient } from "aws4fetch";
+import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
 import { openStore } from "../../../src/archive/open-store.ts";
@@ -42,9 +42,13 @@ afterAll(async () => {
 
 /** @returns the URL of a new bucket */
 async function createBucket(name: string): Promise<string> {
-  const keys = { accessKeyId: S3_KEY, secretAccessKey: S3_SECRET, service: "s3" };
-  const answer = await new AwsClient(keys).fetch(`${server.endpoint}/${name}`, { method: "PUT" });
-  expect(answer.status).toBe(200);
+  const client = new S3Client({
+    endpoint: server.endpoint,
+    region: "us-east-1",
+    forcePathStyle: true,
+  });
+  await client.send(new CreateBucketCommand({ Bucket: name }));
+  client.destroy();
   return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
 }
 
@@ -68,7 +72,9 @@ test("an error names the bucket and the reason, but no credentials", async () =>
   await expect(withKeys("hidden")).rejects.toThrow(
     /^s3:\/\/refusing\/app refuses the request: SignatureDoesNotMatch; the secret key is wrong$/,
   );
-  await expect(withKeys("hidden", "unknown")).rejects.toThrow(/InvalidAccessKeyId$/);
+  await expect(withKeys("hidden", "unknown")).rejects.toThrow(
+    /InvalidAccessKeyId; check the access key/,
+  );
   const missing = openStore(url.replace("refusing", "missing"));
   await expect(missing.folders()).rejects.toThrow(/s3:\/\/missing\/app .*NoSuchBucket/);
 });
@@ -82,6 +88,7 @@ test("an embedded node and openArchive take credentials from a function of the a
   const credentials = async () => ({ ...keys, expiration: new Date(Date.now() + 3_600_000) });
   const listen = `127.0.0.1:${await freePorts(1)}`;
   for (const name of Object.keys(ENVIRONMENT)) delete process.env[name];
+  process.env["AWS_EC2_METADATA_DISABLED"] = "true";
   process.env["AWS_SHARED_CREDENTIALS_FILE"] = join(home, "none");
   const node = await openNode({
     id: 1,

@@ -1,0 +1,188 @@
+/** What Balsa sends to a bucket, with which credentials, and what it makes of errors. The server is scripted. */
+
+import { execFile } from "node:child_process";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { openStore } from "../../../src/archive/open-store.ts";
+import { ObjectMissing } from "../../../src/archive/store.ts";
+
+const KEYS = { accessKeyId: "id", secretAccessKey: "SECRET" };
+const CONTENT = Buffer.from("content");
+
+let dir: string;
+let server: Server;
+let endpoint: string;
+let url: string;
+let received: IncomingMessage[];
+let answer: (request: IncomingMessage, response: ServerResponse) => void;
+
+beforeEach(async () => {
+  dir = mkdtempSync(join(tmpdir(), "balsa-s3-requests-"));
+  for (const name of Object.keys(process.env))
+    if (name.startsWith("AWS_")) vi.stubEnv(name, undefined);
+  vi.stubEnv("AWS_SHARED_CREDENTIALS_FILE", join(dir, "credentials"));
+  vi.stubEnv("AWS_CONFIG_FILE", join(dir, "config"));
+  vi.stubEnv("AWS_EC2_METADATA_DISABLED", "true");
+  received = [];
+  answer = (_request, response) => response.end();
+  server = createServer((request, response) => {
+    request.resume().on("end", () => {
+      received.push(request);
+      answer(request, response);
+    });
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  url = `s3://b/app?endpoint=${endpoint}`;
+});
+
+afterEach(() => {
+  vi.useRealTimers();
+  vi.unstubAllEnvs();
+  server.closeAllConnections();
+  server.close();
+  rmSync(dir, { recursive: true, force: true });
+});
+
+const withKeys = () => openStore(url, async () => KEYS);
+
+function refuse(response: ServerResponse, status: number, code: string): void {
+  const body = `<Error><Code>${code}</Code><Message>SECRET</Message></Error>`;
+  response.writeHead(status, { "x-amz-bucket-region": "eu-west-1" }).end(body);
+}
+
+test("an upload has a checksum, and is repeated after status 503 and after a broken connection", async () => {
+  answer = (request, response) => {
+    if (received.length === 1) refuse(response, 503, "SlowDown");
+    else if (received.length === 2) request.socket.destroy();
+    else response.end();
+  };
+  await withKeys().put("a/1", CONTENT);
+  const md5 = createHash("md5").update(CONTENT).digest("base64");
+  expect(received.map(({ headers }) => headers["content-md5"])).toEqual([md5, md5, md5]);
+});
+
+test("a download that breaks off is repeated", async () => {
+  answer = (request, response) => {
+    response.writeHead(200, { "content-length": CONTENT.length });
+    if (received.length === 1) response.write("con", () => request.socket.destroy());
+    else response.end(CONTENT);
+  };
+  expect(await withKeys().get("a")).toEqual(CONTENT);
+});
+
+test("only NoSuchKey means that an object is missing; other errors say what to do", async () => {
+  const store = withKeys();
+  const errorOf = (status: number, code: string) => {
+    answer = (_request, response) => refuse(response, status, code);
+    return store.get("a").catch((error: unknown) => error);
+  };
+  expect(await errorOf(404, "NoSuchKey")).toBeInstanceOf(ObjectMissing);
+  for (const [status, code, advice] of [
+    [404, "NoSuchBucket", "create the bucket"],
+    [403, "AccessDenied", "allow s3:PutObject"],
+    [301, "PermanentRedirect", "add ?region=eu-west-1"],
+    [500, "InternalError", "the store is busy"],
+  ] as const) {
+    const message = String(await errorOf(status, code));
+    expect(message).toContain(`s3://b/app refuses the request: ${code}; ${advice}`);
+    expect(message).not.toContain("SECRET");
+  }
+  const closed = openStore("s3://b?endpoint=http://127.0.0.1:1", async () => KEYS);
+  await expect(closed.folders()).rejects.toThrow(/cannot be reached: .*ECONNREFUSED/);
+});
+
+test("a cut listing and a web page are errors, and not an empty bucket", async () => {
+  answer = (_request, response) =>
+    response.end("<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>");
+  await expect(withKeys().folders()).rejects.toThrow(/incomplete listing/);
+  answer = (_request, response) =>
+    response.setHeader("content-type", "text/html").end("<html></html>");
+  await expect(withKeys().folders()).rejects.toThrow(/web page/);
+});
+
+test("a request ends although the function for credentials never returns", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  const store = openStore(url, () => {
+    void vi.advanceTimersByTimeAsync(120_000);
+    return new Promise(() => {});
+  });
+  await expect(store.get("a")).rejects.toThrow(/no credentials, within 120 s/);
+});
+
+test("the error of a function for credentials is not quoted", async () => {
+  const store = openStore(url, () => Promise.reject(new SyntaxError("SECRET")));
+  await expect(store.get("a")).rejects.toThrow(/archive failed with SyntaxError$/);
+});
+
+test("keys that are added to the file or replaced in it are used without a restart", async () => {
+  const store = openStore(url);
+  const write = (id: string) =>
+    writeFileSync(
+      join(dir, "credentials"),
+      `[default]\naws_access_key_id=${id}\naws_secret_access_key=s\n`,
+    );
+  answer = ({ headers }, response) => {
+    if (headers.authorization?.includes("Credential=new/")) response.end();
+    else refuse(response, 403, "InvalidAccessKeyId");
+  };
+  await expect(store.remove("a")).rejects.toThrow(/no credentials for the archive.*IAM role/);
+  write("old");
+  await expect(store.remove("a")).rejects.toThrow(/InvalidAccessKeyId/);
+  write("new");
+  await store.remove("a");
+});
+
+test("the IAM role of a machine is used if there are no keys", async () => {
+  vi.stubEnv("AWS_EC2_METADATA_DISABLED", "false");
+  vi.stubEnv("AWS_EC2_METADATA_SERVICE_ENDPOINT", endpoint);
+  const role = {
+    AccessKeyId: "role",
+    SecretAccessKey: "s",
+    Token: "t",
+    Expiration: "2999-01-01T00:00:00Z",
+  };
+  answer = ({ url: path = "" }, response) =>
+    response.end(
+      path.endsWith("/backup") ? JSON.stringify(role) : path.startsWith("/latest") ? "backup" : "",
+    );
+  // The SDK gives the metadata service only a second.
+  const store = openStore(url);
+  await vi.waitFor(() => store.put("a", CONTENT), { timeout: 60_000 });
+  expect(received.at(-1)?.headers).toMatchObject({
+    authorization: expect.stringContaining("Credential=role/"),
+    "x-amz-security-token": "t",
+  });
+});
+
+test("the SDK is loaded only for a bucket, and prints nothing", async () => {
+  const built = (path: string) =>
+    JSON.stringify(new URL(`../../../dist/${path}.js`, import.meta.url));
+  const script = `
+    import { createRequire } from "node:module";
+    import { openStore } from ${built("archive/open-store")};
+    ${["archive/index", "service/index", "cli/commands/serve", "cli/commands/restore"].map((path) => `import ${built(path)};`).join("")}
+    const isLoaded = () => Object.keys(createRequire(process.cwd() + "/").cache).some((path) => path.includes("@aws-sdk"));
+    await openStore(${JSON.stringify(`file://${dir}`)}).folders();
+    console.log(isLoaded());
+    await openStore(${JSON.stringify(url)}).remove("a");
+    console.log(isLoaded());`;
+  writeFileSync(join(dir, "credentials"), "[p]\naws_access_key_id=id\naws_secret_access_key=s\n");
+  // The SDK warns of two sources of credentials, and of Node 20.
+  const env = {
+    ...process.env,
+    AWS_PROFILE: "p",
+    AWS_ACCESS_KEY_ID: "id",
+    AWS_SECRET_ACCESS_KEY: "s",
+    FORCE_COLOR: undefined,
+  };
+  const run = promisify(execFile)(process.execPath, ["--input-type=module", "-e", script], { env });
+  expect(await run).toEqual({ stdout: "false\ntrue\n", stderr: "" });
+});
