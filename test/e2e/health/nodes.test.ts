@@ -66,7 +66,28 @@ async function writeWithWrongClocks(cluster: TestCluster): Promise<void> {
   shiftClocks(cluster);
 }
 
+/** Leaves a transaction open until it is cancelled. */
+function forgetTransaction(cluster: TestCluster): void {
+  const forgotten = cluster.connect({ deadlineMs: 60_000 }).transaction(
+    async (tx) => {
+      await tx.exec("CREATE TABLE forgotten (a)");
+      await new Promise(() => {});
+    },
+    { idleMs: 60_000, totalMs: 60_000 },
+  );
+  forgotten.catch(() => {});
+}
+
 testFaults({ env }, [
+  {
+    fault: "a forgotten transaction",
+    code: "WRITER_BLOCKED",
+    exitCode: 1,
+    inject: forgetTransaction,
+    repair: async ({ admin }) => {
+      for (const { id } of (await admin.activity()).requests) await admin.cancel(id);
+    },
+  },
   {
     fault: "a killed node",
     code: "NO_SPARE_VOTER",
