@@ -34,6 +34,7 @@ const ADVICE: { readonly [code: string]: string } = {
   BadDigest: "the upload was damaged on its way; check the network",
   ExpiredToken: "renew the credentials",
   InvalidAccessKeyId: "check the access key, and the endpoint in the URL",
+  InvalidObjectState: "the object is in cold storage: restore it there first",
   NoSuchBucket: "create the bucket, or correct the URL",
   RequestTimeTooSkewed: "correct the clock of this machine",
   SignatureDoesNotMatch: "the secret key is wrong",
@@ -222,7 +223,8 @@ export class S3Store implements ObjectStore {
     } catch (error) {
       // A client keeps its credentials. The next one reads them again, so that keys can be replaced without a restart.
       if (this.#client === client) this.#client = null;
-      throw new Error(this.#explain(error));
+      // Callers tell an object in cold storage by S3's code.
+      throw Object.assign(new Error(this.#explain(error)), { code: (error as SdkError).name });
     } finally {
       clearTimeout(timer);
     }

@@ -85,6 +85,7 @@ test("only NoSuchKey means that an object is missing; other errors say what to d
     return store.get("a").catch((error: unknown) => error);
   };
   expect(await errorOf(404, "NoSuchKey")).toBeInstanceOf(ObjectMissing);
+  expect(await errorOf(403, "InvalidObjectState")).toMatchObject({ code: "InvalidObjectState" });
   for (const [status, code, advice] of [
     [404, "NoSuchBucket", "create the bucket"],
     [403, "AccessDenied", "allow s3:PutObject"],

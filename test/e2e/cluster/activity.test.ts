@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { tlsFlags } from "../../../src/cli/options.ts";
+import { runProgram } from "../../../src/cli/program.ts";
 import { type Activity, ClusterAdmin, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
 import { gate } from "../../support/gate.ts";
 
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT";
@@ -42,6 +42,17 @@ beforeAll(async () => {
 });
 
 afterAll(() => cluster?.stop());
+
+/** Runs a command in this process, because a transaction may be idle for only 30 seconds. */
+async function balsa(...argv: string[]) {
+  const out: string[] = [];
+  const err: string[] = [];
+  const code = await runProgram(argv, {
+    out: (part) => out.push(part),
+    err: (part) => err.push(part),
+  });
+  return { code, out: out.join(""), err: err.join("") };
+}
 
 function listed(matches: (request: Activity) => boolean): Promise<Activity> {
   return cluster.until("the request was not listed", 60_000, async () => {
