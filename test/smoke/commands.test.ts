@@ -89,12 +89,13 @@ describe("one cluster", () => {
   });
 
   test("balsa activity lists an open transaction, and balsa cancel ends it", async () => {
-    const cancelled = cluster.connect({ deadlineMs: 60_000 }).transaction(
+    const cancelled = cluster.connect({ deadlineMs: 60_000, silenceMs: 60_000 }).transaction(
       async (tx) => {
         await tx.exec("DELETE FROM t");
-        const { out } = await run("activity");
+        const { out } = await run("activity", "--deadline-ms", "30000");
+        await tx.exec("DELETE FROM t");
         const [, id = ""] = /^(\S+) +transaction +idle .* admin .*DELETE FROM t$/m.exec(out) ?? [];
-        await succeeds(`cancelled transaction ${id}`, "cancel", id);
+        await succeeds(`cancelled transaction ${id}`, "cancel", id, "--deadline-ms", "30000");
       },
       { idleMs: 30_000 },
     );

@@ -23,7 +23,7 @@ const COLUMNS: readonly Column[] = [
 ];
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  connectionOptions(command, "for the answer of a node", 10_000);
+  connectionOptions(command, "for the answer of a node", 5_000);
   command
     .option("--json", "print a JSON array with one object for each request")
     .action(async (options: ActivityOptions) => {

@@ -6,7 +6,7 @@ import { type ConnectionOptions, connectionOptions, withAdmin } from "../connect
 import { EXIT, type Finish, type Output } from "../result.ts";
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  connectionOptions(command, "for the answer of a node", 10_000);
+  connectionOptions(command, "for the answer of a node", 5_000);
   command
     .argument("<id>", "from balsa activity")
     .action(async (id: string, options: ConnectionOptions) => {

@@ -95,11 +95,17 @@ export class ClusterAdmin {
   }
 
   /** The status of every known node. Never fails: a node that does not respond is listed with the error. */
-  async status(): Promise<ClusterStatus> {
+  status(): Promise<ClusterStatus> {
+    return this.#statusWithin(Math.min(this.#deadlineMs, STATUS_MS_MAX));
+  }
+
+  async #statusWithin(timeoutMs: number): Promise<ClusterStatus> {
     const asked = new Map<string, EndpointStatus>();
     let unknown = [...new Set([...this.#endpoints, ...this.#learnt])];
     while (unknown.length > 0) {
-      for (const answer of await Promise.all(unknown.map((one) => this.#statusOf(one)))) {
+      for (const answer of await Promise.all(
+        unknown.map((one) => this.#statusOf(one, timeoutMs)),
+      )) {
         asked.set(answer.endpoint, answer);
       }
       const named = [...asked.values()].flatMap(({ status }) => status?.members ?? []);
@@ -289,7 +295,9 @@ export class ClusterAdmin {
 
   /** The address at which each member answers; null: it does not. @throws BalsaError if none answers */
   async #endpointsById(): Promise<Map<number, string | null>> {
-    const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
+    // An overloaded node is slow to answer, and its requests are those of interest.
+    const status = await this.#statusWithin(this.#deadlineMs);
+    const nodes = ofOneCluster(status.nodes, this.#endpoints);
     const answers = nodes.flatMap(({ status }) => status ?? []);
     const [newest] = answers.sort(
       (one, other) => other.configurationIndex - one.configurationIndex,
@@ -326,8 +334,7 @@ export class ClusterAdmin {
     }
   }
 
-  async #statusOf(endpoint: string): Promise<EndpointStatus> {
-    const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
+  async #statusOf(endpoint: string, timeoutMs: number): Promise<EndpointStatus> {
     try {
       const status = await this.#call(endpoint, CLUSTER_METHODS.status, {}, timeoutMs);
       return { endpoint, status, error: null };

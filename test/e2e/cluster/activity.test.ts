@@ -12,7 +12,8 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { gate } from "../../support/gate.ts";
 
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT";
-const PATIENT = { deadlineMs: 60_000 };
+/** A client that reconnects has another address, and its requests get other ids. */
+const PATIENT = { deadlineMs: 60_000, silenceMs: 60_000, connectTimeoutMs: 60_000 };
 const HELD = { idleMs: 60_000, totalMs: 60_000 };
 const CANCELLED = {
   code: "CANCELLED",
@@ -32,6 +33,7 @@ beforeAll(async () => {
   const certificates = join(cluster.dir, "certs");
   ca = join(certificates, "ca.pem");
   flags = ["--endpoints", cluster.endpoints.join(","), ...tlsFlags(certificates, "client-admin")];
+  flags.push("--deadline-ms", "30000");
   for (const user of ["ana", "eva"] as const) {
     await cluster.admin.addUser(user, "write");
     tokens[user] = await cluster.admin.addToken(user);
@@ -57,6 +59,17 @@ async function balsa(...argv: string[]) {
 function listed(matches: (request: Activity) => boolean): Promise<Activity> {
   return cluster.until("the request was not listed", 60_000, async () => {
     return (await cluster.admin.activity()).requests.find(matches) ?? null;
+  });
+}
+
+/** Tries again if the request has ended and was sent again, as after a change of the leader. */
+function cancel(matches: (request: Activity) => boolean): Promise<Activity> {
+  return cluster.until("the request was not cancelled", 60_000, async () => {
+    const request = await listed(matches);
+    return cluster.admin.cancel(request.id).then(
+      () => request,
+      () => null,
+    );
   });
 }
 
@@ -107,17 +120,17 @@ test("a read on a follower and a write that it forwards show the same client", a
   const security = { tls: { ca }, token: tokens.ana };
   const near = cluster.connect({ ...PATIENT, ...security, endpoints: [endpoint], discover: false });
   const reading = errorOf(near.prepare(`${ENDLESS} max(i) FROM n`).all());
-  const read = await listed(({ kind, state }) => kind === "read" && state === "running");
+  const read = await cancel(({ kind, state }) => kind === "read" && state === "running");
   expect(read).toMatchObject({ node, user: "ana" });
-  await cluster.admin.cancel(read.id);
+
   expect(await reading).toMatchObject(CANCELLED);
 
   const insert = near.prepare("INSERT INTO t VALUES (?)");
   const endless = near.prepare(`INSERT INTO t ${ENDLESS} max(i) FROM n`);
   const results = [insert.run(1), endless.run(), insert.run(2)].map(errorOf);
-  const write = await listed(({ sql, state }) => sql.includes("RECURSIVE") && state === "running");
+  const write = await cancel(({ sql, state }) => sql.includes("RECURSIVE") && state === "running");
   expect(write).toMatchObject({ kind: "write", user: "ana", client: read.client });
-  await cluster.admin.cancel(write.id);
+
   expect((await Promise.all(results))[1]).toMatchObject(CANCELLED);
   expect(await takeRows()).toEqual([{ a: 1 }, { a: 2 }]);
   await cluster.assertIdentical();
@@ -130,10 +143,11 @@ test.each([`${ENDLESS} max(i) FROM n`, `INSERT INTO t ${ENDLESS} max(i) FROM n`]
     const url = `https://${(await follower()).endpoint}/v1/execute`;
     const call = request(url, { method: "POST", headers, ca: readFileSync(ca), agent: false });
     const answer = new Promise((resolve) => call.on("response", (body) => resolve(text(body))));
+    const port = new Promise((resolve) => call.on("finish", () => resolve(call.socket?.localPort)));
     call.end(JSON.stringify({ stmt: { sql } }));
-    const found = await listed((one) => one.user === "eva" && one.sql.includes("RECURSIVE"));
-    expect(found.client).toBe(`127.0.0.1:${call.socket?.localPort}`);
-    await cluster.admin.cancel(found.id);
+    const found = await cancel((one) => one.user === "eva" && one.sql.includes("RECURSIVE"));
+    expect(found.client).toBe(`127.0.0.1:${await port}`);
+
     expect(await answer).toContain("CANCELLED");
   },
 );
@@ -177,7 +191,7 @@ test("an optimistic transaction that is cancelled does not run again", async () 
     { retries: 3 },
   );
   const ended = errorOf(transaction);
-  await cluster.admin.cancel((await listed(({ sql }) => sql.includes("RECURSIVE"))).id);
+  await cancel(({ sql }) => sql.includes("RECURSIVE"));
   expect(await ended).toMatchObject(CANCELLED);
   expect([runs, await takeRows()]).toEqual([1, []]);
 });

@@ -68,7 +68,7 @@ async function writeWithWrongClocks(cluster: TestCluster): Promise<void> {
 
 /** Leaves a transaction open until it is cancelled. */
 function forgetTransaction(cluster: TestCluster): void {
-  const forgotten = cluster.connect({ deadlineMs: 60_000 }).transaction(
+  const forgotten = cluster.connect({ deadlineMs: 60_000, silenceMs: 60_000 }).transaction(
     async (tx) => {
       await tx.exec("CREATE TABLE forgotten (a)");
       await new Promise(() => {});
