@@ -24,6 +24,8 @@ export interface Fault {
   readonly exitCode: number;
   /** Name of the alert that must fire. Default: that of `code`. */
   readonly alert?: string;
+  /** What the machine needs, from allowed-skips.ts. */
+  readonly tags?: string[];
   inject(cluster: TestCluster): unknown;
   /** The steps of the runbook. */
   repair(cluster: TestCluster): unknown;
@@ -54,8 +56,11 @@ export function testFaults(options: TestClusterOptions, faults: readonly Fault[]
   });
   afterAll(() => cluster?.stop());
 
-  for (const { fault, code, exitCode, alert, inject, repair } of faults) {
-    test(`${fault} is reported, and clears after its runbook`, { timeout: 200_000 }, async () => {
+  for (const { fault, code, exitCode, alert, tags = [], inject, repair } of faults) {
+    test(`${fault} is reported, and clears after its runbook`, {
+      timeout: 200_000,
+      tags,
+    }, async () => {
       const own = ALERTS.find(({ summary }) => summary.startsWith(`${PROBLEMS[code].title} (`));
       await healthy();
       await inject(cluster);

@@ -5,11 +5,15 @@ import { join } from "node:path";
 import { expect } from "vitest";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, testFaults } from "../../support/fault-table.ts";
+import { childrenOf } from "../../support/process-tree.ts";
 
 /** SIGUSR2 sets the clock of a process a minute ahead, and back again. */
 const CLOCK = `const now = Date.now; let off = 0; Date.now = () => now() + off;
 process.on("SIGUSR2", () => { off = 60000 - off; });`;
 const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(CLOCK)}` };
+
+/** The SQLite processes of a follower. */
+let frozen: number[] = [];
 
 async function restartWithArchive(cluster: TestCluster, ...ids: number[]): Promise<void> {
   const dir = join(cluster.dir, "archive");
@@ -101,6 +105,19 @@ testFaults({ env }, [
     exitCode: 1,
     inject: (cluster) => cluster.partition([[2]]),
     repair: (cluster) => cluster.heal(),
+  },
+  {
+    fault: "a follower that applies no writes",
+    code: "NODE_BEHIND",
+    exitCode: 1,
+    tags: ["linux"],
+    async inject(cluster) {
+      const { id: leader } = await cluster.leader();
+      frozen = childrenOf(cluster.node((leader % 3) + 1).pid ?? -1);
+      for (const pid of frozen) process.kill(pid, "SIGSTOP");
+      await cluster.connect().exec("CREATE TABLE unapplied (a)");
+    },
+    repair: () => frozen.map((pid) => process.kill(pid, "SIGCONT")),
   },
   {
     fault: "a lost majority",
