@@ -16,6 +16,7 @@ import {
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { openArchive } from "../../src/archive/open-archive.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
+import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -261,6 +262,14 @@ describe("a copy with a damaged page", () => {
     await expect(cluster.restore(latest)).rejects.toThrow(/--keep-damaged/);
     const kept = await cluster.restore(latest, { keepDamaged: true });
     expect(kept).toMatchObject({ index, isDamaged: true, verifiedIndex: null });
+
+    const lines: string[] = [];
+    const output = { out: (text: string) => void lines.push(text), err() {} };
+    const file = `${cluster.writer.path}-kept`;
+    const argv = ["restore", `file://${cluster.dir}`, file, "--latest", "--keep-damaged"];
+    expect(await runProgram(argv, output)).toBe(1);
+    expect(lines.join("")).toMatch(/the DAMAGED database .*\nno stored values were compared\n$/);
+    expect(readFileContent(file).digest).toBe(cluster.digests.get(index));
   });
 });
 
