@@ -66,6 +66,16 @@ test("while the archive is out of reach, a call fails at its deadline with the r
   await db.archived(index, { deadlineMs: 60_000 });
 });
 
+test("nodes that are stopped upload their last writes", async () => {
+  const { index } = await db.exec("CREATE TABLE before_the_stop (a)");
+  await cluster.stopNodes();
+  const { out } = await balsa("archive", "status", url, "--json");
+  for (const node of cluster.nodes) node.start();
+  await cluster.ready();
+  const [found] = JSON.parse(out) as { restorable: { to: { index: number } }[] }[];
+  expect(found?.restorable.at(-1)?.to.index).toBeGreaterThanOrEqual(index);
+});
+
 test("a write is restored although all nodes were destroyed right after the call", async () => {
   let last = 0;
   for (let at = 0; at < 5; at += 1) {
