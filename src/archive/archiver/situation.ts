@@ -54,7 +54,7 @@ export function nextSituation(before: Situation, observation: Observation): Situ
   }
   const { end, gaps } = view.coverage;
   const isConfirmed = view.agreed >= end;
-  const isAlone = status.members.filter(({ role }) => role === "voter").length === 1;
+  const isAlone = status.members.every(({ id, role }) => id === status.id || role === "learner");
   const isAhead = status.role === "leader" && status.lastIndex < view.last;
   if (before.kind === "forked" && (found === "differs" || isAhead || !isConfirmed)) return before;
   const aheadSinceMs = before.kind === "ahead" ? before.sinceMs : nowMs;
