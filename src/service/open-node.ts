@@ -111,16 +111,13 @@ export async function openNode(
     const engine = { ...ownEngine(extensions), machineVersion: config.machineVersion };
     const archiving = { log, environment, logger, files, status, engine };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
-    const archiveHold = archiver?.hold ?? (() => null);
     const logTime = new LogTimeCheck(log);
     const problems = () => [
       ...(archiver?.problems() ?? []),
       ...logTime.problems(node),
       ...(parts.problems?.() ?? []),
     ];
-    const beforeLogCloses = (done: () => void) =>
-      archiver === null ? done() : void archiver.close().then(done);
-    const outside = { contentReader: files, archiveHold, problems, beforeLogCloses };
+    const outside = { contentReader: files, problems, ...hooksOf(archiver) };
     const node: Node = new Node(config, { ...own, ...rest, ...outside });
     snapshots.start(machine.snapshots, () => node.status());
     // The method below replaces the node's own.
@@ -139,6 +136,13 @@ export async function openNode(
     lock.release();
     throw error;
   }
+}
+
+/** The node keeps its log for the archiver, also while it stops. */
+function hooksOf(archiver: Archiver | null) {
+  if (archiver === null) return {};
+  const beforeLogCloses = (done: () => void) => void archiver.close().then(done);
+  return { archiveHold: archiver.hold, beforeLogCloses };
 }
 
 function createArchiver(

@@ -45,7 +45,7 @@ test("a manifest has the digest of the stored values and the engine, and each ch
   }
 });
 
-test("a copy whose index does not match its table is not published, and the damage is reported until it is repaired", async () => {
+test("a copy with a damaged index is not published, and the damage is reported until it is repaired", async () => {
   await begin(3);
   const node = cluster.node(2);
   node.damage = (path) => {

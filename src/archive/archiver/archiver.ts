@@ -10,7 +10,7 @@ import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log, LogHold } from "../../ports/log.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
-import { type LogIndex, NO_NODE } from "../../raft/entry.ts";
+import type { LogIndex } from "../../raft/entry.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import type { Problem } from "../../sql/problems.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -508,7 +508,9 @@ export class Archiver {
     const isDue = this.#isCopyOutdated(view, status);
     this.#copyDueSinceMs = isDue ? (this.#copyDueSinceMs ?? nowMs) : null;
     if (!isDue && situation.kind !== "needsCopy") this.#bases.forgetFailure();
-    const isFit = status.leader !== NO_NODE && status.unavailableReason === "";
+    // Without a leader the order of the nodes is not settled, and two would begin.
+    const hasLeader = status.members.some(({ id }) => id === status.leader);
+    const isFit = hasLeader && status.unavailableReason === "";
     if (!isFit || !this.#bases.mayBegin) return false;
     const rank = this.#rank(status);
     if (situation.kind === "needsCopy") {
