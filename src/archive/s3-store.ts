@@ -265,7 +265,8 @@ export class S3Store implements ObjectStore {
     if (name.endsWith("ProviderError"))
       return `no credentials for the archive ${this.name}: ${NO_CREDENTIALS}`;
     if (response === undefined) {
-      return `${this.name} cannot be reached: ${messageOf(error) || code}; check the network, and the region and endpoint in the URL`;
+      const advice = "check the network, and the region and endpoint in the URL";
+      return `${this.name} cannot be reached: ${messageOf(error) || code}; ${advice}`;
     }
     const { statusCode: status, headers } = response;
     const reason = /^(Unknown|Error$)/.test(name) ? `status ${status}` : name;

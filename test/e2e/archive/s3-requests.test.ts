@@ -166,10 +166,11 @@ test("the IAM role of a machine is used if there are no keys", async () => {
 test("the SDK is loaded only for a bucket, and prints nothing", async () => {
   const built = (path: string) =>
     JSON.stringify(new URL(`../../../dist/${path}.js`, import.meta.url));
+  const entries = ["archive/index", "service/index", "cli/commands/serve", "cli/commands/restore"];
   const script = `
     import { createRequire } from "node:module";
     import { openStore } from ${built("archive/open-store")};
-    ${["archive/index", "service/index", "cli/commands/serve", "cli/commands/restore"].map((path) => `import ${built(path)};`).join("")}
+    ${entries.map((path) => `import ${built(path)};`).join("")}
     const isLoaded = () => Object.keys(createRequire(process.cwd() + "/").cache).some((path) => path.includes("@aws-sdk"));
     await openStore(${JSON.stringify(`file://${dir}`)}).folders();
     console.log(isLoaded());
