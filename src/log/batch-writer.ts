@@ -66,6 +66,8 @@ export interface WriterState {
 export interface WriterEvents {
   /** The first batch of a segment is being written. */
   begun(segment: Segment): void;
+  /** A write to this segment has completed. @returns false if it must not be acknowledged; the writer has failed then */
+  confirm(segment: Segment): boolean;
   /** The batch is durable. Its entry i is at `at` + entryOffsets[i] in the segment. Its callbacks run afterwards. */
   durable(batch: Batch, segment: Segment, at: number): void;
   /** Whether the disk has no space for the next segment. */
@@ -99,6 +101,7 @@ export class BatchWriter {
   /** Waiting to retry on a full disk; #preparing is true meanwhile. */
   #isPausing = false;
   #sequence: number;
+  #durableSequence: number;
   #previous: number;
   /** Last index of the log, with everything added. */
   #lastIndex: number;
@@ -129,6 +132,7 @@ export class BatchWriter {
     this.#position = state.position;
     this.#spare = state.spare;
     this.#sequence = state.sequence;
+    this.#durableSequence = state.sequence;
     this.#previous = state.previous;
     this.#lastIndex = state.lastIndex;
     this.#writtenLast = state.lastIndex;
@@ -143,6 +147,15 @@ export class BatchWriter {
 
   get segmentNumber(): number {
     return this.#active?.number ?? 0;
+  }
+
+  get spare(): Segment | null {
+    return this.#spare;
+  }
+
+  /** Number of batches that this log has made durable since it was created. */
+  get durableSequence(): number {
+    return this.#durableSequence;
   }
 
   /** The lowest index that is not durable; Infinity: all are. */
@@ -241,8 +254,8 @@ export class BatchWriter {
     const write = fits ? this.#continued(batch) : this.#begun(batch);
     write.segment.file.writeDurably(write.bytes, write.at, (error) => {
       if (this.#state === "failed") return;
-      if (error === null) this.#written(write);
-      else this.fail(error);
+      if (error !== null) this.fail(error);
+      else if (this.#events.confirm(write.segment)) this.#written(write);
     });
   }
 
@@ -254,6 +267,7 @@ export class BatchWriter {
   #written(write: Write): void {
     const { batch, segment } = write;
     this.#writing = null;
+    this.#durableSequence = this.#sequence;
     this.#runIdleCallbacks();
     this.#events.durable(batch, segment, write.recordsAt - BATCH_HEADER_BYTES);
     batch.release();

@@ -1,7 +1,7 @@
 /**
  * The file operations that the log needs. The simulator implements them too.
  *
- * Calls that end in `Now` block and throw. They are for opening a log, and readNow also for reading a running one. The
+ * Calls that end in `Now` block and throw. They are for opening a log, and for reading and checking a running one. The
  * others call `done` once, later, never inside the call.
  */
 
@@ -17,6 +17,8 @@ export interface DiskFile {
   /** Makes content and size durable, but not the name (see Disk.syncDirectoryNow). */
   syncNow(): void;
   closeNow(): void;
+  /** Whether `path` still leads to this file, and no other program has truncated it or undone its last durable writes. */
+  isInPlaceNow(): boolean;
 
   /** The same as `readNow`, in the background. */
   read(
@@ -37,6 +39,8 @@ export interface Disk {
   makeDirectoryNow(directory: string): void;
   /** File names, in any order. */
   listNow(directory: string): string[];
+  /** A value that changes when the directory is moved, or its names change. It may miss a change that closely follows another. */
+  directoryVersionNow(directory: string): number;
   /** Creates or truncates a file. */
   createNow(path: string): DiskFile;
   openNow(path: string): DiskFile;

@@ -56,13 +56,22 @@ export class LogPoisonedError extends LogUntrustedError {
   }
 }
 
-/** The log is a copy of the log of another running node, which acknowledges entries that this one lacks. */
+/** The log is a copy: the original has acknowledged entries or given votes that this one lacks, or still does. */
 export class LogCopiedError extends LogUntrustedError {
   override readonly name = "LogCopiedError";
   readonly code = "LOG_COPIED";
 
   constructor(message: string) {
-    super(`LOG_COPIED: ${message}`, "it is a copy of the log of a node that was running");
+    super(`LOG_COPIED: ${message}`, "it is an outdated copy of the node's log");
+  }
+}
+
+/** A file of the running log was deleted, moved or replaced. The next start checks what is left, so no marker is written. */
+export class LogMissingError extends Error {
+  override readonly name = "LogMissingError";
+
+  constructor(file: string) {
+    super(`LOG_MISSING: ${file} was deleted, moved or replaced, or its volume was unmounted`);
   }
 }
 
@@ -104,7 +113,7 @@ const HARMLESS_CALLS = new Set(["open", "rename", "unlink", "close", "mkdir", "s
 
 /** Classifies the error of a running log: LogPoisonedError if a write may be lost, otherwise the same error. */
 export function classifyFailure(error: Error, directory: string): Error {
-  if (error instanceof LogUntrustedError) return error;
+  if (error instanceof LogUntrustedError || error instanceof LogMissingError) return error;
   const { syscall } = error as NodeJS.ErrnoException;
   const isHarmless = HARMLESS_CALLS.has(syscall ?? "") && codeOf(error) !== "EIO";
   return isHarmless ? error : new LogPoisonedError(directory, error.message, error);

@@ -44,6 +44,14 @@ export class NodeDisk implements Disk {
       .map(({ name }) => name);
   }
 
+  directoryVersionNow(directory: string): number {
+    try {
+      return fs.statSync(directory).ctimeMs;
+    } catch {
+      return Number.NaN;
+    }
+  }
+
   createNow(path: string): DiskFile {
     return new NodeFile(path, fs.openSync(path, "w+", PRIVATE_FILE), false, this.syncs);
   }
@@ -155,17 +163,33 @@ function syncNames(directory: string): void {
   }
 }
 
+/** The start of a durable write, which is read back to notice that another program has overwritten the file. */
+interface WriteMark {
+  readonly offset: number;
+  readonly bytes: Buffer;
+}
+
+const MARK_BYTES = 32;
+const READ_BACK = Buffer.alloc(MARK_BYTES);
+
 class NodeFile implements DiskFile {
   readonly path: string;
   readonly #fd: number;
   readonly #isDsync: boolean;
   readonly #syncs: Histogram;
+  /** Independent of later changes of the working directory. */
+  readonly #absolutePath: string;
+  readonly #opened: fs.Stats;
+  /** The last two durable writes: the last one may have come after the file was overwritten. */
+  #marks: readonly WriteMark[] = [];
 
   constructor(path: string, fd: number, isDsync: boolean, syncs: Histogram) {
     this.path = path;
     this.#fd = fd;
     this.#isDsync = isDsync;
     this.#syncs = syncs;
+    this.#absolutePath = resolve(path);
+    this.#opened = fs.fstatSync(fd);
   }
 
   size(): number {
@@ -201,6 +225,21 @@ class NodeFile implements DiskFile {
     fs.closeSync(this.#fd);
   }
 
+  isInPlaceNow(): boolean {
+    try {
+      const { dev, ino, size } = fs.statSync(this.#absolutePath);
+      const opened = this.#opened;
+      if (dev !== opened.dev || ino !== opened.ino || size < opened.size) return false;
+      return this.#marks.every(({ offset, bytes }) => {
+        const count = fs.readSync(this.#fd, READ_BACK, 0, bytes.length, offset);
+        return bytes.compare(READ_BACK, 0, count) === 0;
+      });
+    } catch (error) {
+      // These errors say nothing about the file.
+      return ["EACCES", "ENOMEM"].includes((error as NodeJS.ErrnoException).code ?? "");
+    }
+  }
+
   read(
     target: Uint8Array,
     offset: number,
@@ -228,8 +267,13 @@ class NodeFile implements DiskFile {
 
   writeDurably(bytes: Uint8Array, offset: number, done: DiskCallback): void {
     const startedMs = performance.now();
+    const earlier = this.#marks.filter((mark) => mark.offset < offset).slice(-1);
+    this.#marks = earlier;
     const written: DiskCallback = (error) => {
-      if (error === null) this.#syncs.observe(performance.now() - startedMs);
+      if (error === null) {
+        this.#syncs.observe(performance.now() - startedMs);
+        this.#marks = [...earlier, { offset, bytes: Buffer.from(bytes.subarray(0, MARK_BYTES)) }];
+      }
       done(error);
     };
     this.write(bytes, offset, (error) => {

@@ -2,6 +2,7 @@
  * The log of a running node. Reads new entries from memory and older ones from their segments.
  *
  * After a damaged entry or a failed write the log ends, and leaves a marker, so that the next start does not trust it.
+ * It also ends when one of its files is no longer on disk: writes to a deleted file succeed, but store nothing.
  */
 
 import { dirname } from "node:path";
@@ -17,6 +18,7 @@ import {
   isOutOfSpace,
   LogCopiedError,
   LogCorruptionError,
+  LogMissingError,
   LogUntrustedError,
   unreadable,
 } from "./errors.ts";
@@ -77,6 +79,8 @@ export class SegmentedLog implements Log {
   #isDropping = false;
   #isMarking = false;
   #isFull = false;
+  /** At the last check of all files. */
+  #directoryVersion = Number.NaN;
   readonly #scrub: Scrub | null;
 
   constructor(
@@ -105,6 +109,7 @@ export class SegmentedLog implements Log {
         random: parts.random,
         events: {
           begun: (segment) => this.#segments.set(segment.number, segment),
+          confirm: (segment) => this.#confirm(segment),
           durable: (batch, segment, at) => this.#durable(batch, segment, at),
           full: (isFull) => {
             this.#isFull = isFull;
@@ -136,6 +141,10 @@ export class SegmentedLog implements Log {
 
   get isFull(): boolean {
     return this.#isFull;
+  }
+
+  get writes(): number {
+    return this.#writer.durableSequence;
   }
 
   get identity(): Identity {
@@ -228,6 +237,7 @@ export class SegmentedLog implements Log {
         this.#writer.fail(error);
         return;
       }
+      if (!this.checkFiles()) return;
       this.#identity = identity;
       done();
       this.#finishClosing();
@@ -236,6 +246,30 @@ export class SegmentedLog implements Log {
 
   distrust(message: string): void {
     if (!this.#failed) this.#writer.fail(new LogCopiedError(message));
+  }
+
+  checkFiles(): boolean {
+    if (this.#failed) return false;
+    this.#directoryVersion = this.#disk.directoryVersionNow(this.#directory);
+    const missing = this.#findMissing();
+    if (missing !== null) this.#writer.fail(missing);
+    return missing === null;
+  }
+
+  /** Runs for each sync, so it checks the other files only if the directory has changed. */
+  #confirm({ file }: Segment): boolean {
+    const isUnchanged = this.#disk.directoryVersionNow(this.#directory) === this.#directoryVersion;
+    return (isUnchanged && file.isInPlaceNow()) || this.checkFiles();
+  }
+
+  #findMissing(): LogMissingError | null {
+    const segments = [...this.#segments.values(), this.#writer.spare];
+    const files = [
+      ...segments.flatMap((segment) => segment?.file ?? []),
+      ...this.#identities.files,
+    ];
+    const missing = files.find((file) => !file.isInPlaceNow());
+    return missing === undefined ? null : new LogMissingError(missing.path);
   }
 
   /** Makes all appends durable first, unless the log has failed. */
@@ -314,7 +348,8 @@ export class SegmentedLog implements Log {
   /** Reports the failure at once, and writes the marker in the background. */
   #fail(reason: Error): void {
     this.#failed = true;
-    const error = classifyFailure(reason, this.#directory);
+    // Missing files cause other errors too, and a marker must not be written into a directory that has replaced this one.
+    const error = this.#findMissing() ?? classifyFailure(reason, this.#directory);
     this.#disk.defer(() => this.onFailure(error));
     if (!(error instanceof LogUntrustedError)) return;
     this.#isMarking = true;

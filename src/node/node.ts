@@ -3,6 +3,7 @@
  * README.md in this folder says which part does what.
  */
 
+import { LogMissingError } from "../log/errors.ts";
 import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
 import type { MachineState } from "../ports/machine.ts";
@@ -32,9 +33,16 @@ import { Membership } from "./membership/membership.ts";
 import { OtherClusters } from "./membership/other-clusters.ts";
 import { PeerDirectory } from "./membership/peer-directory.ts";
 import { Revocations } from "./membership/revocations.ts";
+import { RollbackDetection } from "./membership/rollback-detection.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
 import { NodeMetrics } from "./node-metrics.ts";
-import { describeNode, idleStatus, notServingProblem, ReplicaLag } from "./node-status.ts";
+import {
+  describeNode,
+  idleStatus,
+  missingLogProblem,
+  notServingProblem,
+  ReplicaLag,
+} from "./node-status.ts";
 import { CONFIRM_MS, ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { ContentCheck } from "./repair/content-check.ts";
@@ -47,6 +55,8 @@ import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
 
 const SWEEP_MS = 100;
+/** Interval at which an idle node checks that its log is still on disk. Each sync checks as well. */
+const LOG_CHECK_MS = 250;
 
 export interface NodeGauges {
   readonly pending: Admission["pending"];
@@ -81,6 +91,7 @@ export class Node implements NodeService {
   readonly #membership: Membership;
   readonly #revocations: Revocations;
   readonly #others: OtherClusters;
+  readonly #rollbacks: RollbackDetection;
   readonly #versions: MachineVersions;
   readonly #admin: AdminRequests;
   // Storage.
@@ -103,6 +114,8 @@ export class Node implements NodeService {
   /** Why this node does not serve; empty: it does. */
   #unavailableReason = "";
   #halted = false;
+  /** The node has halted because its log is no longer on disk. */
+  #missingLog: LogMissingError | null = null;
   #stopped = false;
   /** By the function that they repeat. */
   readonly #timers = new Map<() => void, Timer>();
@@ -121,7 +134,7 @@ export class Node implements NodeService {
       transport,
       environment,
       idleStatus: () => idleStatus(id, this.#identity.members),
-      isLowOnSpace: () => this.#disk.isLow,
+      diskFacts: () => ({ lowSpace: this.#disk.isLow, logWrites: log.writes }),
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
     this.#proposals = new Proposals({
@@ -168,6 +181,15 @@ export class Node implements NodeService {
       identity: () => this.#identity,
     });
     this.#others = this.#createOtherClusters();
+    this.#rollbacks = new RollbackDetection({
+      log,
+      members: () => memberIds(this.#raft.status().configuration),
+      detected: (message) => {
+        // The log reports its failure only in the next turn.
+        this.#raft.stop();
+        log.distrust(message);
+      },
+    });
     this.#versions = this.#createMachineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -214,7 +236,10 @@ export class Node implements NodeService {
           this.metrics.digestMismatches += 1;
           this.#repair.diverged(mismatch);
         },
-        externallyChanged: (what) => this.#repair.externallyChanged(what),
+        externallyChanged: (what) => {
+          // If the whole directory is gone, a repair would create a database without a log.
+          if (log.checkFiles()) this.#repair.externallyChanged(what);
+        },
         restarted: (cause) => this.metrics.writerRestarts.add(cause),
         paused: (why) => {
           this.#disk.writerPaused(why);
@@ -438,8 +463,12 @@ export class Node implements NodeService {
       failover: this.#failover,
       raft: this.#raft,
       identity: () => this.#identity,
-      received: (from, messages, { lowSpace, clockMs }) => {
+      hello: (peer) => {
+        if (!this.#stopped) this.#rollbacks.hello(peer);
+      },
+      received: (from, messages, { lowSpace, clockMs, incarnation, logWrites = 0 }) => {
         const nowMs = environment.monotonicMs();
+        this.#rollbacks.peerReported(from, incarnation, logWrites);
         this.#disk.peerReported(from, lowSpace);
         this.#clock.peerReported(from, clockMs, nowMs);
         for (const one of messages) this.#lag.received(one, this.#driver.applied, nowMs);
@@ -457,6 +486,7 @@ export class Node implements NodeService {
     });
     this.#formation.start();
     this.#disk.start();
+    this.#repeat(LOG_CHECK_MS, () => log.checkFiles());
   }
 
   /** How this node introduces itself to its peers. */
@@ -467,6 +497,7 @@ export class Node implements NodeService {
       ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, machineVersion },
       address: advertise,
       memoryBytes: limits.memoryBytes,
+      known: this.#rollbacks.known(),
     };
   }
 
@@ -647,7 +678,8 @@ export class Node implements NodeService {
   }
 
   problems(): Problem[] {
-    const { id } = this.#config;
+    const { id, dir } = this.#config;
+    if (this.#missingLog !== null) return [missingLogProblem(id, dir, this.#missingLog)];
     const reason = this.#reason;
     const nowMs = this.#parts.environment.monotonicMs();
     return [
@@ -715,9 +747,15 @@ export class Node implements NodeService {
     if (this.#halted || this.#stopped) return;
     this.#halted = true;
     this.#stopped = true;
+    if (error instanceof LogMissingError) this.#missingLog = error;
     this.#stopParts();
     this.#setUnavailable(`halted: ${error.message}`);
     this.#refuseAll(failure("NOT_SERVING", this.#unavailableReason));
+    if (this.#missingLog !== null) {
+      // The process stays, to report the problem. A writer that closes would write into whatever is at its path now.
+      this.#driver.kill();
+      this.#parts.transport.stop(() => {});
+    }
     this.onHalt(error);
   }
 

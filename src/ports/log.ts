@@ -49,6 +49,10 @@ export interface Log extends LogReader {
   onFailure: (error: Error) => void;
   /** Marks the log as unusable, also after a restart. `onFailure` follows with this message. */
   distrust(message: string): void;
+  /** Whether all its files are still on disk, as each sync checks. If not, `onFailure` follows. False for a failed log. */
+  checkFiles(): boolean;
+  /** Number of durable writes of this incarnation. It never decreases, unless the directory is replaced by an older copy. */
+  readonly writes: number;
   /** The disk has no space for the next segment. Appends that do not fit wait until it has. */
   readonly isFull: boolean;
   /** Called when `isFull` changes. */

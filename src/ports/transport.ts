@@ -2,7 +2,14 @@
 
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
-import type { Finding, Form, FormResult, Hello, Taken } from "../wire/generated/messages.ts";
+import type {
+  Finding,
+  Form,
+  FormResult,
+  Hello,
+  RaftMessages,
+  Taken,
+} from "../wire/generated/messages.ts";
 
 /** The part of a hello that the node provides; the transport adds the rest. */
 export type PeerHello = Omit<Hello, "version" | "to" | "machine" | "engine" | "extensions" | "run">;
@@ -11,12 +18,13 @@ export interface FormRequest extends Form {
   readonly phase: "forming" | "formed";
 }
 
+/** The state of the sender's disk. */
+export type DiskFacts = Pick<RaftMessages, "lowSpace" | "logWrites" | "capacityBytes">;
+
 /** Facts about the sender, sent with each frame. */
-export interface MessageFacts {
+export interface MessageFacts extends DiskFacts {
   /** The sender's wall clock. */
   readonly clockMs: number;
-  /** The sender's disk is nearly full. */
-  readonly lowSpace: boolean;
   /** The same as in the hello of the connection. */
   readonly incarnation: string;
 }
@@ -55,7 +63,7 @@ export interface Transport {
   setPeers(peers: ReadonlyMap<NodeId, readonly string[]>): void;
   /** Closes and refuses connections whose certificate names one of these nodes. Replaces the previous list. */
   revoke(ids: readonly NodeId[]): void;
-  send(to: NodeId, messages: readonly Message[], clockMs: number, lowSpace?: boolean): void;
+  send(to: NodeId, messages: readonly Message[], clockMs: number, disk?: DiskFacts): void;
   sendForm(to: NodeId, request: FormRequest): void;
   sendFormResult(to: NodeId, answer: FormResult): void;
   sendFinding(to: NodeId, finding: Finding): void;

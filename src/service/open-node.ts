@@ -128,6 +128,10 @@ export async function openNode(
           snapshots.stop(() => machine.close(() => resolve(lock.release())));
         });
       });
+    // The files in the directory may no longer be this node's.
+    node.watch(({ role }) => {
+      if (role === "halted") archiver?.stop();
+    });
     node.start();
     archiver?.start();
     const running = { stop, machine, archiver, logSyncs: disk.syncs };

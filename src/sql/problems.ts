@@ -26,6 +26,7 @@ export const PROBLEMS = {
   NOT_SERVING: { severity: "critical", title: "A node does not serve" },
 
   // Disks and data directories.
+  DIRECTORY_MISSING: { severity: "critical", title: "A data directory is missing or replaced" },
   DISK_FULL: { severity: "critical", title: "A disk is full" },
 
   // Requests.

@@ -14,6 +14,9 @@ export interface SenderFacts {
   readonly clockMs: number;
   /** Its disk is full, or nearly. */
   readonly lowSpace: boolean;
+  /** See RaftMessages for these two. */
+  readonly logWrites?: number | undefined;
+  readonly capacityBytes?: number | undefined;
 }
 
 export interface RaftBatch extends SenderFacts {
@@ -170,11 +173,12 @@ export function writeRaftBatch(
   writer: MessageWriter,
   messages: readonly Message[],
   from: number,
-  { clockMs, lowSpace }: SenderFacts,
+  { clockMs, lowSpace, logWrites, capacityBytes }: SenderFacts,
   bytesMax: number,
 ): number {
   const begin = writer.length;
-  RaftMessagesCodec.write({ group: 0, messages: [], clockMs, lowSpace }, writer);
+  const head = { group: 0, messages: [], clockMs, lowSpace, logWrites, capacityBytes };
+  RaftMessagesCodec.write(head, writer);
   for (let at = from; at < messages.length; at += 1) {
     const message = messages[at] as Message;
     const before = writer.length;

@@ -161,6 +161,7 @@ export class FakeLog implements Log {
   readonly hardState = { currentTerm: 0, votedFor: 0, commitIndex: 0 };
   onFailure: (error: Error) => void = () => {};
   isFull = false;
+  writes = 0;
   onSpace: (isFull: boolean) => void = () => {};
   readonly terms: number[] = [0];
 
@@ -194,6 +195,10 @@ export class FakeLog implements Log {
   }
   setIdentity(): void {}
   distrust(): void {}
+
+  checkFiles(): boolean {
+    return true;
+  }
   close(): void {}
 }
 

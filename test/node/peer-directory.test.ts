@@ -77,6 +77,7 @@ test("A12: the core resets its progress for a peer with a new incarnation", () =
   const raft = { step: (input: Input) => steps.push(input), status: () => ({ role: "follower" }) };
   const nothing = { hello: () => {}, form: () => {}, formResult: () => {}, disconnected: () => {} };
   const events = transportHandlers({
+    hello: () => {},
     peers: directory,
     formation: nothing,
     failover: nothing,
@@ -135,6 +136,7 @@ test("A12: a directory with an unknown admission is asked for it, then accepted"
   const received: number[] = [];
   const formation = { ask: (peer: number) => asked.push(peer), formResult: () => {} };
   const events = transportHandlers({
+    hello: () => {},
     peers: directory,
     formation,
     identity: () => own,

@@ -19,7 +19,7 @@ import { Clock, FakeLog } from "./fakes.ts";
 
 /** A log whose writes complete when the test calls for it. */
 class SlowLog extends FakeLog {
-  readonly writes: { hardState: HardState | null; entries: readonly Entry[]; done: () => void }[] =
+  readonly appends: { hardState: HardState | null; entries: readonly Entry[]; done: () => void }[] =
     [];
 
   override append(
@@ -27,7 +27,7 @@ class SlowLog extends FakeLog {
     entries: readonly Entry[] = [],
     done: () => void = () => {},
   ): void {
-    this.writes.push({ hardState: hardState ?? null, entries, done });
+    this.appends.push({ hardState: hardState ?? null, entries, done });
   }
 }
 
@@ -55,7 +55,7 @@ function aLoop() {
     transport,
     environment: clock.environment,
     idleStatus: () => raft.status(),
-    isLowOnSpace: () => false,
+    diskFacts: () => ({ lowSpace: false }),
   });
   loop.start(raft, {
     applicable: (index) => applicable.push(index),
@@ -79,10 +79,10 @@ function aLeadingLoop() {
   const { clock, log, stored, loop, sent, receive } = made;
   loop.step({ kind: "campaign" });
   clock.advance(1);
-  log.writes[0]?.done();
+  log.appends[0]?.done();
   receive(voted({ term: 6 }));
-  stored.write(log.writes[1]?.entries ?? []);
-  log.writes[1]?.done();
+  stored.write(log.appends[1]?.entries ?? []);
+  log.appends[1]?.done();
   clock.advance(1);
   sent.length = 0;
   receive(appended({ term: 6, from: 2, index: 1 }));
@@ -93,9 +93,9 @@ describe("the loop that drives the core", () => {
   test("A1: the acknowledgement of an entry is sent only after the log has stored it", () => {
     const { clock, log, sent, receive } = aLoop();
     receive(requestVote({ term: 6, lastLogIndex: 0, lastLogTerm: 0 }));
-    expect(log.writes).toMatchObject([{ hardState: { currentTerm: 6, votedFor: 2 } }]);
+    expect(log.appends).toMatchObject([{ hardState: { currentTerm: 6, votedFor: 2 } }]);
     expect(sent).toEqual([]);
-    log.writes[0]?.done();
+    log.appends[0]?.done();
     clock.advance(1);
     expect(sent).toEqual([voted({ term: 6, from: 1, to: 2 })]);
   });
@@ -115,9 +115,9 @@ describe("the loop that drives the core", () => {
       loop.step({ kind: "message", message });
     }
     clock.advance(1);
-    expect(log.writes.map(({ entries }) => entries.length)).toEqual([3]);
+    expect(log.appends.map(({ entries }) => entries.length)).toEqual([3]);
     expect(applicable).toEqual([]);
-    log.writes[0]?.done();
+    log.appends[0]?.done();
     clock.advance(1);
     expect(sent).toEqual([appended({ term: 5, from: 1, to: 2, index: 3 })]);
     expect(applicable).toEqual([3]);
@@ -127,7 +127,7 @@ describe("the loop that drives the core", () => {
     const { clock, log, loop, sent, receive } = aLoop();
     receive(requestVote({ term: 6 }));
     loop.stop();
-    log.writes[0]?.done();
+    log.appends[0]?.done();
     clock.advance(1);
     expect(sent).toEqual([]);
   });
@@ -155,6 +155,6 @@ describe("the loop that drives the core", () => {
     receive({ kind: "Heartbeat", from: 2, to: 1, term: 5, leaderCommit: 9, readPosition: 0 });
     expect(broken).toMatchObject([{ message: "told to commit 9, but the log ends at 0" }]);
     receive(requestVote({ term: 9 }));
-    expect(log.writes).toEqual([]);
+    expect(log.appends).toEqual([]);
   });
 });

@@ -35,6 +35,7 @@ export const COVERED = [
   "halts expected",
   "starts refused",
   "logs set aside",
+  "older copies detected",
   "contents read",
   "contents found damaged",
   "databases changed",
@@ -70,8 +71,8 @@ export const COVERED = [
 ] as const;
 
 /**
- * Too rare to be required of every range of seeds. Sessions expire only when several clocks jump the same way. In some
- * four seeds of 1,000 an operator must decide which database is right.
+ * Too rare to be required of every range of seeds. Sessions expire only when several clocks jump the same way. In a
+ * few seeds an operator must decide which database is right, or that a directory is an older copy.
  */
 type Seldom = "sessions expired" | "decided by hand";
 

@@ -60,6 +60,8 @@ export class SimulatedDisk implements Disk {
   /** Incremented by each crash: earlier callbacks are dropped. */
   #life = 0;
   #boots = 1;
+  /** Incremented by each change of a name. */
+  #version = 0;
   readonly #lastWrites = new Map<string, number>();
   /** Number of operations so far, to place crashes and faults. */
   operations = 0;
@@ -120,6 +122,14 @@ export class SimulatedDisk implements Disk {
     this.#names.clear();
     this.#durableNames.clear();
     this.#changes = [];
+  }
+
+  /** Replaces the content of the disk by that of a clone, which must not be used again. */
+  restore(copy: SimulatedDisk): void {
+    this.wipe();
+    this.#names = copy.#names;
+    this.#durableNames = copy.#durableNames;
+    this.#changes = copy.#changes;
   }
 
   /** Flips a bit of a durable byte. */
@@ -202,6 +212,15 @@ export class SimulatedDisk implements Disk {
       .filter((path) => path.startsWith(prefix))
       .map((path) => path.slice(prefix.length))
       .sort();
+  }
+
+  directoryVersionNow(): number {
+    return this.#version;
+  }
+
+  /** For its files. */
+  holds(path: string, inode: Inode): boolean {
+    return this.#names.get(path) === inode;
   }
 
   createNow(path: string): DiskFile {
@@ -352,6 +371,7 @@ export class SimulatedDisk implements Disk {
 
   #change(change: DirectoryChange): void {
     applyChange(this.#names, change);
+    this.#version += 1;
     this.#changes.push(change);
   }
 
@@ -411,6 +431,10 @@ class SimulatedFile implements DiskFile {
   }
 
   closeNow(): void {}
+
+  isInPlaceNow(): boolean {
+    return this.#disk.holds(this.path, this.#inode);
+  }
 
   write(bytes: Uint8Array, offset: number, done: DiskCallback): void {
     const effect = (): void => overwrite(this.#inode, bytes, offset);

@@ -33,6 +33,8 @@ export interface Host {
   wallOffsetMs: number;
   /** A write of its log has failed, and no process has started since: the node must halt. */
   isInjured: boolean;
+  /** Its directory is an older copy, and this process has acknowledgements that prove it; null: it is not. */
+  rollbackWitness: SimTransport | null;
   /** Incarnation of the last process; empty if the directory was replaced. */
   incarnation: string;
   /** Machine version of the installed program. */

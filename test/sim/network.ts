@@ -5,6 +5,7 @@
  */
 
 import type {
+  DiskFacts,
   FormRequest,
   PeerHello,
   Transport,
@@ -43,6 +44,10 @@ export class SimNetwork {
   readonly #links = new Map<number, Link>();
   /** Nodes whose links stay broken. */
   readonly givenUp = new Set<NodeId>();
+  /** Nodes that exchange only hellos. On a real connection the hello precedes all messages; here it may be lost. */
+  readonly onlyHellos = new Set<NodeId>();
+  /** Called after `to` has received the hello. */
+  onGreeted: (from: SimTransport, to: NodeId) => void = () => {};
   /** Connected pairs. */
   readonly #greeted = new Set<number>();
 
@@ -154,7 +159,9 @@ export class SimNetwork {
     const number = link.sent;
     const addressee = this.#up.get(to)?.incarnation;
     if (addressee === undefined && kind !== "hello") return;
+    if (kind !== "hello" && this.onlyHellos.has(from.id)) return;
     const delivery = (): void => {
+      if (kind !== "hello" && this.onlyHellos.has(to)) return;
       const end = this.#up.get(to);
       const sender = this.#up.get(from.id);
       const isSame = addressee === undefined || end?.incarnation === addressee;
@@ -234,7 +241,10 @@ export class SimNetwork {
         const hello = from.hello?.();
         if (hello === undefined) return;
         this.#greeted.add(key);
-        end.receive((events) => events.hello(hello));
+        end.receive((events) => {
+          events.hello(hello);
+          this.onGreeted(from, to);
+        });
       },
       "hello",
     );
@@ -265,8 +275,13 @@ export class SimTransport implements Transport {
   /** All nodes reach each other, except across a partition. */
   setPeers(): void {}
 
-  send(to: NodeId, messages: readonly Message[], clockMs: number, lowSpace = false): void {
-    const about = { clockMs, lowSpace, incarnation: this.incarnation };
+  send(
+    to: NodeId,
+    messages: readonly Message[],
+    clockMs: number,
+    disk: DiskFacts = { lowSpace: false },
+  ): void {
+    const about = { clockMs, ...disk, incarnation: this.incarnation };
     for (const message of messages) {
       this.#network.onSend(this.id, to, message);
       this.#network.carry(this, to, (end) => {

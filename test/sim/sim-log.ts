@@ -16,9 +16,14 @@ export function openSimLog(
   return openLog({ ...OPTIONS, nodeId, disk, random });
 }
 
-/** The log after a power cut at this moment that loses all unsynced data. */
-export function worstCase(nodeId: NodeId, disk: SimulatedDisk): SegmentedLog {
+/** A copy of the disk after a power cut at this moment that loses all unsynced data. */
+export function syncedCopy(disk: SimulatedDisk): SimulatedDisk {
   const copy = disk.clone({ random: () => 0.5, schedule: () => {} });
   copy.crash({ sector: () => 0, directoryChanges: () => 0 });
-  return openSimLog(nodeId, copy, () => 0.5);
+  return copy;
+}
+
+/** The log on such a copy. */
+export function worstCase(nodeId: NodeId, disk: SimulatedDisk): SegmentedLog {
+  return openSimLog(nodeId, syncedCopy(disk), () => 0.5);
 }

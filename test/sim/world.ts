@@ -24,8 +24,8 @@ import { SimEnvironment, SimLogger } from "./environment.ts";
 import { FaultAtlas } from "./fault-atlas.ts";
 import { SimFetcher } from "./fetcher.ts";
 import { type Host, type Life, LiveView } from "./host.ts";
-import { SimMachine, type Store } from "./machine.ts";
-import { SimNetwork } from "./network.ts";
+import { SimMachine, type SimSnapshot, type Store } from "./machine.ts";
+import { SimNetwork, type SimTransport } from "./network.ts";
 import { intended, withVotesToCome } from "./possible-configurations.ts";
 import { Prng } from "./prng.ts";
 import { Scheduler } from "./scheduler.ts";
@@ -119,6 +119,7 @@ export class World {
       clockRate: 1,
       wallOffsetMs: Math.floor(new Prng(seed, `clock${id}`).next() * 4_000) - 2_000,
       isInjured: false,
+      rollbackWitness: null,
       incarnation: "",
       dataChanges: 0,
       clusterId: null,
@@ -132,6 +133,12 @@ export class World {
     network.onSend = (from, _to, message) => {
       const view = this.host(from).life?.view;
       if (view !== undefined) this.guard(() => this.referee.sent(view, message));
+    };
+    network.onGreeted = (from, to) => {
+      const { rollbackWitness, life } = this.host(to);
+      if (rollbackWitness !== from || life === null) return;
+      this.coverage.add("older copies detected");
+      if (life.log.checkFiles()) this.fail(new Error(`node ${to} trusts an older copy of its log`));
     };
     network.onDelivered = (from, to, message) => {
       const index = "index" in message ? message.index : 0;
@@ -204,8 +211,8 @@ export class World {
 
   /** What openNode does with a log that cannot be trusted: it begins a new one, and waits to be admitted. */
   #setsAside(host: Host, error: unknown): boolean {
-    const isHurt = host.isInjured || !this.atlas.isWhole(host.id);
-    if (!(error instanceof LogUntrustedError) || !isHurt || this.#founders.length < 2) return false;
+    if (!(error instanceof LogUntrustedError) || !this.#isHurt(host) || this.#founders.length < 2)
+      return false;
     this.coverage.add("logs set aside");
     this.note(host, `sets its log aside: ${error.message}`);
     const { disk } = host.faults;
@@ -216,12 +223,16 @@ export class World {
     return true;
   }
 
+  #isHurt({ id, isInjured, rollbackWitness }: Host): boolean {
+    return isInjured || rollbackWitness !== null || !this.atlas.isWhole(id);
+  }
+
   #run(host: Host, log: SegmentedLog, environment: SimEnvironment, label: string): void {
     const { seed } = this.#options;
     host.faults.restarted();
     host.isInjured = false;
     this.atlas.foundWhole(host.id);
-    host.incarnation = log.identity.incarnation;
+    if (host.rollbackWitness === null) host.incarnation = log.identity.incarnation;
     this.#lookWhoIsTakenIn();
     const transport = this.network.transport(host.id, log.identity.incarnation);
     const machine = new SimMachine(
@@ -326,6 +337,18 @@ export class World {
     this.#lost(host);
   }
 
+  /** Replaces the directory of a stopped node by an older copy. */
+  restore(host: Host, disk: SimulatedDisk, database: SimSnapshot, witness: SimTransport): void {
+    this.note(host, "an older copy is restored");
+    host.faults.disk.restore(disk);
+    host.store.wipe();
+    host.store.keep(database);
+    host.store.install(database.mark);
+    this.#lost(host);
+    host.rollbackWitness = witness;
+    this.network.onlyHellos.add(host.id);
+  }
+
   /** Corrupts a durable sector of its log. @returns false if there is none yet */
   rot(host: Host, kind: Rot): boolean {
     if (!host.faults.rot(kind)) return false;
@@ -349,6 +372,8 @@ export class World {
   /** The node has lost its disk. */
   #lost(host: Host): void {
     host.incarnation = "";
+    host.rollbackWitness = null;
+    this.network.onlyHellos.delete(host.id);
     this.atlas.lost(host.id);
     this.atlas.healed(host.id);
     this.referee.damaged(host.id);
@@ -394,7 +419,7 @@ export class World {
     const isDivided = error.message.includes("no majority of the voters found the same");
     if (isDivided && this.atlas.isDataChanged(host.id)) return this.replaceByHand(host);
     const isRefused = host.faults.refusals.EIO > 0;
-    const isHurt = isRefused || host.isInjured || !this.atlas.isWhole(host.id);
+    const isHurt = isRefused || this.#isHurt(host);
     const isExpected = error instanceof LogUntrustedError && isHurt;
     if (!isExpected) return this.fail(error);
     if (isRefused) host.isInjured = true;
@@ -419,8 +444,7 @@ export class World {
   #refused(host: Host, error: unknown): void {
     this.note(host, `does not start: ${error instanceof Error ? error.message : error}`);
     const wasRefused = isOutOfSpace(error) && host.faults.isFull;
-    const isHurt = host.isInjured || !this.atlas.isWhole(host.id);
-    const isExpected = wasRefused || (error instanceof LogUntrustedError && isHurt);
+    const isExpected = wasRefused || (error instanceof LogUntrustedError && this.#isHurt(host));
     if (!isExpected) return this.fail(error);
     this.coverage.add("starts refused");
     // A single founder does not know of later members, so that the operator replaces it.

@@ -2,6 +2,7 @@
 
 import { setFlagsFromString } from "node:v8";
 import { type Command, Option } from "commander";
+import { LogMissingError } from "../../log/errors.ts";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import type { NodeOptions } from "../../node/config.ts";
 import { LogWriter } from "../../service/log-writer.ts";
@@ -200,7 +201,10 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const ending = new Ending(writer);
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
-    served.node.onHalt = (error) => ending.end(error);
+    served.node.onHalt = (error) => {
+      // A supervisor would restart the node on an empty mount point, where a single node forms a new cluster.
+      if (!(error instanceof LogMissingError)) ending.end(error);
+    };
     if (options.untilEof === true) onInputEnd((why) => ending.end(why));
     const why = await ending.promise;
     if (why instanceof Error) {

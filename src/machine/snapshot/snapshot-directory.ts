@@ -59,6 +59,15 @@ export class SnapshotDirectory {
     return join(this.path, `outgoing-${number}.db`);
   }
 
+  /** Creates it if it is missing, but never the data directory: the node must not continue in an incomplete one. */
+  async create(): Promise<void> {
+    try {
+      await mkdir(this.path, PRIVATE_DIRECTORY);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "EEXIST") throw error;
+    }
+  }
+
   /**
    * Finishes an interrupted installation and deletes useless files. Call it before the first writer starts.
    *
@@ -67,7 +76,7 @@ export class SnapshotDirectory {
    * @returns whether the database was replaced
    */
   async recover(base: EntryId, holds: (mark: EntryId) => boolean): Promise<boolean> {
-    await mkdir(this.path, { recursive: true, mode: PRIVATE_DIRECTORY });
+    await this.create();
     const ready = this.ready(base);
     if (await this.#finishExchange(holds)) return true;
     const found = (await readdir(this.path)).map((name) => join(this.path, name));

@@ -5,7 +5,7 @@
  */
 
 import type { FileHandle } from "node:fs/promises";
-import { mkdir, open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
+import { open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
 import type { Logger } from "../../ports/environment.ts";
 import type {
   Compactor,
@@ -22,7 +22,7 @@ import type {
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { BalsaError, toError } from "../../sql/errors.ts";
 import { overloaded } from "../../sql/overload.ts";
-import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../../std/files.ts";
+import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { startDigest } from "../content/digest-client.ts";
 import type { ChildProcess } from "../ipc/child-process.ts";
@@ -140,7 +140,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
     }
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
-    await mkdir(directory.path, { recursive: true, mode: PRIVATE_DIRECTORY });
+    await directory.create();
     await this.#checkSpace(await sizeOf(directory.database));
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);
@@ -197,7 +197,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   async #receive(manifest: SnapshotManifest): Promise<IncomingSnapshot> {
     const { directory } = this.#options;
     this.#incoming?.abandon();
-    await mkdir(directory.path, { recursive: true, mode: PRIVATE_DIRECTORY });
+    await directory.create();
     await directory.removeReady();
     const began = await sizeOf(directory.incoming);
     if (began === 0) {
@@ -268,7 +268,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
 
   async #compact(): Promise<EntryId> {
     const { directory } = this.#options;
-    await mkdir(directory.path, { recursive: true, mode: PRIVATE_DIRECTORY });
+    await directory.create();
     try {
       const mark = (await this.#run({ kind: "compact", to: directory.compact })) as EntryId;
       await directory.keep(mark, directory.compact);

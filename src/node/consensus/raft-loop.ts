@@ -5,7 +5,7 @@
 
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
-import type { Transport } from "../../ports/transport.ts";
+import type { DiskFacts, Transport } from "../../ports/transport.ts";
 import type {
   Effects,
   Input,
@@ -28,7 +28,7 @@ export interface RaftLoopParts {
   /** The status until the core is started. */
   idleStatus(): RaftStatus;
   /** Sent to the peers with each message. */
-  isLowOnSpace(): boolean;
+  diskFacts(): DiskFacts;
 }
 
 export interface RaftEvents {
@@ -209,9 +209,9 @@ export class RaftLoop {
       if (group === undefined) byPeer.set(message.to, [message]);
       else group.push(message);
     }
-    const { environment, transport, isLowOnSpace } = this.#parts;
+    const { environment, transport, diskFacts } = this.#parts;
     const clockMs = environment.wallMs();
-    const lowSpace = isLowOnSpace();
-    for (const [to, group] of byPeer) transport.send(to, group, clockMs, lowSpace);
+    const disk = diskFacts();
+    for (const [to, group] of byPeer) transport.send(to, group, clockMs, disk);
   }
 }

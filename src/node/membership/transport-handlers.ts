@@ -4,7 +4,7 @@
  */
 
 import type { Identity } from "../../ports/log.ts";
-import type { MessageFacts, TransportEvents } from "../../ports/transport.ts";
+import type { MessageFacts, PeerHello, TransportEvents } from "../../ports/transport.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
@@ -23,6 +23,8 @@ export interface TransportHandlersParts {
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
+  /** Called before Raft receives any message of this connection. */
+  hello(peer: PeerHello): void;
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
   /** Another node reports the effects that it found for a log entry. */
@@ -35,6 +37,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
   const { peers, formation, failover, raft } = parts;
   return {
     hello: (peer, route) => {
+      parts.hello(peer);
       if (peers.hello(peer, route)) raft.step({ kind: "peerReset", peer: peer.id });
       formation.hello(peer);
       if (route !== undefined) parts.others.reached(peer);

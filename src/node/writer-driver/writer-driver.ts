@@ -219,6 +219,12 @@ export class WriterDriver {
     this.#mode = "closed";
   }
 
+  /** Ends the writer for good, without closing the database. */
+  kill(): void {
+    this.suspend();
+    this.#mode = "closed";
+  }
+
   /** Stores the configuration with the database. Called before its entry is applied. */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
@@ -347,6 +353,8 @@ export class WriterDriver {
   // --- the process --------------------------------------------------------------------------------------------------
 
   #open(): void {
+    // A writer would create a new database where the data directory was.
+    if (!this.#parts.log.checkFiles()) return this.kill();
     this.#mode = "starting";
     const events: WriterEvents = {
       ready: (state) => this.#ready(state),

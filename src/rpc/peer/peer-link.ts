@@ -16,6 +16,7 @@ import {
   PEER_VERSION,
   type RaftFrame,
 } from "../../wire/peer-codec.ts";
+import type { SenderFacts } from "../../wire/raft-codec.ts";
 import { type Address, formatAddress } from "../addresses.ts";
 import { type Dialing, dialNode } from "../dial.ts";
 import { FrameConnection, type FrameConnectionEvents } from "../frame-connection.ts";
@@ -178,8 +179,8 @@ export class PeerLink {
     this.#lose("crashed", "another process has taken its place");
   }
 
-  send(messages: readonly Message[], clockMs: number, lowSpace: boolean): void {
-    const frames = encodeRaftFrames(messages, { clockMs, lowSpace }, BATCH_BYTES);
+  send(messages: readonly Message[], facts: SenderFacts): void {
+    const frames = encodeRaftFrames(messages, facts, BATCH_BYTES);
     for (const frame of frames) this.#write(frame);
   }
 

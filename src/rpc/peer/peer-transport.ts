@@ -7,7 +7,13 @@
 import { randomBytes } from "node:crypto";
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
-import type { FormRequest, PeerHello, Transport, TransportEvents } from "../../ports/transport.ts";
+import type {
+  DiskFacts,
+  FormRequest,
+  PeerHello,
+  Transport,
+  TransportEvents,
+} from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Histogram } from "../../std/metrics.ts";
@@ -145,8 +151,13 @@ export class PeerTransport implements Transport {
     this.#revoked = ids;
   }
 
-  send(to: NodeId, messages: readonly Message[], clockMs: number, lowSpace = false): void {
-    this.#links.get(to)?.send(messages, clockMs, lowSpace);
+  send(
+    to: NodeId,
+    messages: readonly Message[],
+    clockMs: number,
+    disk: DiskFacts = { lowSpace: false },
+  ): void {
+    this.#links.get(to)?.send(messages, { clockMs, ...disk });
   }
 
   sendForm(to: NodeId, request: FormRequest): void {
@@ -440,7 +451,7 @@ export class PeerTransport implements Transport {
   }
 
   #deliver(peer: NodeId, batch: RaftBatch, incarnation: string): void {
-    const { group, messages, clockMs, lowSpace } = batch;
+    const { group, messages, clockMs, lowSpace, logWrites, capacityBytes } = batch;
     if (group !== 0) {
       this.#stray(peer, messages.length);
       return;
@@ -451,7 +462,8 @@ export class PeerTransport implements Transport {
       ? messages
       : messages.filter((message) => message.from === peer && message.to === id);
     if (kept.length < messages.length) this.#stray(peer, messages.length - kept.length);
-    if (kept.length > 0) this.#events?.messages(peer, kept, { clockMs, lowSpace, incarnation });
+    const facts = { clockMs, lowSpace, logWrites, capacityBytes, incarnation };
+    if (kept.length > 0) this.#events?.messages(peer, kept, facts);
   }
 
   #stray(peer: NodeId, count: number): void {
@@ -488,7 +500,7 @@ export class PeerTransport implements Transport {
 
 function toPeerHello(hello: Hello): PeerHello {
   const { id, clusterId, phase, members, incarnation, seed, votesFrom } = hello;
-  const { address, machineVersion, memoryBytes = 0 } = hello;
-  const runs = { machineVersion, memoryBytes };
+  const { address, machineVersion, memoryBytes = 0, known } = hello;
+  const runs = { machineVersion, memoryBytes, known };
   return { id, clusterId, phase, members, incarnation, seed, votesFrom, address, ...runs };
 }

@@ -4329,6 +4329,8 @@ function Hello$encode(m,w,q){
   }
   if(m.memoryBytes!==undefined)
     w.uint32(128).uint64(m.memoryBytes)
+  if(m.known!==undefined)
+    KnownLogs$encode(m.known,w.uint32(138).fork(),q+1).ldelim()
   return w
 }
 function Hello$decode(r,l,e,n){
@@ -4345,7 +4347,7 @@ function Hello$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,machine:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],machineVersion:"",run:undefined}
+  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,machine:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],machineVersion:"",run:undefined,known:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4428,6 +4430,10 @@ function Hello$decode(r,l,e,n){
         m.run=r.string()
         break
       }
+      case 138:{
+        m.known=KnownLogs$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -4440,6 +4446,110 @@ function Hello$decode(r,l,e,n){
   }
   if(m.phase===undefined)
     throw missing("Hello.phase")
+  return m
+}
+
+export const KnownLogsCodec: Codec<messages.KnownLogs> = new Codec(KnownLogs$encode, KnownLogs$decode);
+function KnownLogs$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.logs!=null&&m.logs.length){
+    for(var i=0;i<m.logs.length;++i)
+      KnownLog$encode(m.logs[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  return w
+}
+function KnownLogs$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={logs:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.logs&&m.logs.length))
+          m.logs=[]
+        m.logs.push(KnownLog$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const KnownLogCodec: Codec<messages.KnownLog> = new Codec(KnownLog$encode, KnownLog$decode);
+function KnownLog$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint64(m.id)
+  if(m.incarnation)
+    w.uint32(18).string(m.incarnation)
+  if(m.writes)
+    w.uint32(24).uint64(m.writes)
+  return w
+}
+function KnownLog$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,incarnation:"",writes:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint64()
+        break
+      }
+      case 18:{
+        m.incarnation=r.string()
+        break
+      }
+      case 24:{
+        m.writes=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 
@@ -4984,6 +5094,10 @@ function RaftMessages$encode(m,w,q){
     w.uint32(24).uint64(m.clockMs)
   if(m.lowSpace)
     w.uint32(32).bool(m.lowSpace)
+  if(m.logWrites!==undefined)
+    w.uint32(40).uint64(m.logWrites)
+  if(m.capacityBytes!==undefined)
+    w.uint32(48).uint64(m.capacityBytes)
   return w
 }
 function RaftMessages$decode(r,l,e,n){
@@ -5000,7 +5114,7 @@ function RaftMessages$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={group:0,messages:[],clockMs:0,lowSpace:false}
+  m={group:0,messages:[],clockMs:0,lowSpace:false,logWrites:undefined,capacityBytes:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -5020,6 +5134,14 @@ function RaftMessages$decode(r,l,e,n){
       }
       case 32:{
         m.lowSpace=r.bool()
+        break
+      }
+      case 40:{
+        m.logWrites=r.uint64()
+        break
+      }
+      case 48:{
+        m.capacityBytes=r.uint64()
         break
       }
       default:

@@ -670,6 +670,19 @@ export interface Hello {
   readonly machineVersion: string;
   /** random id of the process */
   readonly run?: string | undefined;
+  readonly known?: KnownLogs | undefined;
+}
+
+/** How far the logs of the sender and the other members have come (docs/decisions/membership.md). */
+export interface KnownLogs {
+  readonly logs: readonly KnownLog[];
+}
+
+export interface KnownLog {
+  readonly id: number;
+  readonly incarnation: string;
+  /** this directory's log has made at least so many writes durable */
+  readonly writes: number;
 }
 
 /** Instead of a hello: another process with the receiver's id is already connected. */
@@ -750,6 +763,10 @@ export interface RaftMessages {
   readonly clockMs: number;
   /** the sender's disk is almost full */
   readonly lowSpace: boolean;
+  /** durable writes of the sender's log, as in KnownLog */
+  readonly logWrites?: number | undefined;
+  /** data that the sender's database may hold; absent: no limit is known */
+  readonly capacityBytes?: number | undefined;
 }
 
 export interface RaftMessage {

@@ -14,6 +14,7 @@ import {
   fillDisk,
   garble,
   hangDisk,
+  restoreOlderCopy,
   rot,
   slowDisk,
 } from "./storage-faults.ts";
@@ -40,6 +41,7 @@ const FAULTS = {
   rot,
   garble,
   "change-data": changeData,
+  "older-copy": restoreOlderCopy,
 } as const;
 
 export type FaultKind = keyof typeof FAULTS;
@@ -56,6 +58,7 @@ const WEIGHTS: { readonly [kind in FaultKind]?: number } = {
   pause: 2,
   upgrade: 2,
   "change-data": 3,
+  "older-copy": 2,
   storm: 2,
 };
 /** Kinds in every seed. */

@@ -1,6 +1,8 @@
-/** Disk faults: slow, hanging, full, failing and corrupting disks. */
+/** Disk faults: slow, hanging, full, failing and corrupting disks, and restored copies. */
 
+import { holdsEntry } from "../../../src/node/consensus/restore-raft.ts";
 import type { Rot } from "../disk-faults.ts";
+import { syncedCopy, worstCase } from "../sim-log.ts";
 import { anyHost, type Strike } from "./strike.ts";
 
 export function slowDisk(strike: Strike): void {
@@ -91,4 +93,33 @@ export function garble(strike: Strike): void {
     world.atlas.suspect(host.id);
   }
   strike.mend(50 + random.next() * 1_000, () => world.start(host));
+}
+
+/** Takes a snapshot of a running machine, and restores it after the node has acknowledged more entries to a leader. */
+export function restoreOlderCopy(strike: Strike): void {
+  const { world, random } = strike;
+  const host = anyHost(strike);
+  const { id, incarnation, faults } = host;
+  const isIntact = () => world.atlas.isWhole(id) && !host.isInjured && faults.refusals.EIO === 0;
+  // A single founder refuses to start with a log that it cannot trust.
+  if (world.founders.length < 2 || host.life?.view.raft == null || !isIntact()) return;
+  const disk = syncedCopy(faults.disk);
+  const log = worstCase(id, faults.disk);
+  const database = host.store.copy();
+  if (!holdsEntry(log, database.mark)) return;
+  strike.later(50 + random.next() * 1_500, () => {
+    const witness = world.running.find(({ view }) => {
+      const matchIndex = view.progress.find((peer) => peer.id === id)?.matchIndex ?? 0;
+      return view.id !== id && matchIndex > log.lastIndex();
+    });
+    const isAllowed = isIntact() && world.atlas.allows(id, world.configurations());
+    if (witness === undefined || host.incarnation !== incarnation || !isAllowed) return;
+    world.end(host, "power cut");
+    world.restore(host, disk, database, witness.transport);
+    strike.mend(random.next() * 500, () => world.start(host));
+    // All nodes that could prove it may have ended. Then the operator empties the directory.
+    strike.mend(3_000, () => {
+      if (host.rollbackWitness !== null) world.replaceByHand(host);
+    });
+  });
 }

@@ -1,0 +1,86 @@
+/** Data directories that disappear under a running node, or return as an older copy. The steps are those of the runbooks. */
+
+import { cpSync, existsSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { afterAll, beforeAll, expect, it } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import type { NodeProcess } from "../../../src/service/node-process.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+
+const LIMIT_MS = 60_000;
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  await cluster.ready();
+  db = cluster.connect({ deadlineMs: LIMIT_MS });
+  await db.exec("CREATE TABLE t (n)");
+});
+
+afterAll(() => cluster.stop());
+
+async function problemsOf({ endpoint }: NodeProcess): Promise<string[] | undefined> {
+  const found = (await cluster.status()).nodes.find((node) => node.endpoint === endpoint);
+  return found?.status?.problems.map(({ code }) => code);
+}
+
+async function followers(): Promise<[NodeProcess, NodeProcess]> {
+  const leader = await cluster.leader();
+  return cluster.nodes.filter(({ id }) => id !== leader.id) as [NodeProcess, NodeProcess];
+}
+
+async function expectReported(node: NodeProcess): Promise<void> {
+  await expect.poll(() => problemsOf(node), { timeout: LIMIT_MS }).toContain("DIRECTORY_MISSING");
+}
+
+async function expectVoter(node: NodeProcess): Promise<void> {
+  await cluster.voter(node.id, LIMIT_MS);
+  await cluster.caughtUp(LIMIT_MS);
+}
+
+it("a follower whose directory is deleted does not count for the majority, and creates no files", async () => {
+  const [victim, other] = await followers();
+  await other.kill();
+  await db.exec("INSERT INTO t VALUES (1)");
+  rmSync(victim.dir, { recursive: true, maxRetries: 5 });
+  await expect(db.exec("INSERT INTO t VALUES (2)", { deadlineMs: 2_000 })).rejects.toThrow();
+  await expectReported(victim);
+  await victim.stop();
+  expect(existsSync(victim.dir)).toBe(false);
+  other.start();
+  victim.start();
+  await expectVoter(victim);
+});
+
+it("an idle leader whose volume disappears is replaced, and continues with its log when that is back", async () => {
+  const leader = await cluster.leader();
+  renameSync(leader.dir, `${leader.dir}.volume`);
+  await expectReported(leader);
+  await db.exec("INSERT INTO t VALUES (3)");
+  await leader.stop();
+  renameSync(`${leader.dir}.volume`, leader.dir);
+  leader.start();
+  await expectVoter(leader);
+  expect(readdirSync(leader.dir)).not.toContain("log.damaged-1");
+});
+
+it("a leader that starts on an older copy of its directory is readmitted like a new one", async () => {
+  const [node] = await followers();
+  await node.stop();
+  cpSync(node.dir, `${node.dir}.older`, { recursive: true, preserveTimestamps: true });
+  node.start();
+  await expectVoter(node);
+  await cluster.admin.transferLeadership(node.id);
+  await db.exec("INSERT INTO t VALUES (4)");
+  await cluster.caughtUp(LIMIT_MS);
+  await node.kill();
+  rmSync(node.dir, { recursive: true, maxRetries: 5 });
+  renameSync(`${node.dir}.older`, node.dir);
+  node.start();
+  expect(await node.exited).toBe("exit status 1");
+  expect(node.lastWords()).toMatch(/LOG_COPIED: the directory of node \d is an older copy/);
+  node.start();
+  await expectVoter(node);
+  expect(readdirSync(node.dir)).toContain("log.damaged-1");
+  await cluster.assertIdentical();
+});

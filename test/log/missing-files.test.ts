@@ -1,0 +1,116 @@
+/** A running log whose files another program deletes, moves or replaces acknowledges nothing more. */
+
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { LogMissingError } from "../../src/log/errors.ts";
+import { MARKER_NAME } from "../../src/log/marker.ts";
+import { openLog } from "../../src/log/open-log.ts";
+import { segmentName } from "../../src/log/segment.ts";
+import type { Log } from "../../src/ports/log.ts";
+import { entry, hard } from "./harness.ts";
+
+let home = "";
+let log: Log;
+
+const data = (...names: string[]) => join(home, "data", ...names);
+const older = (...names: string[]) => join(home, "older", ...names);
+const FIRST = segmentName(1);
+const ACTIVE = segmentName(2);
+
+/** @returns the log's error; null: the append was acknowledged */
+function append(bytes = 10): Promise<Error | null> {
+  return new Promise((resolve) => {
+    log.onFailure = resolve;
+    const payload = Buffer.alloc(bytes, 1);
+    log.append(hard(1, 1), [entry(log.lastIndex() + 1, 1, payload)], () => resolve(null));
+  });
+}
+
+beforeEach(async () => {
+  home = mkdtempSync(join(tmpdir(), "balsa-missing-"));
+  log = openLog({ dir: data("log"), nodeId: 1, segmentBytes: 4096 });
+  await append(3_000);
+  await append(2_000);
+  await expect
+    .poll(() => existsSync(data("log", segmentName(3))), { interval: 2, timeout: 20_000 })
+    .toBe(true);
+  cpSync(data(), older(), { recursive: true });
+  await append();
+});
+
+afterEach(async () => {
+  await new Promise<void>((resolve) => log.close(resolve));
+  rmSync(home, { recursive: true, force: true });
+});
+
+/** The directory's time may have the resolution of a clock tick, within which the log has just changed it too. */
+function remove(name: string): void {
+  rmSync(data("log", name));
+  const { mtimeMs } = statSync(data("log"));
+  for (let attempt = 0; statSync(data("log")).ctimeMs === mtimeMs && attempt < 1e6; attempt += 1) {
+    utimesSync(data("log"), 1, 1);
+  }
+}
+
+const FAULTS: Record<string, () => void> = {
+  "the data directory is deleted": () => rmSync(data(), { recursive: true }),
+  "the log's folder is renamed": () => renameSync(data("log"), data("moved")),
+  "only an empty mount point is left": () => {
+    renameSync(data(), join(home, "volume"));
+    mkdirSync(data());
+  },
+  "the data directory is replaced by a copy": () => {
+    renameSync(data(), join(home, "moved"));
+    renameSync(older(), data());
+  },
+  "the active segment is deleted": () => rmSync(data("log", ACTIVE)),
+  "the active segment is truncated": () => truncateSync(data("log", ACTIVE)),
+  "the active segment is overwritten by an older copy": () =>
+    writeFileSync(data("log", ACTIVE), readFileSync(older("log", ACTIVE))),
+  "an earlier segment is deleted": () => remove(FIRST),
+  "an identity file is deleted": () => remove("meta.b"),
+};
+
+describe.each(Object.entries(FAULTS))("when %s", (_, inject) => {
+  test("the next append is not acknowledged, and nothing is created", async () => {
+    inject();
+    const before = readdirSync(home, { recursive: true });
+    expect(await append()).toBeInstanceOf(LogMissingError);
+    expect(readdirSync(home, { recursive: true })).toEqual(before);
+  });
+
+  test("an idle log notices it at the next check", () => {
+    log.onFailure = () => {};
+    expect(log.checkFiles()).toBe(true);
+    inject();
+    expect(log.checkFiles()).toBe(false);
+  });
+});
+
+test("compaction, a new identity and foreign files do not count as missing files", async () => {
+  writeFileSync(data("log", "notes.txt"), "");
+  for (let round = 0; round < 4; round += 1) {
+    await new Promise<void>((resolve) => log.compactTo(log.lastIndex(), resolve));
+    await new Promise<void>((resolve) =>
+      log.setIdentity({ ...log.identity, votesFrom: round }, resolve),
+    );
+    expect(await append(3_000)).toBeNull();
+    expect(log.checkFiles()).toBe(true);
+  }
+  expect(existsSync(data("log", MARKER_NAME))).toBe(false);
+});
