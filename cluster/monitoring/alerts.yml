@@ -56,6 +56,15 @@ groups:
           description: "`balsa status` shows the facts, and the fix."
           runbook_url: "docs/operating/runbooks.md#a-node-does-not-serve"
 
+      - alert: BalsaDirectoryMissing
+        expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A data directory is missing or replaced (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-data-directory-is-missing-or-replaced"
+
       - alert: BalsaDiskFull
         expr: "balsa_problem{code=\"DISK_FULL\"} > 0"
         for: 5s
@@ -64,6 +73,15 @@ groups:
           summary: "A disk is full (seen at {{ $labels.instance }})"
           description: "`balsa status` shows the facts, and the fix."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
+
+      - alert: BalsaDiskSpaceLow
+        expr: "balsa_problem{code=\"DISK_SPACE_LOW\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk has little space left (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-disk-has-little-space-left"
 
       - alert: BalsaWriterBlocked
         expr: "balsa_problem{code=\"WRITER_BLOCKED\"} > 0"

@@ -20,7 +20,7 @@ import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connect
 import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
 import { cancelledError, closedError, deadlineError, refusalError } from "./connection/outcome.ts";
 import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
-import { pauseMs, RETRY } from "./connection/retry.ts";
+import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/retry.ts";
 import { Router, type RouterOwner } from "./connection/router.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { WriteQueue, type WriteQueueOwner } from "./connection/write-queue.ts";
@@ -368,7 +368,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     if (call.settled) return;
     call.lastFailure = failure;
     call.attempts += 1;
-    const rule = isBalsaCode(failure.code) ? RETRY[failure.code] : "never";
+    const rule = ruleFor(call, failure);
     if (failure.outcome === "applied" || rule === "never" || !call.restart()) {
       if (isRepeated(call) && failure.outcome === "not-applied")
         return this.#exclude(call, failure);
@@ -550,6 +550,15 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 /** Whether the outcome of an earlier attempt is unknown. */
 function isRepeated(call: Call): call is WriteCall {
   return call instanceof WriteCall && !call.keepsNumber && call.uncertain;
+}
+
+function ruleFor(call: Call, { code }: Failure): RetryRule {
+  if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
+  const now = performance.now();
+  call.noSpaceAt ??= now;
+  // It ends well before the deadline, during which an attempt would have an unknown outcome.
+  const endsAt = Math.min(call.noSpaceAt + NO_SPACE_RETRY_MS, call.deadline - call.deadlineMs / 2);
+  return now < endsAt ? RETRY[code] : "never";
 }
 
 /** It needs a sequence number before it is sent. */

@@ -49,6 +49,7 @@ const STATUS: { readonly [code: string]: number } = {
   UNAVAILABLE: 503,
   NO_LEADER: 503,
   DEADLINE_EXCEEDED: 503,
+  NO_SPACE: 507,
 };
 
 export interface TextAnswer {

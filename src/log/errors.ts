@@ -69,9 +69,11 @@ export class LogCopiedError extends LogUntrustedError {
 /** A file of the running log was deleted, moved or replaced. The next start checks what is left, so no marker is written. */
 export class LogMissingError extends Error {
   override readonly name = "LogMissingError";
+  readonly file: string;
 
   constructor(file: string) {
     super(`LOG_MISSING: ${file} was deleted, moved or replaced, or its volume was unmounted`);
+    this.file = file;
   }
 }
 

@@ -65,6 +65,7 @@ export class SegmentedLog implements Log {
     throw error;
   };
   onSpace: (isFull: boolean) => void = () => {};
+  missingFile: string | null = null;
   readonly #directory: string;
   readonly #disk: Disk;
   readonly #index: EntryIndex;
@@ -350,6 +351,7 @@ export class SegmentedLog implements Log {
     this.#failed = true;
     // Missing files cause other errors too, and a marker must not be written into a directory that has replaced this one.
     const error = this.#findMissing() ?? classifyFailure(reason, this.#directory);
+    if (error instanceof LogMissingError) this.missingFile = error.file;
     this.#disk.defer(() => this.onFailure(error));
     if (!(error instanceof LogUntrustedError)) return;
     this.#isMarking = true;

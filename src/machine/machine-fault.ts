@@ -6,6 +6,7 @@
 
 import Database from "better-sqlite3";
 import { BalsaError, type Failure, failure, SqlError, toFailure } from "../sql/errors.ts";
+import { runbookOf } from "../sql/problems.ts";
 
 /** Ends the process. The next one starts from the file and the log. */
 export class MachineFault extends Error {
@@ -88,7 +89,9 @@ export function toExhaustion(error: unknown, statementIndex: number): Failure | 
   if (!isSqliteError(error)) return null;
   const primary = primaryCode(error.code);
   if (primary === "FULL") {
-    return { ...failure("NO_SPACE", `the disk is full: ${error.message}`), statementIndex };
+    const fix = "A large change, even a DELETE, needs temporary space: change fewer rows at a time";
+    const message = `the disk is full: ${error.message}. ${fix} (${runbookOf("DISK_FULL")})`;
+    return { ...failure("NO_SPACE", message), statementIndex };
   }
   if (primary !== "NOMEM" && error.code !== "SQLITE_IOERR_NOMEM") return null;
   return { ...sqliteFailure(error), statementIndex };

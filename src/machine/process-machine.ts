@@ -31,6 +31,8 @@ export interface ProcessMachineOptions {
   readonly machineVersion?: string;
   /** Mode of a new database file. Default none. */
   readonly autoVacuum?: AutoVacuum;
+  /** See StateMachineOptions. */
+  readonly minFreeBytes?: number;
   /** Number of reader processes that always run. 1 to readersMax, default 1. */
   readonly readersMin?: number;
   /** Maximum number of reader processes. Default 4. */
@@ -207,6 +209,7 @@ export class ProcessMachine implements Machine, Compactor {
       },
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
+      spaceUsed: (bytes) => events.spaceUsed(bytes),
       copierFailed: (why) => {
         this.#logger.warn({ why }, "the writer copies its WAL by itself: writes wait for it");
       },
@@ -251,6 +254,7 @@ function supplyOptions(options: ProcessMachineOptions): ChildSupplyOptions {
     limits: limits ?? DEFAULT_LIMITS,
     machineVersion: machineVersion ?? "",
     autoVacuum: autoVacuum ?? "none",
+    minFreeBytes: options.minFreeBytes ?? 0,
     lockWaitMs: lockWaitMs ?? 10_000,
     walBytesMax: walBytesMax ?? 64 * MIB,
     extensions: options.extensions ?? [],

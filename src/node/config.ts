@@ -1,6 +1,6 @@
 /** The options of a node, with units, defaults and checks. */
 
-import type { Environment, FreeSpace, Logger } from "../ports/environment.ts";
+import type { DataDisk, Environment, Logger } from "../ports/environment.ts";
 import type { Log, LogHold } from "../ports/log.ts";
 import type { Machine } from "../ports/machine.ts";
 import type { Compactor, ContentReader, SnapshotFetcher } from "../ports/snapshot.ts";
@@ -223,7 +223,7 @@ export interface NodeParts {
   readonly environment: Environment;
   readonly logger: Logger;
   /** undefined: free space is not checked. */
-  readonly space?: FreeSpace;
+  readonly disk?: DataDisk;
   /** undefined: the database cannot be compacted. */
   readonly compactor?: Compactor;
   /** undefined: this node takes no part in content checks. */

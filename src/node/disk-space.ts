@@ -1,13 +1,17 @@
 /**
- * Handles a full disk, and a writer process that cannot start.
- * A leader refuses writes and hands the leadership to a follower that can take them. A follower leaves elections to the
- * others. Votes and reads go on. All of this ends with its cause.
+ * Handles a full or missing disk, and a writer process that cannot start (docs/decisions/full-disks.md).
+ * A leader limits the database to what a majority can store, and hands the leadership to a follower with space. A follower
+ * leaves elections to the others. Votes, reads and deletions go on. All of this ends with its cause.
  */
 
-import type { Environment, FreeSpace, Logger, Timer } from "../ports/environment.ts";
+import type { DataDisk, DiskUsage, Environment, Logger, Timer } from "../ports/environment.ts";
 import type { Log } from "../ports/log.ts";
+import type { SpaceLimit } from "../ports/machine.ts";
+import type { DiskFacts } from "../ports/transport.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
+import { quorumValue, voterIds } from "../raft/quorum.ts";
 import type { Failure } from "../sql/errors.ts";
+import { NO_SPACE_LIMIT } from "../sql/limits.ts";
 import { type Problem, problem } from "../sql/problems.ts";
 import { bestSuccessor } from "./consensus/handover.ts";
 import type { RaftLoop } from "./consensus/raft-loop.ts";
@@ -16,56 +20,81 @@ import { noSpace } from "./unavailable-errors.ts";
 export interface DiskSpaceParts {
   readonly id: NodeId;
   readonly dir: string;
-  /** With less than this the disk counts as full. 0: only the errors of the log and the writer count. */
+  /** Free space that new data must leave. 0: only the errors of the log and the writer count. */
   readonly minFreeBytes: number;
   /** Half the time between two attempts to hand over. */
   readonly electionMs: number;
   readonly environment: Environment;
   readonly logger: Logger;
   readonly log: Log;
-  readonly space: FreeSpace | undefined;
+  readonly disk: DataDisk | undefined;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
+  isConnected(peer: NodeId): boolean;
   /** Whether this peer runs the cluster's machine version. */
   fits(peer: NodeId): boolean;
+  /** Passes a changed limit to the writer. */
+  limit(limit: SpaceLimit): void;
   /** Refuses the writes that have not started. */
   refuse(why: Failure): void;
 }
 
-/** The disk is nearly low below this many times the minimum. */
+const CHECK_MS = 250;
+const TIGHT_CHECK_MS = 100;
+/** The usable space in multiples of the minimum: the disk is full below the first, until it reaches the second. */
+const FULL_FACTOR = 1.125;
+const RECOVERY_FACTOR = 1.25;
+/** A warning below this multiple: a write may be refused although a log segment is freed a moment later. */
+const WARNING_FACTOR = 1.5;
+/** Below this multiple of free space, the log is not kept for the archive. */
 const NEARLY_LOW_FACTOR = 4;
+/** The capacity of a voter that does not answer: lower than any other, so that it is part of no majority. */
+const ABSENT = -1;
+const FIX = "DELETE rows or DROP tables, delete other files on that disk, or enlarge it";
 
 export class DiskSpace {
   readonly #parts: DiskSpaceParts;
-  readonly #monitor: SpaceMonitor | null;
-  readonly #lowPeers = new Set<NodeId>();
+  readonly #peers = new Map<NodeId, DiskFacts>();
+  #usage: DiskUsage | null = null;
+  /** Bytes of the database's pages that hold data; null until the writer reports them. */
+  #usedBytes: number | null = null;
+  #isFull = false;
   /** Why there is no writer process at the moment; null: there is one. */
   #writerFailure: Failure | null = null;
+  #limit = NO_SPACE_LIMIT;
   #wasLow = false;
   #transferAtMs = Number.NEGATIVE_INFINITY;
+  #timer: Timer | null = null;
 
   constructor(parts: DiskSpaceParts) {
     this.#parts = parts;
-    const { environment, space, dir, minFreeBytes, log, logger } = parts;
-    const checked = (): void => this.sweep();
-    this.#monitor =
-      space === undefined || minFreeBytes === 0
-        ? null
-        : new SpaceMonitor({ environment, space, dir, minFreeBytes, checked });
-    log.onSpace = (isFull) => {
+    parts.log.onSpace = (isFull) => {
       const message = "the log finds no space for its next segment, or too many files are open";
-      if (isFull) logger.warn({ dir }, message);
-      this.sweep();
+      if (isFull) parts.logger.warn({ dir: parts.dir }, message);
+      this.#update();
     };
   }
 
+  /** Another node should lead. */
   get isLow(): boolean {
-    return this.#monitor?.isLow === true || this.#parts.log.isFull || this.#writerFailure !== null;
+    return this.#isFull || this.#parts.log.isFull || this.#writerFailure !== null;
   }
 
   /** Time to drop what is only kept for a backup, before writes are refused. */
   get isNearlyLow(): boolean {
-    const free = this.#monitor?.bytes ?? null;
-    return this.isLow || (free !== null && free < NEARLY_LOW_FACTOR * this.#parts.minFreeBytes);
+    const free = this.#usage?.freeBytes ?? Number.POSITIVE_INFINITY;
+    return this.isLow || free < NEARLY_LOW_FACTOR * this.#parts.minFreeBytes;
+  }
+
+  /** The log should be kept short. */
+  get isTight(): boolean {
+    return this.#usage?.isTight === true;
+  }
+
+  /** Sent to the peers with each message. */
+  get facts(): DiskFacts {
+    const { log } = this.#parts;
+    const capacityBytes = log.isFull ? 0 : this.#usage?.capacityBytes;
+    return { lowSpace: this.isLow, capacityBytes, logWrites: log.writes };
   }
 
   /** For the node's status; empty while the writer works. */
@@ -74,51 +103,72 @@ export class DiskSpace {
   }
 
   problems(): Problem[] {
-    const refusal = this.refusal();
-    if (refusal?.code !== "NO_SPACE") return [];
-    return [
-      problem("DISK_FULL", refusal.message, "delete other files on that disk, or enlarge it"),
-    ];
+    const { id, dir, log } = this.#parts;
+    if (log.missingFile !== null) {
+      const why = `${log.missingFile} was deleted, moved or replaced, or its volume was unmounted`;
+      const fix = `stop node ${id}, mount or move ${dir} back, and start it; if that is lost, start it with an empty one`;
+      return [
+        problem("DIRECTORY_MISSING", `node ${id} has stopped voting and serving: ${why}`, fix),
+      ];
+    }
+    if (this.#isFull || this.#parts.log.isFull || this.#writerFailure?.code === "NO_SPACE") {
+      return [problem("DISK_FULL", this.#describe(), FIX)];
+    }
+    if (!this.#isBelow(WARNING_FACTOR)) return [];
+    const message = `the disk of node ${this.#parts.id} is nearly full: ${this.#describeUsage()}`;
+    return [problem("DISK_SPACE_LOW", message, FIX)];
   }
 
+  /** Checks that the log is still on disk and measures the space: now, and then regularly. */
   start(): void {
-    this.#monitor?.start();
+    const { disk, log, raft, environment } = this.#parts;
+    if (!log.checkFiles()) return;
+    const usage = disk?.measure() ?? null;
+    this.#usage = usage;
+    this.#isFull =
+      usage?.capacityBytes === 0 || this.#isBelow(this.#isFull ? RECOVERY_FACTOR : FULL_FACTOR);
+    if (log.isFull) {
+      // Until the log stalls, its active segment has space for deletions.
+      if (raft.status().isStalled) disk?.releaseReserve();
+    } else if (usage !== null && usage.missingBytes > 0 && this.#writerFailure === null) {
+      disk?.fillReserve(usage);
+    }
+    this.#timer = environment.after(this.isTight ? TIGHT_CHECK_MS : CHECK_MS, () => this.start());
+    this.#update();
   }
 
   stop(): void {
-    this.#monitor?.stop();
+    this.#timer?.cancel();
   }
 
   /** Each message of a peer reports its disk. */
-  peerReported(peer: NodeId, isLow: boolean): void {
-    if (isLow) this.#lowPeers.add(peer);
-    else this.#lowPeers.delete(peer);
+  peerReported(peer: NodeId, facts: DiskFacts): void {
+    const before = this.#peers.get(peer);
+    this.#peers.set(peer, facts);
+    if (before?.capacityBytes !== facts.capacityBytes) this.#updateLimit();
   }
 
   hasSpace(peer: NodeId): boolean {
-    return !this.#lowPeers.has(peer);
+    return this.#peers.get(peer)?.lowSpace !== true;
+  }
+
+  spaceUsed(bytes: number): void {
+    this.#usedBytes = bytes;
   }
 
   /** `why`: the writer process cannot run; null: it runs again. */
   writerPaused(why: Failure | null): void {
     this.#writerFailure = why;
-    this.sweep();
+    const refusal = this.refusal();
+    if (refusal !== null) this.#parts.refuse(refusal);
+    this.#update();
   }
 
-  /** @returns why this node takes no writes; null: it does. */
+  /** @returns why this node takes no writes at all; null: the writer decides for each write. */
   refusal(): Failure | null {
-    if (!this.isLow) return null;
     const why = this.#writerFailure;
-    if (why !== null && why.code !== "NO_SPACE") return why;
-    const { id, dir, minFreeBytes } = this.#parts;
-    const free = this.#monitor?.bytes ?? null;
-    const facts: Record<string, string> = { node: String(id), minFreeBytes: String(minFreeBytes) };
-    if (free !== null) facts["freeBytes"] = String(free);
-    const message =
-      this.#monitor?.isLow === true
-        ? `the disk of node ${id} is full, or nearly: free some in ${dir}`
-        : `node ${id} finds no space in ${dir}, or cannot open another file or start a process: see its log`;
-    return noSpace(message, facts);
+    if (why?.code !== "NO_SPACE") return why;
+    return noSpace(this.#describe(), { node: String(this.#parts.id) });
   }
 
   /**
@@ -135,21 +185,82 @@ export class DiskSpace {
       );
   }
 
-  /** Called regularly: reports changes, and retries to hand the leadership over. */
-  sweep(): void {
+  /** Whether the usable space, with the database's free pages, is below this multiple of the minimum. */
+  #isBelow(factor: number): boolean {
+    if (this.#usage === null) return false;
+    const { freeBytes, missingBytes } = this.#usage;
+    return freeBytes - missingBytes + this.#freePageBytes() < factor * this.#parts.minFreeBytes;
+  }
+
+  /** Negative while the WAL has pages for which the file must grow. */
+  #freePageBytes(): number {
+    const fileBytes = this.#usage?.fileBytes ?? 0;
+    return fileBytes - (this.#usedBytes ?? fileBytes);
+  }
+
+  #describe(): string {
+    const { id, dir } = this.#parts;
+    return this.#isFull
+      ? `the disk of node ${id} is full: ${this.#describeUsage()}`
+      : `node ${id} finds no space in ${dir}, or cannot open another file or start a process: see its log`;
+  }
+
+  #describeUsage(): string {
+    const { dir, minFreeBytes } = this.#parts;
+    const mib = (bytes: number) => `${Math.max(0, Math.floor(bytes / 2 ** 20))} MiB`;
+    const free = `${mib(this.#usage?.freeBytes ?? 0)} are free in ${dir} and ${mib(this.#freePageBytes())} inside the database`;
+    return `${free}, and new data must leave ${mib(minFreeBytes)} (--min-free-bytes)`;
+  }
+
+  /** Reports changes, and retries to hand the leadership over. */
+  #update(): void {
+    const { logger, dir, disk } = this.#parts;
+    // The entry that the writer failed on may be committed, and nothing can be deleted before it is applied.
+    if (this.#writerFailure?.code === "NO_SPACE") disk?.releaseReserve();
+    this.#updateLimit();
     const isLow = this.isLow;
-    if (isLow !== this.#wasLow) this.#changed(isLow);
+    if (isLow && !this.#wasLow) {
+      logger.warn(
+        { dir },
+        `this node refuses writes for now: ${this.refusal()?.message ?? this.#describe()}`,
+      );
+    } else if (this.#wasLow && !isLow) logger.info({ dir }, "this node takes writes again");
+    this.#wasLow = isLow;
     if (isLow) this.#handOver();
   }
 
-  #changed(isLow: boolean): void {
-    this.#wasLow = isLow;
-    const { logger, dir, minFreeBytes, refuse } = this.#parts;
-    const facts = { dir, freeBytes: this.#monitor?.bytes ?? null, minFreeBytes };
-    const refusal = this.refusal();
-    if (refusal === null) return logger.info(facts, "this node takes writes again");
-    logger.warn(facts, `this node takes no writes for now: ${refusal.message}`);
-    refuse(refusal);
+  #updateLimit(): void {
+    const limit = this.#parts.log.isFull
+      ? { bytes: 0, reason: this.#describeLog() }
+      : this.#majorityLimit();
+    if (limit.bytes === this.#limit.bytes && limit.reason === this.#limit.reason) return;
+    this.#limit = limit;
+    this.#parts.limit(limit);
+  }
+
+  #describeLog(): string {
+    return `the disk of node ${this.#parts.id} is full, or the node cannot open another file`;
+  }
+
+  /** The most that the followers of some majority can store. Followers keep it too, for their first writes as leaders. */
+  #majorityLimit(): SpaceLimit {
+    const { id, raft, isConnected } = this.#parts;
+    const { configuration } = raft.status();
+    const capacityOf = (voter: NodeId): number => {
+      if (voter === id) return NO_SPACE_LIMIT.bytes;
+      const reported = this.#peers.get(voter)?.capacityBytes ?? NO_SPACE_LIMIT.bytes;
+      return isConnected(voter) ? reported : ABSENT;
+    };
+    const bytes = quorumValue(configuration, capacityOf);
+    if (bytes === ABSENT || bytes >= NO_SPACE_LIMIT.bytes) return NO_SPACE_LIMIT;
+    const full = voterIds(configuration).filter(
+      (voter) => capacityOf(voter) !== ABSENT && capacityOf(voter) <= bytes,
+    );
+    const disks =
+      full.length === 1
+        ? `the disk of node ${full[0]} is`
+        : `the disks of nodes ${full.join(" and ")} are`;
+    return { bytes, reason: `${disks} full, so that no majority can store it` };
   }
 
   #handOver(): void {
@@ -162,58 +273,5 @@ export class DiskSpace {
     this.#transferAtMs = nowMs;
     logger.info({ to }, "handing the leadership to a node that can take writes");
     raft.step({ kind: "transferLeadership", to });
-  }
-}
-
-export interface SpaceMonitorParts {
-  readonly environment: Environment;
-  readonly space: FreeSpace;
-  readonly dir: string;
-  readonly minFreeBytes: number;
-  /** Called after each check. */
-  checked(): void;
-}
-
-const CHECK_MS = 1_000;
-/** Hysteresis: the disk has space again from this many times the minimum on. */
-const RECOVERY_FACTOR = 1.125;
-
-/** Compares the free disk space with the minimum once a second. */
-export class SpaceMonitor {
-  readonly #parts: SpaceMonitorParts;
-  #timer: Timer | null = null;
-  #isLow = false;
-  #bytes: number | null = null;
-  #stopped = false;
-
-  constructor(parts: SpaceMonitorParts) {
-    this.#parts = parts;
-  }
-
-  get isLow(): boolean {
-    return this.#isLow;
-  }
-
-  /** Free bytes at the last check; null: unknown. */
-  get bytes(): number | null {
-    return this.#bytes;
-  }
-
-  start(): void {
-    const { space, dir, minFreeBytes, environment, checked } = this.#parts;
-    space.freeBytes(dir, (bytes) => {
-      if (this.#stopped) return;
-      this.#bytes = bytes;
-      const mark = this.#isLow ? RECOVERY_FACTOR * minFreeBytes : minFreeBytes;
-      // Unknown free space refuses nothing: a write that finds no space reports it.
-      this.#isLow = bytes !== null && bytes < mark;
-      checked();
-      this.#timer = environment.after(CHECK_MS, () => this.start());
-    });
-  }
-
-  stop(): void {
-    this.#stopped = true;
-    this.#timer?.cancel();
   }
 }

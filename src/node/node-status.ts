@@ -54,11 +54,6 @@ export function describeNode(state: NodeState): NodeStatus {
   };
 }
 
-export function missingLogProblem(id: NodeId, dir: string, { message }: Error): Problem {
-  const fix = `stop node ${id}, mount or move ${dir} back, and start the node; if the directory is lost, start it with an empty one`;
-  return problem("DIRECTORY_MISSING", `node ${id} has stopped voting and serving: ${message}`, fix);
-}
-
 export function notServingProblem(id: NodeId, reason: string): Problem {
   const fix = `do what the reason says, or wait while node ${id} repairs itself`;
   return problem("NOT_SERVING", `node ${id} does not serve: ${reason}`, fix);

@@ -3,7 +3,6 @@
  * README.md in this folder says which part does what.
  */
 
-import { LogMissingError } from "../log/errors.ts";
 import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
 import type { MachineState } from "../ports/machine.ts";
@@ -36,13 +35,7 @@ import { Revocations } from "./membership/revocations.ts";
 import { RollbackDetection } from "./membership/rollback-detection.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
 import { NodeMetrics } from "./node-metrics.ts";
-import {
-  describeNode,
-  idleStatus,
-  missingLogProblem,
-  notServingProblem,
-  ReplicaLag,
-} from "./node-status.ts";
+import { describeNode, idleStatus, notServingProblem, ReplicaLag } from "./node-status.ts";
 import { CONFIRM_MS, ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { ContentCheck } from "./repair/content-check.ts";
@@ -55,8 +48,6 @@ import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
 
 const SWEEP_MS = 100;
-/** Interval at which an idle node checks that its log is still on disk. Each sync checks as well. */
-const LOG_CHECK_MS = 250;
 
 export interface NodeGauges {
   readonly pending: Admission["pending"];
@@ -114,8 +105,6 @@ export class Node implements NodeService {
   /** Why this node does not serve; empty: it does. */
   #unavailableReason = "";
   #halted = false;
-  /** The node has halted because its log is no longer on disk. */
-  #missingLog: LogMissingError | null = null;
   #stopped = false;
   /** By the function that they repeat. */
   readonly #timers = new Map<() => void, Timer>();
@@ -134,7 +123,7 @@ export class Node implements NodeService {
       transport,
       environment,
       idleStatus: () => idleStatus(id, this.#identity.members),
-      diskFacts: () => ({ lowSpace: this.#disk.isLow, logWrites: log.writes }),
+      diskFacts: () => this.#disk.facts,
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
     this.#proposals = new Proposals({
@@ -144,11 +133,7 @@ export class Node implements NodeService {
       barrier: (waiter) => this.#gate.barrier(waiter),
     });
     this.#driver = this.#createWriterDriver();
-    this.#gate = new ReadGate({
-      environment,
-      raft: this.#raft,
-      driver: this.#driver,
-    });
+    this.#gate = new ReadGate({ environment, raft: this.#raft, driver: this.#driver });
     this.#writes = new Writes({
       config,
       environment,
@@ -181,15 +166,7 @@ export class Node implements NodeService {
       identity: () => this.#identity,
     });
     this.#others = this.#createOtherClusters();
-    this.#rollbacks = new RollbackDetection({
-      log,
-      members: () => memberIds(this.#raft.status().configuration),
-      detected: (message) => {
-        // The log reports its failure only in the next turn.
-        this.#raft.stop();
-        log.distrust(message);
-      },
-    });
+    this.#rollbacks = new RollbackDetection({ log, raft: this.#raft });
     this.#versions = this.#createMachineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -240,6 +217,7 @@ export class Node implements NodeService {
           // If the whole directory is gone, a repair would create a database without a log.
           if (log.checkFiles()) this.#repair.externallyChanged(what);
         },
+        spaceUsed: (bytes) => this.#disk.spaceUsed(bytes),
         restarted: (cause) => this.metrics.writerRestarts.add(cause),
         paused: (why) => {
           this.#disk.writerPaused(why);
@@ -327,7 +305,7 @@ export class Node implements NodeService {
   }
 
   #createDiskSpace(): DiskSpace {
-    const { environment, logger, log, space } = this.#parts;
+    const { environment, logger, log, disk } = this.#parts;
     const { id, dir, minFreeBytes, electionMs } = this.#config;
     return new DiskSpace({
       id,
@@ -337,8 +315,10 @@ export class Node implements NodeService {
       environment,
       logger,
       log,
-      space,
+      disk,
       raft: this.#raft,
+      isConnected: (peer) => this.#peers.isConnected(peer),
+      limit: (limit) => this.#driver.limitSpace(limit),
       fits: (peer) => this.#versions.fits(peer),
       refuse: (why) => this.#driver.refuseWaiting(why),
     });
@@ -391,6 +371,7 @@ export class Node implements NodeService {
       raft: this.#raft,
       driver: this.#driver,
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
+      isDiskTight: () => this.#disk.isTight,
       replaced: (mark) => {
         this.#contentCheck.replaced();
         this.#repair.replaced(mark);
@@ -441,7 +422,9 @@ export class Node implements NodeService {
       writes: this.#writes,
       clusterId: () => this.#identity.clusterId,
       mayBegin: () =>
-        this.#refuseWrite() === null && voterIds(this.#raft.status().configuration).every(fits),
+        this.#refuseWrite() === null &&
+        !this.#disk.isLow &&
+        voterIds(this.#raft.status().configuration).every(fits),
       resumeApplying: () => this.#driver.applicable(this.#driver.applicableIndex),
       differs: (at, sources) => {
         this.metrics.digestMismatches += 1;
@@ -463,14 +446,11 @@ export class Node implements NodeService {
       failover: this.#failover,
       raft: this.#raft,
       identity: () => this.#identity,
-      hello: (peer) => {
-        if (!this.#stopped) this.#rollbacks.hello(peer);
-      },
-      received: (from, messages, { lowSpace, clockMs, incarnation, logWrites = 0 }) => {
+      rollbacks: this.#rollbacks,
+      received: (from, messages, facts) => {
         const nowMs = environment.monotonicMs();
-        this.#rollbacks.peerReported(from, incarnation, logWrites);
-        this.#disk.peerReported(from, lowSpace);
-        this.#clock.peerReported(from, clockMs, nowMs);
+        this.#disk.peerReported(from, facts);
+        this.#clock.peerReported(from, facts.clockMs, nowMs);
         for (const one of messages) this.#lag.received(one, this.#driver.applied, nowMs);
       },
       finding: (from, finding) => {
@@ -486,7 +466,6 @@ export class Node implements NodeService {
     });
     this.#formation.start();
     this.#disk.start();
-    this.#repeat(LOG_CHECK_MS, () => log.checkFiles());
   }
 
   /** How this node introduces itself to its peers. */
@@ -678,8 +657,8 @@ export class Node implements NodeService {
   }
 
   problems(): Problem[] {
-    const { id, dir } = this.#config;
-    if (this.#missingLog !== null) return [missingLogProblem(id, dir, this.#missingLog)];
+    const { id } = this.#config;
+    if (this.#parts.log.missingFile !== null) return this.#disk.problems();
     const reason = this.#reason;
     const nowMs = this.#parts.environment.monotonicMs();
     return [
@@ -747,11 +726,10 @@ export class Node implements NodeService {
     if (this.#halted || this.#stopped) return;
     this.#halted = true;
     this.#stopped = true;
-    if (error instanceof LogMissingError) this.#missingLog = error;
     this.#stopParts();
     this.#setUnavailable(`halted: ${error.message}`);
     this.#refuseAll(failure("NOT_SERVING", this.#unavailableReason));
-    if (this.#missingLog !== null) {
+    if (this.#parts.log.missingFile !== null) {
       // The process stays, to report the problem. A writer that closes would write into whatever is at its path now.
       this.#driver.kill();
       this.#parts.transport.stop(() => {});

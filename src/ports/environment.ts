@@ -34,3 +34,26 @@ export interface FreeSpace {
   /** Bytes that this process may still use in the file system that holds `dir`; null: unknown. */
   freeBytes(dir: string, done: (bytes: number | null) => void): void;
 }
+
+/** The space of a data directory at one moment. */
+export interface DiskUsage {
+  /** Free in the file system. */
+  readonly freeBytes: number;
+  /** Size of the database file, with its free pages. */
+  readonly fileBytes: number;
+  /** The part of the reserve that was released, or not written yet. */
+  readonly missingBytes: number;
+  /** Bytes of used pages that the database may have. 0: only deletions are possible. */
+  readonly capacityBytes: number;
+  /** The WAL and the log must be kept short. */
+  readonly isTight: boolean;
+}
+
+/** The disk of a data directory, with a reserve for deletions (docs/decisions/full-disks.md). */
+export interface DataDisk {
+  /** @returns null if it is unknown, or is not to be checked */
+  measure(): DiskUsage | null;
+  /** Restores the reserve in the background, if there is space for it. */
+  fillReserve(usage: DiskUsage): void;
+  releaseReserve(): void;
+}

@@ -51,6 +51,8 @@ export interface Log extends LogReader {
   distrust(message: string): void;
   /** Whether all its files are still on disk, as each sync checks. If not, `onFailure` follows. False for a failed log. */
   checkFiles(): boolean;
+  /** The file that was no longer on disk when the log failed; null: none. */
+  readonly missingFile: string | null;
   /** Number of durable writes of this incarnation. It never decreases, unless the directory is replaced by an older copy. */
   readonly writes: number;
   /** The disk has no space for the next segment. Appends that do not fit wait until it has. */

@@ -84,6 +84,14 @@ export interface DigestMismatch {
   readonly isUnknown?: boolean;
 }
 
+/** What a leader may store, apart from the limit of its own disk, which the writer measures itself. */
+export interface SpaceLimit {
+  /** Bytes of used pages that the database may have. 0: only deletions are possible. */
+  readonly bytes: number;
+  /** For the error, such as "the disk of node 2 is full". */
+  readonly reason: string;
+}
+
 export interface WriterEvents {
   /** The process has locked and opened the file. */
   ready(state: MachineState): void;
@@ -100,6 +108,8 @@ export interface WriterEvents {
   changed(what: string): void;
   /** Memory of the process in bytes. Called periodically during a long request. */
   memoryUsed(bytes: number): void;
+  /** Bytes of the database's pages that hold data. Called about once a second. */
+  spaceUsed(bytes: number): void;
   /** The process has ended; pending requests get no answer. Last call. */
   exited(reason: string): void;
 }
@@ -119,6 +129,8 @@ export interface Writer {
   settle(verdict: Verdict): void;
   /** Stores the configuration with the next commit. */
   configure(configuration: Configuration): void;
+  /** Applies to the jobs that follow. */
+  limitSpace(limit: SpaceLimit): void;
   /** SIGKILL. `exited` follows. */
   kill(): void;
   /** Rolls back the open transaction, checkpoints and closes the file. `exited` follows. */

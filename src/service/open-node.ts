@@ -13,6 +13,7 @@ import { makeDirectoryDurably, NodeDisk } from "../log/node-disk.ts";
 import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
 import { DirectoryLock } from "../machine/data-dir/directory-lock.ts";
+import { DiskReserve } from "../machine/data-dir/disk-reserve.ts";
 import { checkExtensions } from "../machine/extension/extension-check.ts";
 import { ProcessMachine } from "../machine/process-machine.ts";
 import { ownMachineVersion } from "../machine/state-machine/cluster-settings.ts";
@@ -28,6 +29,7 @@ import type { SnapshotTransport } from "../ports/snapshot.ts";
 import type { Transport } from "../ports/transport.ts";
 import type { EntryId, NodeId } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
+import type { KnownExtension } from "../sql/extension.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
 import type { Problem } from "../sql/problems.ts";
 import { messageOf } from "../std/error-message.ts";
@@ -84,18 +86,7 @@ export async function openNode(
     const extensions = await checkExtensions(config.extensions, parts);
     const disk = new NodeDisk();
     const log = await openTrustedLog(config, disk, options.join === true, parts.logger);
-    const machine = new ProcessMachine({
-      dir: config.dir,
-      readersMin: config.readersMin,
-      readersMax: config.readersMax,
-      snapshotMsMax: config.snapshotMsMax,
-      snapshotBytesMax: config.snapshotBytesMax,
-      limits: config.limits,
-      extensions,
-      machineVersion: config.machineVersion,
-      autoVacuum: config.autoVacuum,
-      logger: parts.logger,
-    });
+    const machine = createMachine(config, extensions, parts.logger);
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
     await machine.recover({ index: dropped, term: log.term(dropped) }, holds);
@@ -104,7 +95,8 @@ export async function openNode(
     await checkFileAtStart(file, options.acceptChangedFile === true);
     const { snapshots, ...rest } = parts;
     const environment = realEnvironment;
-    const own = { log, machine, compactor: machine, environment, fetcher: snapshots, space };
+    const own = { log, machine, compactor: machine, environment, fetcher: snapshots };
+    const reserve = new DiskReserve(config.dir, config.minFreeBytes);
     const { logger } = parts;
     const files = machine.snapshots;
     const status = () => node.status();
@@ -118,7 +110,7 @@ export async function openNode(
       ...(parts.problems?.() ?? []),
     ];
     const outside = { contentReader: files, problems, ...hooksOf(archiver) };
-    const node: Node = new Node(config, { ...own, ...rest, ...outside });
+    const node: Node = new Node(config, { ...own, ...rest, ...outside, disk: reserve });
     snapshots.start(machine.snapshots, () => node.status());
     // The method below replaces the node's own.
     const stopNode = node.stop.bind(node);
@@ -129,8 +121,8 @@ export async function openNode(
         });
       });
     // The files in the directory may no longer be this node's.
-    node.watch(({ role }) => {
-      if (role === "halted") archiver?.stop();
+    node.watch(() => {
+      if (log.missingFile !== null) archiver?.stop();
     });
     node.start();
     archiver?.start();
@@ -147,6 +139,26 @@ function hooksOf(archiver: Archiver | null) {
   if (archiver === null) return {};
   const beforeLogCloses = (done: () => void) => void archiver.close().then(done);
   return { archiveHold: archiver.hold, beforeLogCloses };
+}
+
+function createMachine(
+  config: NodeConfig,
+  extensions: readonly KnownExtension[],
+  logger: Logger,
+): ProcessMachine {
+  return new ProcessMachine({
+    dir: config.dir,
+    readersMin: config.readersMin,
+    readersMax: config.readersMax,
+    snapshotMsMax: config.snapshotMsMax,
+    snapshotBytesMax: config.snapshotBytesMax,
+    limits: config.limits,
+    extensions,
+    machineVersion: config.machineVersion,
+    autoVacuum: config.autoVacuum,
+    minFreeBytes: config.minFreeBytes,
+    logger,
+  });
 }
 
 function createArchiver(

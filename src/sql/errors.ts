@@ -22,7 +22,7 @@ export const BALSA_CODES = {
   UNAVAILABLE: "the node cannot be reached or is not ready",
   OVERLOADED: "a queue is full; facts.limit names its limit. Retry later",
   NO_SPACE:
-    "the disk is full or nearly full, or too many files are open; reads still work. Retry later",
+    "a disk is full, or too many files are open; reads still work, and DELETE and DROP make space",
   PROCESS_CRASHED:
     "the request crashed the process that executed it, repeatedly; it is not retried, and had no effect",
   DEADLINE_EXCEEDED: "the deadline has passed",

@@ -61,3 +61,6 @@ export function checkStatementText(sql: string, bytesMax = DEFAULT_LIMITS.statem
 
 /** Size of the seed of a write's random values. */
 export const SEED_BYTES = 32;
+
+/** The limit of a database's size while no disk is known to restrict it. */
+export const NO_SPACE_LIMIT = { bytes: Number.MAX_SAFE_INTEGER, reason: "" };

@@ -68,6 +68,7 @@ async function replacements(machine: ProcessMachine, old: { kill(): void }): Pro
         checkpointed: ignore,
         settings: ignore,
         changed: ignore,
+        spaceUsed: () => {},
         memoryUsed: ignore,
       };
       const writer = machine.openWriter({ ...events, ready: () => resolve() });
@@ -92,6 +93,7 @@ async function main(): Promise<void> {
       checkpointed: () => undefined,
       changed: () => undefined,
       settings: () => undefined,
+      spaceUsed: () => {},
       memoryUsed: () => undefined,
       exited: () => undefined,
     });

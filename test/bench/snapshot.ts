@@ -41,6 +41,7 @@ function opened(machine: ProcessMachine): Promise<Writer> {
       checkpointed: ignore,
       changed: ignore,
       settings: ignore,
+      spaceUsed: () => {},
       memoryUsed: ignore,
       ready: () => setImmediate(() => resolve(writer)),
     });

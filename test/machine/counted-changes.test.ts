@@ -5,6 +5,7 @@ import type { Database } from "better-sqlite3";
 import { expect, test } from "vitest";
 import { DeterministicFunctions } from "../../src/machine/execution/deterministic-functions.ts";
 import { RequestExecutor } from "../../src/machine/execution/request-executor.ts";
+import { SpaceGuard } from "../../src/machine/state-machine/space-guard.ts";
 import { openWriterConnection } from "../../src/machine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/sql/settings.ts";
@@ -71,6 +72,7 @@ test.each([
   const functions = new DeterministicFunctions();
   functions.register(database);
   const executor = new RequestExecutor(database, {
+    space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
     functions,
     flush: () => {},
     preparedStatements: 10,

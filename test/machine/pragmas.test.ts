@@ -6,6 +6,7 @@ import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { DeterministicFunctions } from "../../src/machine/execution/deterministic-functions.ts";
 import { RequestExecutor } from "../../src/machine/execution/request-executor.ts";
+import { SpaceGuard } from "../../src/machine/state-machine/space-guard.ts";
 import { StatementCache } from "../../src/machine/statement/prepared-statement.ts";
 import { readingText } from "../../src/machine/statement/read-only-statement.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
@@ -108,6 +109,7 @@ test.each([false, true])(
   (script) => {
     const database = open();
     const executor = new RequestExecutor(database, {
+      space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
       functions: new DeterministicFunctions(),
       flush() {},
       preparedStatements: 10,

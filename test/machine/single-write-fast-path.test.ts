@@ -9,6 +9,7 @@ import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import { DeterministicFunctions } from "../../src/machine/execution/deterministic-functions.ts";
 import { RequestExecutor } from "../../src/machine/execution/request-executor.ts";
 import { digestOfEffects } from "../../src/machine/execution/request-outcome.ts";
+import { SpaceGuard } from "../../src/machine/state-machine/space-guard.ts";
 import { openWriterConnection } from "../../src/machine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/sql/settings.ts";
@@ -68,6 +69,11 @@ class Executor {
     this.#functions.register(this.database);
     this.#requests = new RequestExecutor(this.database, {
       functions: this.#functions,
+      space: new SpaceGuard(this.database, {
+        path: ":memory:",
+        minFreeBytes: 0,
+        limit: () => null,
+      }),
       flush: () => undefined,
       preparedStatements,
       undeclared: null,

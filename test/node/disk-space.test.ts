@@ -1,117 +1,145 @@
 import { beforeEach, describe, expect, it } from "vitest";
-import { DiskSpace, SpaceMonitor } from "../../src/node/disk-space.ts";
+import { DiskSpace } from "../../src/node/disk-space.ts";
 import { noSpace } from "../../src/node/unavailable-errors.ts";
+import type { DataDisk, DiskUsage } from "../../src/ports/environment.ts";
+import type { SpaceLimit } from "../../src/ports/machine.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
 import type { Failure } from "../../src/sql/errors.ts";
 import { failure } from "../../src/sql/errors.ts";
+import { NO_SPACE_LIMIT } from "../../src/sql/limits.ts";
 import { Clock, FakeLog, FakeRaft, silent } from "./fakes.ts";
 
 const MIN = 1_000;
+const FILE_BYTES = 5_000;
 
 /** A disk whose free space a test sets. */
-class FakeSpace {
-  free: number | null = 10 * MIN;
-  asked = 0;
+class FakeDisk implements DataDisk {
+  free = 10 * MIN;
+  hasReserve = true;
+  measured = 0;
 
-  freeBytes(_dir: string, done: (bytes: number | null) => void): void {
-    this.asked += 1;
-    done(this.free);
+  measure(): DiskUsage {
+    this.measured += 1;
+    const capacityBytes = this.free === 0 ? 0 : FILE_BYTES + Math.max(0, this.free - MIN);
+    const missingBytes = this.hasReserve ? 0 : 1;
+    return {
+      freeBytes: this.free,
+      fileBytes: FILE_BYTES,
+      missingBytes,
+      capacityBytes,
+      isTight: false,
+    };
+  }
+
+  fillReserve(): void {
+    this.hasReserve = true;
+  }
+
+  releaseReserve(): void {
+    this.hasReserve = false;
   }
 }
 
-describe("the space watch", () => {
-  it("the disk counts as full below the minimum, and as free again with an eighth more", () => {
-    const clock = new Clock();
-    const space = new FakeSpace();
-    const seen: boolean[] = [];
-    const watch: SpaceMonitor = new SpaceMonitor({
-      environment: clock.environment,
-      space,
-      dir: "data",
-      minFreeBytes: MIN,
-      checked: () => seen.push(watch.isLow),
-    });
-    watch.start();
-    for (const free of [1_001, 1_000, 999, 1_000, 1_124, 1_125, 1_001, 999, null]) {
-      space.free = free;
-      clock.advance(1_000);
-    }
-    expect(seen).toEqual([false, false, false, true, true, true, false, false, true, false]);
-    watch.stop();
-    clock.advance(10_000);
-    expect(space.asked).toBe(10);
-  });
-});
-
 describe("a node with little space", () => {
   let clock: Clock;
-  let space: FakeSpace;
+  let disk: FakeDisk;
   let log: FakeLog;
   let role: "leader" | "follower";
+  let isStalled: boolean;
   let progress: Partial<ProgressView>[];
+  let connected: number[];
   let raft: FakeRaft;
   let refused: Failure[];
+  let limit: SpaceLimit;
   let low: DiskSpace;
 
   beforeEach(() => {
     clock = new Clock();
-    space = new FakeSpace();
+    disk = new FakeDisk();
     log = new FakeLog();
     role = "leader";
+    isStalled = false;
     progress = [
       { id: 1, isReachable: true, matchIndex: 9 },
       { id: 2, isReachable: true, matchIndex: 8 },
       { id: 3, isReachable: true, matchIndex: 9 },
     ];
+    connected = [2, 3];
     raft = new FakeRaft(
-      () => ({ id: 1, role, configuration: votersOnly([1, 2, 3]) }),
+      () => ({ id: 1, role, isStalled, configuration: votersOnly([1, 2, 3]) }),
       () => progress,
     );
     refused = [];
+    limit = NO_SPACE_LIMIT;
     low = new DiskSpace({
       environment: clock.environment,
       logger: silent,
       log,
       id: 1,
       dir: "data",
-      space,
+      disk,
       minFreeBytes: MIN,
       electionMs: 500,
       raft,
+      isConnected: (peer) => connected.includes(peer),
       fits: () => true,
+      limit: (changed) => {
+        limit = changed;
+      },
       refuse: (why) => refused.push(why),
     });
     low.start();
   });
 
+  /** @returns the codes of the problems after the next check */
+  function setFree(bytes: number): string[] {
+    disk.free = bytes;
+    clock.advance(500);
+    return low.problems().map(({ code }) => code);
+  }
+
   function fill(): void {
-    space.free = MIN - 1;
-    clock.advance(1_000);
+    setFree(MIN - 1);
   }
 
   it("a node with free disk space takes writes", () => {
-    expect(low.isLow).toBe(false);
+    expect(low.problems()).toEqual([]);
     expect(low.refusal()).toBeNull();
     expect(low.mayLead(2)).toBe(true);
     expect(raft.transfers).toEqual([]);
   });
 
-  it("a node with a full disk refuses new and waiting writes until there is space", () => {
-    fill();
-    expect(refused).toMatchObject([{ code: "NO_SPACE", outcome: "not-applied" }]);
-    expect(low.refusal()).toMatchObject({
-      code: "NO_SPACE",
-      facts: { node: "1", freeBytes: "999", minFreeBytes: "1000" },
-    });
-    space.free = 2 * MIN;
-    clock.advance(1_000);
+  it("the disk is reported as nearly full, then as full, and as free again with a margin", () => {
+    const [full, nearly] = [["DISK_FULL"], ["DISK_SPACE_LOW"]];
+    const found = [1_500, 1_499, 1_125, 1_124, 1_249, 1_250, 1_500].map(setFree);
+    expect(found).toEqual([[], nearly, nearly, full, full, nearly, []]);
+  });
+
+  it("free pages inside the database count as space, unless nothing is left for the WAL", () => {
+    expect(setFree(900)).toEqual(["DISK_FULL"]);
     expect(low.refusal()).toBeNull();
-    expect(refused).toHaveLength(1);
+    low.spaceUsed(FILE_BYTES - 600);
+    expect(setFree(900)).toEqual([]);
+    low.spaceUsed(0);
+    expect(setFree(0)).toEqual(["DISK_FULL"]);
+  });
+
+  it("the writer's limit is the capacity of the best connected majority", () => {
+    low.peerReported(2, { lowSpace: true, capacityBytes: 100 });
+    expect(limit).toEqual(NO_SPACE_LIMIT);
+    low.peerReported(3, { lowSpace: true, capacityBytes: 200 });
+    expect(limit).toEqual({ bytes: 200, reason: expect.stringContaining("nodes 2 and 3") });
+    connected = [2];
+    clock.advance(500);
+    expect(limit).toEqual({ bytes: 100, reason: expect.stringContaining("disk of node 2") });
+    connected = [];
+    clock.advance(500);
+    expect(limit).toEqual(NO_SPACE_LIMIT);
   });
 
   it("a leader with a full disk hands over to the best follower with space, with pauses between attempts", () => {
-    low.peerReported(3, true);
+    low.peerReported(3, { lowSpace: true });
     fill();
     expect(raft.transfers).toEqual([2]);
     clock.advance(10_000);
@@ -124,12 +152,12 @@ describe("a node with little space", () => {
   });
 
   it("a leader with a full disk keeps leading until a follower with space is reachable", () => {
-    low.peerReported(2, true);
-    low.peerReported(3, true);
+    low.peerReported(2, { lowSpace: true });
+    low.peerReported(3, { lowSpace: true });
     fill();
     clock.advance(5_000);
     expect(raft.transfers).toEqual([]);
-    low.peerReported(2, false);
+    low.peerReported(2, { lowSpace: false });
     progress = [{ id: 2, isReachable: false, matchIndex: 9 }];
     clock.advance(5_000);
     expect(raft.transfers).toEqual([]);
@@ -142,28 +170,37 @@ describe("a node with little space", () => {
     role = "follower";
     fill();
     expect(low.mayLead(2)).toBe(false);
-    low.peerReported(3, true);
+    low.peerReported(3, { lowSpace: true });
     expect(low.mayLead(2)).toBe(true);
     expect(low.mayLead(0)).toBe(false);
-    low.peerReported(3, false);
+    low.peerReported(3, { lowSpace: false });
     expect(low.mayLead(2)).toBe(false);
     expect(low.mayLead(3)).toBe(false);
   });
 
-  it("errors of the log and the writer count as a full disk, whatever free space is reported", () => {
+  it("a log without space for its next segment allows only deletions, and gets the reserve when it stalls", () => {
     log.isFull = true;
     log.onSpace(true);
-    expect(low.isLow).toBe(true);
+    expect(setFree(10 * MIN)).toEqual(["DISK_FULL"]);
+    expect([limit.bytes, low.facts.capacityBytes, disk.hasReserve]).toEqual([0, 0, true]);
     expect(raft.transfers).toEqual([3]);
+    isStalled = true;
+    clock.advance(500);
+    expect(disk.hasReserve).toBe(false);
     log.isFull = false;
     log.onSpace(false);
-    expect(low.isLow).toBe(false);
+    expect(setFree(10 * MIN)).toEqual([]);
+    expect([limit, disk.hasReserve]).toEqual([NO_SPACE_LIMIT, true]);
+  });
+
+  it("a writer that lacks space gets the reserve until it works again", () => {
     low.writerPaused(noSpace("SQLITE_FULL"));
-    expect(low.refusal()).toMatchObject({ code: "NO_SPACE" });
+    expect(setFree(10 * MIN)).toEqual(["DISK_FULL"]);
+    expect(refused).toMatchObject([{ code: "NO_SPACE", outcome: "not-applied" }]);
+    expect(disk.hasReserve).toBe(false);
     low.writerPaused(null);
-    expect(low.refusal()).toBeNull();
-    expect(refused).toHaveLength(2);
-    expect(low.unavailableReason).toBe("");
+    expect(setFree(10 * MIN)).toEqual([]);
+    expect([low.refusal(), low.unavailableReason, disk.hasReserve]).toEqual([null, "", true]);
   });
 
   it("a leader whose writer cannot run refuses writes with the reason, and hands over", () => {
@@ -177,8 +214,8 @@ describe("a node with little space", () => {
 
   it("the disk is not checked after a stop", () => {
     low.stop();
-    const { asked } = space;
+    const { measured } = disk;
     clock.advance(10_000);
-    expect(space.asked).toBe(asked);
+    expect(disk.measured).toBe(measured);
   });
 });

@@ -17,6 +17,7 @@ import type {
   Machine,
   MachineState,
   Readers,
+  SpaceLimit,
   Verdict,
   Writer,
   WriterEvents,
@@ -65,6 +66,7 @@ export class FakeWriter implements Writer {
   readonly verdicts: Verdict[] = [];
   readonly commits: EntryId[] = [];
   readonly configurations: Configuration[] = [];
+  spaceLimit: SpaceLimit | null = null;
   ended: "killed" | "closed" | null = null;
 
   constructor(events: WriterEvents) {
@@ -89,6 +91,10 @@ export class FakeWriter implements Writer {
 
   configure(configuration: Configuration): void {
     this.configurations.push(configuration);
+  }
+
+  limitSpace(limit: SpaceLimit): void {
+    this.spaceLimit = limit;
   }
 
   kill(): void {
@@ -162,6 +168,7 @@ export class FakeLog implements Log {
   onFailure: (error: Error) => void = () => {};
   isFull = false;
   writes = 0;
+  missingFile: string | null = null;
   onSpace: (isFull: boolean) => void = () => {};
   readonly terms: number[] = [0];
 
@@ -271,6 +278,7 @@ export function makeDriver(
       opened() {},
       diverged() {},
       externallyChanged() {},
+      spaceUsed() {},
       restarted() {},
       paused() {},
       broken: (error) => {

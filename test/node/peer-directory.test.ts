@@ -77,7 +77,7 @@ test("A12: the core resets its progress for a peer with a new incarnation", () =
   const raft = { step: (input: Input) => steps.push(input), status: () => ({ role: "follower" }) };
   const nothing = { hello: () => {}, form: () => {}, formResult: () => {}, disconnected: () => {} };
   const events = transportHandlers({
-    hello: () => {},
+    rollbacks: { hello() {}, peerReported() {} },
     peers: directory,
     formation: nothing,
     failover: nothing,
@@ -136,7 +136,7 @@ test("A12: a directory with an unknown admission is asked for it, then accepted"
   const received: number[] = [];
   const formation = { ask: (peer: number) => asked.push(peer), formResult: () => {} };
   const events = transportHandlers({
-    hello: () => {},
+    rollbacks: { hello() {}, peerReported() {} },
     peers: directory,
     formation,
     identity: () => own,

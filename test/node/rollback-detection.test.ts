@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { RollbackDetection } from "../../src/node/membership/rollback-detection.ts";
+import { idleStatus } from "../../src/node/node-status.ts";
 import type { PeerHello } from "../../src/ports/transport.ts";
 import { FakeLog } from "./fakes.ts";
 
@@ -12,11 +13,11 @@ class Member {
     this.log = {
       identity: { ...new FakeLog().identity, nodeId: id, incarnation, clusterId },
       writes,
+      distrust: (message: string) => this.detected.push(message),
     };
     this.detection = new RollbackDetection({
       log: this.log,
-      members: () => [1, 2, 3],
-      detected: (message) => this.detected.push(message),
+      raft: { status: () => idleStatus(id, [1, 2, 3]), stop() {} },
     });
   }
 

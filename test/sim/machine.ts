@@ -362,6 +362,9 @@ class SimWriter implements Writer {
     });
   }
 
+  /** The simulated database needs no space. */
+  limitSpace(): void {}
+
   kill(): void {
     if (this.#dead) return;
     this.die();

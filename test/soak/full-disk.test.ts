@@ -3,9 +3,11 @@
  * write is lost.
  */
 
+import { statSync } from "node:fs";
 import { afterEach, describe, expect, it } from "vitest";
 import { BalsaError, type Database } from "../../src/client/index.ts";
 import { FaultCluster } from "../support/cluster.ts";
+import { balsa } from "../support/fault-table.ts";
 import { SmallDisk } from "../support/small-disk.ts";
 
 const MIB = 1024 * 1024;
@@ -17,10 +19,10 @@ const LIMIT_MS = 60_000;
 let cluster: FaultCluster;
 const disks = new Map<number, SmallDisk>();
 
-async function start(): Promise<Database> {
+async function start(minFreeBytes = MIN_FREE_BYTES): Promise<Database> {
   disks.clear();
   cluster = await FaultCluster.start({
-    args: ["--min-free-bytes", `${MIN_FREE_BYTES}`],
+    args: ["--min-free-bytes", `${minFreeBytes}`],
     onDirectory: (id, dir) => disks.set(id, new SmallDisk(dir, DISK_BYTES)),
     onStopped: () => {
       for (const disk of disks.values()) disk.unmount();
@@ -146,7 +148,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
         (thrown: unknown) => thrown,
       );
       if (error === null) items.acknowledged.push(id);
-      const isRefused = error instanceof BalsaError && error.facts["last"] === "NO_SPACE";
+      const isRefused = error instanceof BalsaError && error.code === "NO_SPACE";
       if (isRefused) expect(error.outcome).toBe("not-applied");
       return isRefused ? true : null;
     });
@@ -163,5 +165,95 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await items.write(30);
     disk(one).empty();
     await expectRecovered(pids, items);
+  });
+});
+
+/** The steps of the runbook, with the default minimum. */
+describe("the way out of full disks", { tags: ["root"], timeout: 600_000 }, () => {
+  const DEFAULT_MIN_BYTES = 64 * MIB;
+  /** Adds about `mib` of small rows, which make a DELETE visit each page. */
+  const insert = (db: Database, mib: number) =>
+    db.exec(`WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${mib * 1024})
+      INSERT INTO item (content) SELECT zeroblob(950) FROM n`);
+  const command = (name: string) =>
+    balsa(name, "--endpoints", cluster.clients.endpoints(cluster.ids).join(","));
+  const untilStatus = (check: (out: string, exitCode: number) => boolean) =>
+    cluster.until("the status did not change", LIMIT_MS, async () => {
+      const { out, exitCode } = await command("status");
+      return check(out, exitCode) || null;
+    });
+  const untilReported = () =>
+    untilStatus((out, exitCode) => exitCode !== 0 && /disk of node/.test(out));
+  const untilHealthy = () => untilStatus((_, exitCode) => exitCode === 0);
+
+  /** Until no node has a WAL whose space would return after the disk was filled. */
+  async function untilSettled(): Promise<void> {
+    await cluster.caughtUp(LIMIT_MS);
+    await cluster.until("a WAL was not truncated", LIMIT_MS, async () => {
+      const sizes = cluster.ids.map((id) => statSync(`${cluster.dirOf(id)}/main.db-wal`).size);
+      return sizes.every((bytes) => bytes <= 4 * MIB) || null;
+    });
+  }
+
+  /** @returns false if the disks have no space for the write */
+  const fits = (write: Promise<unknown>) =>
+    write.then(
+      () => true,
+      (error: unknown) => {
+        expect(error).toMatchObject({ code: "NO_SPACE", outcome: "not-applied" });
+        return false;
+      },
+    );
+
+  async function fillWithRows(db: Database): Promise<void> {
+    for (let round = 0; await fits(insert(db, 2)); round += 1) expect(round).toBeLessThan(200);
+    await untilReported();
+  }
+
+  async function deleteInParts(db: Database, rows: number): Promise<void> {
+    const part = db.prepare(
+      "DELETE FROM item WHERE rowid IN (SELECT rowid FROM item WHERE id > 1000 LIMIT ?)",
+    );
+    for (let round = 0; (await part.run(rows)).changes > 0; round += 1)
+      expect(round).toBeLessThan(200);
+  }
+
+  it("disks full of rows take writes again after large deletions, and a vacuum returns the space", async () => {
+    const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
+    const pids = cluster.ids.map((id) => cluster.pidOf(id));
+    expect(await fits(insert(db, 80))).toBe(false);
+    await fillWithRows(db);
+    await expect(db.exec("DELETE FROM item WHERE id > 1000")).rejects.toThrow(
+      /fewer rows at a time/,
+    );
+    await deleteInParts(db, 24_000);
+    await untilHealthy();
+    await fillWithRows(db);
+    await db.exec("DELETE FROM item");
+    await untilHealthy();
+    expect((await command("vacuum")).exitCode).toBe(0);
+    for (const each of disks.values())
+      expect(each.freeBytes).toBeGreaterThan(2 * DEFAULT_MIN_BYTES);
+    await expectRecovered(pids, new Items(db));
+  });
+
+  it("deletions work after another program has taken the last byte of each disk, twice", async () => {
+    const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
+    const pids = cluster.ids.map((id) => cluster.pidOf(id));
+    for (let round = 0; round < 15; round += 1) await insert(db, 2);
+    await db.exec("CREATE TABLE old AS SELECT * FROM item LIMIT 10000");
+    await untilSettled();
+    for (const each of disks.values()) each.fill();
+    await untilReported();
+    expect(await fits(insert(db, 1))).toBe(false);
+    await deleteInParts(db, 6_000);
+    await insert(db, 1);
+    await untilSettled();
+    for (const each of disks.values()) each.fill();
+    await db.exec("DROP TABLE old; DELETE FROM item");
+    for (const each of disks.values()) each.empty();
+    await untilHealthy();
+    await db.exec("DELETE FROM item");
+    await expectRecovered(pids, new Items(db));
   });
 });

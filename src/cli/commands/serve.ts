@@ -57,7 +57,7 @@ const RESOURCES = {
   logTailEntries: ["log entries kept for nodes that were offline", 100_000, 1, 10_000_000],
   logTailBytes: ["most bytes of these entries", 64 * MIB, 4096, 2 ** 40],
   logHoldBytes: ["most log bytes kept for slow followers", 1024 * MIB, 4096, 2 ** 40],
-  minFreeBytes: ["free disk space below which writes are refused", 64 * MIB, 0, 2 ** 40],
+  minFreeBytes: ["free disk space that new data must leave", 64 * MIB, 0, 2 ** 40],
   archiveKeepDays: ["days of which the archive keeps every moment; 0: all", 0, 0, 36_500],
   archiveHoldBytes: ["most log bytes kept until they are archived", 4096 * MIB, 4096, 2 ** 40],
 } satisfies Tuning;

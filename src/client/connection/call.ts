@@ -104,6 +104,8 @@ export abstract class Call implements Carried {
   uncertain = false;
   /** Why the last attempt failed. */
   lastFailure: Failure | null = null;
+  /** When it was first refused with NO_SPACE. */
+  noSpaceAt: number | null = null;
   /** Nodes that answered that they cannot serve it. */
   avoided: Set<string> | null = null;
 

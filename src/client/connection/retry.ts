@@ -51,6 +51,9 @@ export const HOPELESS: ReadonlySet<BalsaCode> = new Set<BalsaCode>([
   "PERMISSION_DENIED",
 ]);
 
+/** NO_SPACE is retried only this long: enough for a node with space to take over, or for the WAL to be truncated. */
+export const NO_SPACE_RETRY_MS = 3_000;
+
 /** Shortest and longest pause between two attempts. */
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;

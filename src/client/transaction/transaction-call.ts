@@ -219,6 +219,7 @@ const FINAL: ReadonlySet<string> = new Set([
   "SNAPSHOT_TOO_OLD",
   "LIMIT_EXCEEDED",
   "PROCESS_CRASHED",
+  "NO_SPACE",
 ]);
 
 /** Maps the error of a transaction that the node has ended: nothing was applied. */

@@ -15,6 +15,7 @@ import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toStatementFailure } from "../machine-fault.ts";
+import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
@@ -37,6 +38,7 @@ import {
   isShort,
 } from "../statement/statement-program.ts";
 import {
+  addsNoData,
   countsChanges,
   isRead,
   isWithoutEffect,
@@ -126,6 +128,7 @@ export interface ExecutorParts {
   readonly flush: () => void;
   readonly preparedStatements: number;
   readonly settings: KeySettings;
+  readonly space: SpaceGuard;
   readonly undeclared: UndeclaredNames | null;
 }
 
@@ -138,6 +141,7 @@ export class RequestExecutor {
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
   readonly #flush: () => void;
+  readonly #space: SpaceGuard;
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
   readonly #values: ConnectionValues;
@@ -157,6 +161,7 @@ export class RequestExecutor {
     this.#database = database;
     this.#functions = parts.functions;
     this.#flush = parts.flush;
+    this.#space = parts.space;
     this.#values = new ConnectionValues(database);
     database.exec(SHOWN_SCHEMA);
     this.#cache = new StatementCache(database, "write", {
@@ -200,7 +205,7 @@ export class RequestExecutor {
   ): RequestOutcome | null {
     const { known: facts } = this.#schema;
     const prepared = this.#fastPath.find(batch, limits, resultBytesMax, facts);
-    if (prepared === null || facts === null) return null;
+    if (prepared === null || facts === null || !this.#space.isAmple()) return null;
     this.#isOpen = false;
     if (transaction !== null) {
       if (transaction.statement > 0) this.#functions.beginStatement(transaction.statement);
@@ -208,6 +213,7 @@ export class RequestExecutor {
     }
     try {
       const outcome = this.#fastPath.run(prepared, facts, transaction);
+      if (prepared.shape.verb !== "delete") this.#space.check();
       this.#isOpen = true;
       return outcome;
     } catch (error) {
@@ -226,7 +232,7 @@ export class RequestExecutor {
   /** The encoded balsa.v1.Batch is one statement that was executed before and takes little time: see isShort. */
   isShort(batch: Uint8Array): boolean {
     const prepared = this.#fastPath.known(batch);
-    return prepared !== null && isShort(this.#database, prepared);
+    return prepared !== null && isShort(this.#database, prepared) && this.#space.isAmple();
   }
 
   /** The caller has given the request's time and random seed to the deterministic functions. */
@@ -392,7 +398,9 @@ export class RequestExecutor {
     const wasDeferring = this.keys.isDeferring;
     this.#isOpen = false;
     this.#writer.start();
+    const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
     try {
+      if (guarded) this.#space.begin(onlyDeletes);
       for (const [at, step] of steps.entries()) {
         const isCleanup = step.isCleanup === true;
         // If the cleanup fails, the error names the last statement of the script.
@@ -406,6 +414,7 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
+      if (progress.wrote && !onlyDeletes) this.#space.check();
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       this.keys.defer(wasDeferring);

@@ -29,7 +29,7 @@ import { MessageWriter } from "../../wire/message-writer.ts";
  * - `checkpoint` is answered by one of these:
  *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
  *   `copying` if it shall be requested again. Their id is 1, or 0 if the writer started the checkpoint itself.
- * - `configure`, `settle` and `checkFile` have no answer.
+ * - `configure`, `settle`, `limitSpace` and `checkFile` have no answer. `spaceUsed` follows `ready` and `checkFile`.
  * - After `changed`, the writer only answers `close`.
  * - `copierFailed` is sent once, if the background checkpointer fails.
  */
@@ -42,6 +42,7 @@ export const TO_WRITER = {
   configure: 6,
   settle: 7,
   checkFile: 8,
+  limitSpace: 9,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -56,6 +57,7 @@ export const FROM_WRITER = {
   changed: 10,
   copying: 11,
   copierFailed: 12,
+  spaceUsed: 13,
 } as const;
 
 /** First byte of the answer to a step of a read-only transaction, before a BatchResult or a Failure. */
@@ -139,6 +141,8 @@ export interface ChildArguments {
   readonly machineVersion?: string;
   /** For a new database file. */
   readonly autoVacuum?: AutoVacuum;
+  /** See StateMachineOptions. */
+  readonly minFreeBytes?: number;
   /** Time limit for the previous writer to end. */
   readonly lockWaitMs: number;
   /** Size of the WAL at which the writer checkpoints at the latest. */

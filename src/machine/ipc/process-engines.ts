@@ -5,13 +5,25 @@ import type {
   ExecuteJob,
   ExecuteOutcome,
   MachineState,
+  SpaceLimit,
   Verdict,
 } from "../../ports/machine.ts";
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 
+export interface EngineSpace {
+  /** Applies to later calls of `execute`. */
+  setLimit(limit: SpaceLimit): void;
+  /** Bytes of the pages that hold data. */
+  usedBytes(): number;
+  /** The disk is tight, and the next checkpoint would return the space of the WAL. */
+  isWalTooLarge(): boolean;
+}
+
 /** An error that it throws ends the process, with its message as the reason. */
 export interface WriterEngine {
   readonly state: MachineState;
+  /** Absent: it has no disk to watch. */
+  readonly space?: EngineSpace;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;

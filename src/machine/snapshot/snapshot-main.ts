@@ -33,8 +33,8 @@ import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
 /** SQLite pages copied before the event loop turns. */
 const COPY_PAGES = 4_096;
-/** Free space that a compact copy must leave. */
-const RESERVE_BYTES = 64 * 1024 * 1024;
+/** Free space that a compact copy must leave. It is small, because a full disk is the reason to make one. */
+const RESERVE_BYTES = 4 * 1024 * 1024;
 
 /** Executes the task and ends the process. @param path of the node's database */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {

@@ -69,7 +69,7 @@ export class MetaTable {
   readonly #setVerdict: Statement;
   readonly #version: Statement<unknown[], bigint>;
   /** SQLite's data version at the start. It changes only when another connection commits. */
-  readonly #opened: bigint | undefined;
+  #opened: bigint | undefined;
   #epoch = 0n;
   /** Stored with the next commit. */
   #configuration: string | null = null;
@@ -108,6 +108,8 @@ export class MetaTable {
       database.prepare("UPDATE main.balsa_meta SET writer_epoch = writer_epoch + 1").run();
     } catch (error) {
       if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
+      // SQLite may have discarded its cache, which changes the version.
+      this.#opened = this.#version.get();
     }
     this.#epoch = this.#select.get()?.[5] ?? 0n;
   }

@@ -15,7 +15,7 @@ import type {
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
-import { DEFAULT_LIMITS, type Limits } from "../../sql/limits.ts";
+import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../sql/limits.ts";
 import { type AutoVacuum, LIBSQL_KEYS, type Setting } from "../../sql/settings.ts";
 import { includesRole, permissionDenied, roleOf, userOfToken } from "../../sql/users.ts";
 import { withoutForeignKeys } from "../../sql/write-action.ts";
@@ -40,6 +40,7 @@ import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { NO_SEED } from "../execution/deterministic-functions.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type { StepOutcome } from "../execution/transaction-executor.ts";
+import type { EngineSpace } from "../ipc/process-engines.ts";
 import { MachineFault, orCorruption, toStatementFailure } from "../machine-fault.ts";
 import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
 import { digestOfSetting } from "./cluster-settings.ts";
@@ -57,6 +58,8 @@ export interface StateMachineOptions {
   readonly machineVersion?: string;
   /** Mode of a new file. Default none. May differ between nodes. */
   readonly autoVacuum?: AutoVacuum;
+  /** Free disk space that new data must leave. Default 0: the disk is not checked. May differ between nodes. */
+  readonly minFreeBytes?: number;
   /** Number of statements kept prepared. Default 500. May differ between nodes. */
   readonly preparedStatements?: number;
   /** Loaded into the connection. Default none. */
@@ -116,6 +119,15 @@ export class StateMachine {
   #leading = false;
   /** Why the open transaction was lost; empty if it was not. */
   #broken = "";
+  #spaceLimit = NO_SPACE_LIMIT;
+
+  readonly space: EngineSpace = {
+    setLimit: (limit) => {
+      this.#spaceLimit = limit;
+    },
+    usedBytes: () => this.#on.space.usedBytes(),
+    isWalTooLarge: () => this.#on.space.isWalTooLarge(),
+  };
 
   /** Opens the file and takes it over from an earlier writer. */
   constructor(options: StateMachineOptions) {
@@ -384,12 +396,22 @@ export class StateMachine {
 
   /** Copies the WAL into the database file as far as readers allow, and syncs. Null while a transaction is open. */
   checkpoint(): Checkpoint | null {
-    return this.#on.database.inTransaction ? null : this.#on.wal.checkpoint();
+    const { database, wal, space } = this.#on;
+    if (database.inTransaction) return null;
+    const isTooLarge = space.isWalTooLarge();
+    if (isTooLarge) {
+      wal.demandSameFiles();
+      wal.trim();
+    }
+    const checkpoint = wal.checkpoint();
+    if (checkpoint.complete && isTooLarge) wal.truncateUnlessRead();
+    return checkpoint;
   }
 
   /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
   detectChange(): void {
-    if (this.#on.database.inTransaction) return;
+    // After a full disk SQLite discards its cache, which changes the data version as another program's write does.
+    if (this.#on.database.inTransaction || this.#broken !== "") return;
     this.#on.wal.demandSameFiles();
     this.#on.meta.demandUnchanged();
   }
@@ -425,6 +447,7 @@ export class StateMachine {
 
   #commit(last: EntryId): void {
     this.#on.requests.transactionEnded();
+    this.#on.space.beforeCommit();
     this.#on.sessions.flush();
     const state = { applied: last, timeMs: this.#timeMs, nextSession: this.#nextSession };
     this.#on.meta.commit(state, this.#on.settings.unsaved());
@@ -626,7 +649,8 @@ export class StateMachine {
 
   #connect(): WriterConnection {
     const given = { limits: this.#limits, sessionLimits: this.#sessionLimits };
-    return new WriterConnection({ ...this.#options, ...given });
+    const spaceLimit = () => (this.#leading ? this.#spaceLimit : null);
+    return new WriterConnection({ ...this.#options, ...given, spaceLimit });
   }
 }
 

@@ -1,6 +1,6 @@
 /** The write-ahead log (WAL) of the writer's connection: its size, checkpoints, and whether its files were replaced. */
 
-import { statSync } from "node:fs";
+import { statSync, truncateSync } from "node:fs";
 import type { Database, Statement } from "better-sqlite3";
 import { FileChanged } from "../machine-fault.ts";
 
@@ -22,15 +22,19 @@ export interface WalSize {
 
 export const NO_WAL: WalSize = { all: 0, uncopied: 0 };
 
+const WAL_HEADER_BYTES = 32;
+const FRAME_HEADER_BYTES = 24;
 /** A frame of the WAL is a page and its header. */
-export const WAL_FRAME_BYTES = 4096 + 24;
+export const WAL_FRAME_BYTES = 4096 + FRAME_HEADER_BYTES;
 /** Suffixes of the WAL and its index. */
 const SUFFIXES = ["-wal", "-shm"];
+const SHORT_READ_MS = 10;
 
 type CheckpointRow = [busy: bigint, log: bigint, checkpointed: bigint];
 
 /** Use it only while no transaction is open. */
 export class WalState {
+  readonly #database: Database;
   readonly #path: string;
   readonly #size: Statement<unknown[], CheckpointRow>;
   readonly #passive: Statement<unknown[], CheckpointRow>;
@@ -42,6 +46,7 @@ export class WalState {
   constructor(database: Database, path: string) {
     const prepare = (mode: string) =>
       database.prepare<unknown[], CheckpointRow>(`PRAGMA main.wal_checkpoint(${mode})`).raw(true);
+    this.#database = database;
     this.#path = path;
     this.#size = prepare("NOOP");
     this.#passive = prepare("PASSIVE");
@@ -66,6 +71,27 @@ export class WalState {
   empty(): boolean {
     const [busy] = this.#truncate.get() ?? [1n, 0n, 0n];
     return busy === 0n;
+  }
+
+  /** Cuts off the frames of rolled-back writes. SQLite does so only after a checkpoint, which needs space. */
+  trim(): void {
+    const [busy, frames] = this.#size.get() ?? [1n, 0n, 0n];
+    if (busy !== 0n || frames < 0n) return;
+    const pageBytes = Number(this.#database.pragma("main.page_size", { simple: true }));
+    const bytes = WAL_HEADER_BYTES + Number(frames) * (pageBytes + FRAME_HEADER_BYTES);
+    const path = `${this.#path}-wal`;
+    if (statSync(path).size > bytes) truncateSync(path, bytes);
+  }
+
+  /** As `empty`, but waits only for short reads. */
+  truncateUnlessRead(): void {
+    const usualMs = this.#database.pragma("busy_timeout", { simple: true });
+    this.#database.pragma(`busy_timeout = ${SHORT_READ_MS}`);
+    try {
+      this.empty();
+    } finally {
+      this.#database.pragma(`busy_timeout = ${usualMs}`);
+    }
   }
 
   /**

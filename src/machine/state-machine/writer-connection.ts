@@ -4,6 +4,7 @@
  */
 
 import Database from "better-sqlite3";
+import type { SpaceLimit } from "../../ports/machine.ts";
 import type { KnownExtension } from "../../sql/extension.ts";
 import type { Limits } from "../../sql/limits.ts";
 import type { AutoVacuum } from "../../sql/settings.ts";
@@ -16,6 +17,7 @@ import { demandDeclared, undeclaredNames } from "../statement/nondeterministic-n
 import { ActiveSettings } from "./cluster-settings.ts";
 import { MetaTable, prepareFile } from "./meta-table.ts";
 import { type SessionLimits, Sessions } from "./sessions.ts";
+import { SpaceGuard } from "./space-guard.ts";
 import { WalState } from "./wal-state.ts";
 
 /** Only another writer that is closing holds the lock for long. */
@@ -41,6 +43,9 @@ export interface ConnectionOptions {
   readonly preparedStatements?: number;
   readonly extensions?: readonly KnownExtension[];
   readonly autoVacuum?: AutoVacuum;
+  readonly minFreeBytes?: number;
+  /** Null while entries are applied. */
+  spaceLimit(): SpaceLimit | null;
 }
 
 export class WriterConnection {
@@ -52,6 +57,7 @@ export class WriterConnection {
   readonly requests: RequestExecutor;
   readonly transactions: TransactionExecutor;
   readonly wal: WalState;
+  readonly space: SpaceGuard;
 
   /** @throws MachineFault if the file cannot be opened, or is not a database. */
   constructor(options: ConnectionOptions) {
@@ -61,11 +67,14 @@ export class WriterConnection {
     this.sessions = new Sessions(this.database, options.sessionLimits);
     this.functions = new DeterministicFunctions();
     this.functions.register(this.database);
+    const { path, minFreeBytes = 0, spaceLimit: limit } = options;
+    this.space = new SpaceGuard(this.database, { path, minFreeBytes, limit });
     const flush = () => this.sessions.flush();
     this.requests = new RequestExecutor(this.database, {
       functions: this.functions,
       flush,
       settings: this.settings,
+      space: this.space,
       preparedStatements: options.preparedStatements ?? PREPARED_STATEMENTS,
       undeclared: undeclaredNames(options.extensions ?? []),
     });

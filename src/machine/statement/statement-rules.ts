@@ -53,6 +53,13 @@ export function isRead(classified: ClassifiedStatement): boolean {
   return isWithoutEffect(classified) || explain || verb === "select" || verb === "values";
 }
 
+/** Whether the statement only reads or removes data, apart from its triggers. Such statements may run on a full disk. */
+export function addsNoData(classified: ClassifiedStatement): boolean {
+  const { verb, target } = classified.shape;
+  if (verb === "delete" || verb === "drop" || verb === "pragma") return true;
+  return isRead(classified) || (verb === "with" && target === null);
+}
+
 /** The statement has no effects but its changes and its rowid. See also isAtomic in statement-program.ts. */
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {
   const { shape } = prepared;

@@ -15,6 +15,8 @@ const PAUSE_MS = 1;
 /** A busy writer checkpoints at this part of the maximum if the last checkpoint is old enough: a shorter stall. */
 const EARLY_PART = 1 / 8;
 const EARLY_PACE_MS = 2_000;
+/** Minimum interval of checkpoints on a tight disk: readers may prevent each of them. */
+const TIGHT_PACE_MS = 50;
 /** The background copy starts at this part of the maximum. More passes would mean more syncs. */
 const COPY_PART = 1 / 16;
 /** With no more than this left to copy, the writer's own checkpoint is short. */
@@ -27,7 +29,7 @@ const ALONE_MS = 60_000;
 const PASS_MS_MAX = 300_000;
 
 export interface CheckpointsParts {
-  readonly engine: Pick<WriterEngine, "walSize" | "checkpoint" | "state">;
+  readonly engine: Pick<WriterEngine, "walSize" | "checkpoint" | "state" | "space">;
   readonly channel: {
     send(type: number, id: number, ...parts: readonly Uint8Array[]): void;
     flush(): void;
@@ -67,6 +69,7 @@ export class Checkpoints {
 
   /** Checkpoints or starts a background pass if needed. Called after each commit. */
   ifDue(): void {
+    this.ifDiskIsTight();
     const size = this.#readSize();
     const copier = this.#copierNow();
     const isOver = size.uncopied >= this.#boundBytes;
@@ -82,6 +85,14 @@ export class Checkpoints {
     if (isDue && (this.#isShort(size) || this.#passes >= PASSES_MAX)) return this.#attempt(0);
     if (isDue) this.#passes += 1;
     if (isDue || size.uncopied >= this.#heldBytes + this.#part(COPY_PART)) this.#begin(copier);
+  }
+
+  /** Checkpoints if the disk needs the space of the WAL. */
+  ifDiskIsTight(): void {
+    if (this.#nowMs() - this.#attemptedAtMs < TIGHT_PACE_MS) return;
+    if (this.#parts.engine.space?.isWalTooLarge() !== true) return;
+    this.#copierNow();
+    if (!this.#isCopying) this.#attempt(0);
   }
 
   /** Answers the node's request for a checkpoint; `copying` means that it shall be repeated. */

@@ -8,6 +8,7 @@
 import type {
   ExecuteJob,
   MachineState,
+  SpaceLimit,
   Verdict,
   Writer,
   WriterEvents,
@@ -131,6 +132,11 @@ export class WriterClient implements Writer {
     this.#child?.send(TO_WRITER.settle, 0, encodeJson(verdict));
   }
 
+  limitSpace(limit: SpaceLimit): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.limitSpace, 0, encodeJson(limit));
+  }
+
   /** Requests a checkpoint; `checkpointed` or `pinned` follows. */
   checkpoint(): void {
     if (this.#state !== "open") return;
@@ -198,6 +204,8 @@ export class WriterClient implements Writer {
         return this.#retryCheckpoint(id === REQUESTED, COPYING_MS);
       case FROM_WRITER.copierFailed:
         return this.#events.copierFailed(decodeText(payload));
+      case FROM_WRITER.spaceUsed:
+        return this.#events.spaceUsed(decodeJson(payload) as number);
       case FROM_WRITER.changed:
         this.#changed();
         return this.#events.changed(decodeText(payload));

@@ -6,7 +6,13 @@
  */
 
 import { performance } from "node:perf_hooks";
-import type { ExecuteJob, ExecuteOutcome, FileCheck, Verdict } from "../../ports/machine.ts";
+import type {
+  ExecuteJob,
+  ExecuteOutcome,
+  FileCheck,
+  SpaceLimit,
+  Verdict,
+} from "../../ports/machine.ts";
 import type { ClusterSettings } from "../../sql/settings.ts";
 import { invariant } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -156,6 +162,7 @@ class WriterLoop {
     this.#copier = copier;
     this.#checkpoints = new Checkpoints({ engine, channel, walBytesMax, copier });
     this.#settings = engine.state.settings;
+    this.#sendSpaceUsed();
   }
 
   run({ type, id, payload }: Call): void {
@@ -192,7 +199,11 @@ class WriterLoop {
         return this.#checkpoints.request(id);
       case TO_WRITER.checkFile:
         engine.detectChange();
-        return this.#seal.checkSameFile();
+        this.#seal.checkSameFile();
+        this.#checkpoints.ifDiskIsTight();
+        return this.#sendSpaceUsed();
+      case TO_WRITER.limitSpace:
+        return engine.space?.setLimit(decodeJson(payload) as SpaceLimit);
       case TO_WRITER.close:
         this.isClosing = true;
         this.#copier?.stop(STOP_MS_MAX);
@@ -217,6 +228,11 @@ class WriterLoop {
     this.#uncommittedMs += tookMs;
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;
+  }
+
+  #sendSpaceUsed(): void {
+    const bytes = this.#engine.space?.usedBytes();
+    if (bytes !== undefined) this.#channel.send(FROM_WRITER.spaceUsed, 0, encodeJson(bytes));
   }
 
   #sendSettings(): void {

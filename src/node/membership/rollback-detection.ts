@@ -7,13 +7,13 @@
 import type { Log } from "../../ports/log.ts";
 import type { PeerHello } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
+import { memberIds } from "../../raft/quorum.ts";
 import type { KnownLog, KnownLogs } from "../../wire/generated/messages.ts";
+import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 export interface RollbackDetectionParts {
-  readonly log: Pick<Log, "identity" | "writes">;
-  members(): readonly NodeId[];
-  /** This node's directory is an older copy. It must send no further Raft message. */
-  detected(message: string): void;
+  readonly log: Pick<Log, "identity" | "writes" | "distrust">;
+  readonly raft: Pick<RaftLoop, "status" | "stop">;
 }
 
 export class RollbackDetection {
@@ -27,7 +27,7 @@ export class RollbackDetection {
   /** For this node's hello. */
   known(): KnownLogs {
     const { identity, writes } = this.#parts.log;
-    const others = this.#parts.members().flatMap((id) => this.#known.get(id) ?? []);
+    const others = this.#members().flatMap((id) => this.#known.get(id) ?? []);
     return {
       logs: [{ id: identity.nodeId, incarnation: identity.incarnation, writes }, ...others],
     };
@@ -41,21 +41,27 @@ export class RollbackDetection {
   }
 
   hello(peer: PeerHello): void {
-    const { log, members, detected } = this.#parts;
+    const { log, raft } = this.#parts;
     const own = log.identity;
     if (peer.clusterId !== own.clusterId) return;
     for (const { id, incarnation, writes } of peer.known?.logs ?? []) {
       if (id !== own.nodeId) {
         // The numbers of third nodes are adopted too, so that they survive a rolling restart.
         const isCurrent = (this.#known.get(id)?.incarnation ?? incarnation) === incarnation;
-        const isAdopted = id === peer.id || (isCurrent && members().includes(id));
+        const isAdopted = id === peer.id || (isCurrent && this.#members().includes(id));
         if (isAdopted) this.peerReported(id, incarnation, writes);
       } else if (incarnation === own.incarnation && writes > log.writes) {
-        return detected(
+        // The log reports its failure only in the next turn, and no further Raft message may leave.
+        raft.stop();
+        return log.distrust(
           `the directory of node ${id} is an older copy: its log has ${log.writes} writes, but node ${peer.id} knows of ` +
             `${writes}. Start the node again: it sets this log aside, and the leader readmits it`,
         );
       }
     }
+  }
+
+  #members(): readonly NodeId[] {
+    return memberIds(this.#parts.raft.status().configuration);
   }
 }

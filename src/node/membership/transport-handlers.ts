@@ -4,7 +4,7 @@
  */
 
 import type { Identity } from "../../ports/log.ts";
-import type { MessageFacts, PeerHello, TransportEvents } from "../../ports/transport.ts";
+import type { MessageFacts, TransportEvents } from "../../ports/transport.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
@@ -14,17 +14,17 @@ import type { Formation } from "./formation.ts";
 import type { OtherClusters } from "./other-clusters.ts";
 import type { PeerDirectory } from "./peer-directory.ts";
 import type { Revocations } from "./revocations.ts";
+import type { RollbackDetection } from "./rollback-detection.ts";
 
 export interface TransportHandlersParts {
   readonly peers: PeerDirectory;
   readonly formation: Formation;
   readonly revocations: Revocations;
   readonly others: OtherClusters;
+  readonly rollbacks: Pick<RollbackDetection, "hello" | "peerReported">;
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
-  /** Called before Raft receives any message of this connection. */
-  hello(peer: PeerHello): void;
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
   /** Another node reports the effects that it found for a log entry. */
@@ -37,7 +37,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
   const { peers, formation, failover, raft } = parts;
   return {
     hello: (peer, route) => {
-      parts.hello(peer);
+      parts.rollbacks.hello(peer);
       if (peers.hello(peer, route)) raft.step({ kind: "peerReset", peer: peer.id });
       formation.hello(peer);
       if (route !== undefined) parts.others.reached(peer);
@@ -50,6 +50,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
         return;
       }
       peers.takesPart(from, facts.incarnation, identity.clusterId);
+      parts.rollbacks.peerReported(from, facts.incarnation, facts.logWrites ?? 0);
       parts.received(from, messages, facts);
       for (const message of messages) raft.step({ kind: "message", message });
     },

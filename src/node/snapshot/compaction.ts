@@ -21,12 +21,16 @@ export interface CompactionParts {
   readonly logger: Logger;
   readonly limits: CompactionLimits;
   readonly raft: Pick<RaftLoop, "progress">;
+  /** The disk needs the space of the tail. */
+  isDiskTight?(): boolean;
   /** Entries that an archive still needs; null: none. */
   archiveHold?(): LogHold | null;
 }
 
 /** The log may exceed its tail by this factor before it is truncated: that costs a write. */
 const SLACK = 1.125;
+
+const TIGHT_TAIL = { tailEntries: 10_000, tailBytes: 2 * 1024 * 1024 };
 
 export class Compaction {
   readonly #parts: CompactionParts;
@@ -49,12 +53,11 @@ export class Compaction {
 
   /** Called regularly. */
   run(): void {
-    const { log, logger, limits } = this.#parts;
+    const { log, logger } = this.#parts;
     const base = log.firstIndex() - 1;
     if (this.#isBusy || this.#checkpoint <= base) return;
-    const { tailEntries, tailBytes } = limits;
-    if (log.tailFrom(SLACK * tailEntries, SLACK * tailBytes) - 1 <= base) return;
-    const wanted = Math.min(log.tailFrom(tailEntries, tailBytes) - 1, this.#checkpoint);
+    if (this.#beforeTail(SLACK) <= base) return;
+    const wanted = Math.min(this.#beforeTail(1), this.#checkpoint);
     const index = this.#keepForArchive(this.#keepForFollowers(wanted, base));
     if (index <= base) return;
     this.#isBusy = true;
@@ -62,6 +65,17 @@ export class Compaction {
       this.#isBusy = false;
       logger.debug({ index, checkpoint: this.#checkpoint }, "dropped the oldest log entries");
     });
+  }
+
+  /** The last entry before a tail of this multiple of its size. */
+  #beforeTail(factor: number): LogIndex {
+    const { log, limits, raft, isDiskTight } = this.#parts;
+    const before = ({ tailEntries, tailBytes }: typeof TIGHT_TAIL) =>
+      log.tailFrom(factor * tailEntries, factor * tailBytes) - 1;
+    if (isDiskTight?.() !== true) return before(limits);
+    // A member that is away keeps the usual tail: there may be no space for the snapshot that it would need.
+    const stored = raft.progress().map(({ matchIndex }) => matchIndex);
+    return Math.max(before(limits), Math.min(before(TIGHT_TAIL), ...stored));
   }
 
   #keepForArchive(wanted: LogIndex): LogIndex {

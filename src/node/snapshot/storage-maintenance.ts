@@ -29,6 +29,7 @@ export interface StorageMaintenanceParts {
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
   readonly driver: WriterDriver;
   archiveHold(): LogHold | null;
+  isDiskTight(): boolean;
   /** A snapshot of another node has replaced the database. */
   replaced(mark: EntryId): void;
   /** @returns why this node's database cannot be compacted now; null: it can */
@@ -54,9 +55,9 @@ export class StorageMaintenance {
 
   constructor(parts: StorageMaintenanceParts) {
     const { environment, logger, log, machine, fetcher, compactor, raft, driver } = parts;
-    const { limits, pause, broken, archiveHold } = parts;
+    const { limits, pause, broken, archiveHold, isDiskTight } = parts;
     this.#parts = parts;
-    this.#compaction = new Compaction({ log, logger, limits, raft, archiveHold });
+    this.#compaction = new Compaction({ log, logger, limits, raft, archiveHold, isDiskTight });
     this.#restore = new SnapshotRestore({
       environment,
       logger,

@@ -13,6 +13,7 @@ import type {
   ExecuteOutcome,
   Machine,
   MachineState,
+  SpaceLimit,
   Verdict,
   Writer,
   WriterEvents,
@@ -74,6 +75,8 @@ export interface WriterDriverEvents {
   diverged(mismatch: DigestMismatch): void;
   /** Another program wrote to the database: the writer has stopped. */
   externallyChanged(what: string): void;
+  /** Bytes of the database's pages that hold data. */
+  spaceUsed(bytes: number): void;
   /** The writer process is being replaced. */
   restarted(cause: WriterRestart): void;
   /** The writer cannot work for this reason, and is restarted later; null: it works again. */
@@ -145,6 +148,7 @@ export class WriterDriver {
   /** The configuration in force, and the index of the one that the database file holds. */
   #configuration: Configuration | null = null;
   #storedConfiguration: LogIndex = 0;
+  #spaceLimit: SpaceLimit | null = null;
 
   constructor(parts: WriterDriverParts) {
     const { environment, isReadLocally, events } = parts;
@@ -229,6 +233,12 @@ export class WriterDriver {
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
     this.#storeConfiguration();
+  }
+
+  /** Applies to the requests that are executed from now on. */
+  limitSpace(limit: SpaceLimit): void {
+    this.#spaceLimit = limit;
+    if (this.#mode !== "starting") this.#writer?.limitSpace(limit);
   }
 
   #storeConfiguration(): void {
@@ -368,6 +378,7 @@ export class WriterDriver {
         this.#events.externallyChanged(what);
       },
       memoryUsed: (bytes) => this.#checkMemory(bytes),
+      spaceUsed: (bytes) => this.#events.spaceUsed(bytes),
       exited: (reason) => this.#exited(reason),
     };
     // A killed writer may still send events.
@@ -380,6 +391,7 @@ export class WriterDriver {
     this.#mode = state.changed === undefined ? "following" : "closed";
     this.#storedConfiguration = state.configuration?.index ?? 0;
     this.#storeConfiguration();
+    if (this.#spaceLimit !== null) this.limitSpace(this.#spaceLimit);
     this.#events.settings(state.settings);
     this.#events.opened(state);
     this.#applying = false;
@@ -761,6 +773,7 @@ function onlyWhile(isCurrent: () => boolean, events: WriterEvents): WriterEvents
     checkpointed: guard(events.checkpointed),
     changed: guard(events.changed),
     memoryUsed: guard(events.memoryUsed),
+    spaceUsed: guard(events.spaceUsed),
     exited: guard(events.exited),
   };
 }

@@ -43,9 +43,11 @@ export class HealthChecks {
     this.#unsubscribe();
   }
 
-  /** Fails only for a node that has halted. A restart helps with no other problem. */
+  /** Fails only for a node that has halted, unless its directory must be brought back first. */
   live(): HealthCheck[] {
-    const isHalted = this.#node.status().role === "halted";
+    const needsOperator = () =>
+      this.#node.problems().some(({ code }) => code === "DIRECTORY_MISSING");
+    const isHalted = this.#node.status().role === "halted" && !needsOperator();
     return [check("process", isHalted ? "this node has halted; see its log" : "")];
   }
 

@@ -20,6 +20,7 @@ const writer = machine.openWriter({
   checkpointed() {},
   changed() {},
   settings() {},
+  spaceUsed: () => {},
   memoryUsed() {},
   exited() {},
 });

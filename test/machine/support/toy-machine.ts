@@ -77,6 +77,7 @@ export class WatchedWriter {
       settings: (settings) => this.settings.push(settings),
       checkpointed: (index) => this.checkpoints.push(index),
       changed: (what) => take({ kind: "changed", what }),
+      spaceUsed: () => {},
       memoryUsed: (bytes) => this.memoryUsed.push(bytes),
       exited: (reason) => take({ kind: "exited", reason }),
     });

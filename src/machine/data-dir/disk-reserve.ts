@@ -1,0 +1,113 @@
+/**
+ * Measures the space of a data directory, and keeps its file `reserve` (docs/decisions/full-disks.md).
+ * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit.
+ */
+
+import { randomBytes } from "node:crypto";
+import { statfsSync, statSync, truncateSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { join } from "node:path";
+import type { DataDisk, DiskUsage } from "../../ports/environment.ts";
+import { PRIVATE_FILE } from "../../std/files.ts";
+
+const MIB = 1024 * 1024;
+/** Half of it holds the writer's page cache, which is all that a COMMIT adds to the WAL. */
+const RESERVE_BYTES_MAX = 32 * MIB;
+/** What the WAL and the log's tail need at their usual sizes. */
+const WORKING_BYTES = 192 * MIB;
+/** Below this part of the minimum there is no space for the WAL, so that free pages cannot be used either. */
+const EXHAUSTED_PART = 1 / 8;
+
+export class DiskReserve implements DataDisk {
+  readonly #dir: string;
+  readonly #path: string;
+  readonly #minFreeBytes: number;
+  readonly #bytes: number;
+  #filling: { isCancelled: boolean } | null = null;
+
+  constructor(dir: string, minFreeBytes: number) {
+    this.#dir = dir;
+    this.#path = join(dir, "reserve");
+    this.#minFreeBytes = minFreeBytes;
+    this.#bytes = Math.min(minFreeBytes, RESERVE_BYTES_MAX);
+  }
+
+  measure(): DiskUsage | null {
+    const min = this.#minFreeBytes;
+    if (min === 0) return null;
+    try {
+      // The file first: if it grows meanwhile, its new part does not count twice.
+      const fileBytes = sizeOf(join(this.#dir, "main.db"));
+      const missingBytes = Math.max(0, this.#bytes - sizeOf(this.#path));
+      const { bavail, bsize } = statfsSync(this.#dir);
+      const freeBytes = bavail * bsize;
+      const spareBytes = freeBytes - missingBytes - min;
+      const isExhausted = freeBytes < Math.min(EXHAUSTED_PART * min, this.#bytes / 4);
+      return {
+        freeBytes,
+        fileBytes,
+        missingBytes,
+        capacityBytes: isExhausted ? 0 : fileBytes + Math.max(0, spareBytes),
+        isTight: spareBytes < WORKING_BYTES,
+      };
+    } catch {
+      return null;
+    }
+  }
+
+  fillReserve({ freeBytes, missingBytes }: DiskUsage): void {
+    if (missingBytes === 0 || freeBytes < missingBytes + this.#bytes || this.#filling !== null)
+      return;
+    const filling = { isCancelled: false };
+    this.#filling = filling;
+    // After a failure, the next measurement shows what is still missing.
+    const ended = (): void => {
+      this.#filling = null;
+    };
+    this.#append(missingBytes, filling).then(ended, ended);
+  }
+
+  async #append(bytes: number, filling: { readonly isCancelled: boolean }): Promise<void> {
+    const file = await open(this.#path, "a", PRIVATE_FILE);
+    try {
+      // Zeros would take no space on a file system that compresses.
+      const piece = randomBytes(MIB);
+      for (let left = bytes; left > 0 && !filling.isCancelled; left -= MIB) {
+        await file.write(piece, 0, Math.min(left, MIB));
+      }
+    } finally {
+      await file.close();
+    }
+  }
+
+  releaseReserve(): void {
+    if (this.#filling !== null) this.#filling.isCancelled = true;
+    this.#truncate(0);
+  }
+
+  /** Whether a deletion needs the reserve. With so little free space, the reserve is not filled again meanwhile. */
+  isNeeded({ freeBytes }: DiskUsage): boolean {
+    return freeBytes < this.#bytes;
+  }
+
+  releaseHalf(): void {
+    this.#truncate(Math.floor(this.#bytes / 2));
+  }
+
+  /** Releases nothing of the last three quarters, which are for deletions. */
+  releaseSome(bytes: number): void {
+    this.#truncate(Math.max(sizeOf(this.#path) - bytes, Math.floor(0.75 * this.#bytes)));
+  }
+
+  #truncate(bytes: number): void {
+    try {
+      if (sizeOf(this.#path) > bytes) truncateSync(this.#path, bytes);
+    } catch {
+      // The write that needs the space reports that it is missing.
+    }
+  }
+}
+
+function sizeOf(path: string): number {
+  return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
+}

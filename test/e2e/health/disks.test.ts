@@ -1,0 +1,75 @@
+/** Faults of disks and data directories in status, exit status and alerts. soak/full-disk.test.ts fills real disks. */
+
+import { renameSync } from "node:fs";
+import { expect } from "vitest";
+import type { TestCluster } from "../../../src/testing/cluster.ts";
+import { testFaults } from "../../support/fault-table.ts";
+
+const LIMIT_MS = 60_000;
+/** With this minimum every ordinary disk counts as full. */
+const FULL = ["--min-free-bytes", `${2 ** 40}`];
+const INSERT = "INSERT INTO t VALUES (zeroblob(100000))";
+
+async function restart(
+  cluster: TestCluster,
+  ids: readonly number[],
+  flags: readonly string[] = [],
+): Promise<void> {
+  await Promise.all(ids.map((id) => cluster.node(id).stop()));
+  for (const id of ids) cluster.node(id).start(flags);
+}
+
+async function fillFollowers(cluster: TestCluster): Promise<void> {
+  const db = cluster.connect({ deadlineMs: LIMIT_MS });
+  await db.exec("CREATE TABLE t (content); INSERT INTO t VALUES (zeroblob(1000000))");
+  await cluster.caughtUp();
+  await restart(cluster, [2, 3], FULL);
+  await cluster.until(
+    "node 1 does not lead",
+    LIMIT_MS,
+    async () => (await cluster.leader()).id === 1 || null,
+  );
+}
+
+/** Every kind of write gets the cause, and DELETE makes space for it. */
+async function deleteRows(cluster: TestCluster): Promise<void> {
+  await cluster.caughtUp();
+  const db = cluster.connect({ deadlineMs: LIMIT_MS });
+  const writes = [
+    () => db.exec(INSERT),
+    () => cluster.connectTo(2).exec(INSERT, { deadlineMs: LIMIT_MS }),
+    () => db.transaction((tx) => tx.exec(INSERT)),
+    () => db.transaction((tx) => tx.exec(INSERT), { retries: 3 }),
+  ];
+  const refusal = {
+    code: "NO_SPACE",
+    outcome: "not-applied",
+    message: expect.stringMatching(/nodes? [23]/),
+  };
+  await Promise.all(writes.map((write) => expect(write()).rejects.toMatchObject(refusal)));
+  await db.exec("DELETE FROM t");
+  for (const write of writes) await write();
+  await restart(cluster, [2, 3]);
+}
+
+testFaults({}, [
+  {
+    fault: "a full disk on both followers",
+    code: "DISK_FULL",
+    exitCode: 1,
+    inject: fillFollowers,
+    repair: deleteRows,
+  },
+  {
+    fault: "an unmounted data directory",
+    code: "DIRECTORY_MISSING",
+    exitCode: 1,
+    inject: (cluster) => renameSync(cluster.node(2).dir, `${cluster.node(2).dir}.volume`),
+    repair: async (cluster) => {
+      const node = cluster.node(2);
+      await node.stop();
+      renameSync(`${node.dir}.volume`, node.dir);
+      node.start();
+    },
+  },
+]);
