@@ -1,7 +1,7 @@
 /** Endpoints of two clusters: a client refuses them. */
 
 import { afterEach, expect, test, vi } from "vitest";
-import { connect } from "../../src/client/index.ts";
+import { connect, type Database } from "../../src/client/index.ts";
 import { successorId } from "../../src/sql/cluster-id.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
@@ -16,6 +16,13 @@ async function start(clusterId: string, nodes = 1, ports?: number[]): Promise<Fa
   clusters.push(cluster);
   await cluster.start(nodes, ports);
   return cluster;
+}
+
+/** Waits until the client knows that all nodes belong to its cluster. */
+async function greeted(cluster: FakeCluster, db: Database): Promise<void> {
+  await until(() => cluster.nodes.every(({ streams }) => streams.size === 1));
+  // The answers follow the greetings on the same connections.
+  await db.status();
 }
 
 test("a client with endpoints of two clusters refuses all calls, and names both", async () => {
@@ -36,7 +43,7 @@ test("a client goes on if a node of its cluster is replaced by one of another", 
   const own = await start("one", 2);
   const db = connect({ endpoints: own.endpoints });
   await db.prepare("SELECT 1").all();
-  await until(() => own.nodes.every(({ streams }) => streams.size === 1));
+  await greeted(own, db);
   const { port } = own.node(1);
   own.node(1).kill();
   const other = await start("other", 1, [port]);
@@ -53,7 +60,7 @@ test("a client stops using its cluster once it has reached a node that was recov
   const own = await start(id, 2);
   const db = connect({ endpoints: own.endpoints });
   await db.prepare("SELECT 1").all();
-  await until(() => own.nodes.every(({ streams }) => streams.size === 1));
+  await greeted(own, db);
   const { port } = own.node(1);
   own.node(1).kill();
   await start(successorId(id, "f".repeat(16)), 1, [port]);
@@ -70,7 +77,7 @@ test("a client whose cluster was replaced by another one fails with WRONG_CLUSTE
   const one = await start("one", 3);
   const db = connect({ endpoints: one.endpoints });
   await db.prepare("INSERT INTO t VALUES (1)").run();
-  await until(() => one.nodes.every(({ streams }) => streams.size === 1));
+  await greeted(one, db);
   one.stop();
   await start(
     "other",
