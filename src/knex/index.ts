@@ -74,21 +74,10 @@ export function knexClient(db: Database): typeof Knex.Client {
     return (options?.safeIntegers ?? db.integers === "bigint") ? row : withNumbers(row);
   };
   const queue = new IssueQueue();
-  /** Of the connections that have not issued a statement. */
-  const places = new WeakMap<SqlConnection, IssuePlace>();
   const open = (options: SqlConnectionOptions) => {
     const connection = new SqlConnection(exact, { ...options, tracker });
     places.set(connection, queue.next());
     return connection;
-  };
-  const inOrder = async <T>(connection: SqlConnection, issue: () => Promise<T>): Promise<T> => {
-    const place = places.get(connection);
-    if (place !== undefined) {
-      await place.ready;
-      places.delete(connection);
-      place.onIssued();
-    }
-    return issue();
   };
   class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
@@ -140,22 +129,42 @@ export function knexClient(db: Database): typeof Knex.Client {
       return query;
     }
 
-    async _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {
-      const rows = rowsOf(connection, query, toRow);
-      // A stream would ask for it in a later turn, after later writes.
-      const first = inOrder(connection, () => rows.next());
-      const all = async function* () {
-        const { done, value } = await first;
-        if (done === true) return;
-        yield value;
-        yield* rows;
-      };
-      await Promise.all([first, pipeline(all, stream)]).finally(() => rows.return());
+    _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {
+      return pipeRows(connection, rowsOf(connection, query, toRow), stream);
     }
   }
   // Libraries such as Feathers choose their SQL by this name.
   Object.assign(BalsaClient.prototype, { driverName: "better-sqlite3" });
   return BalsaClient;
+}
+
+/** Of the connections that have not issued a statement. */
+const places = new WeakMap<SqlConnection, IssuePlace>();
+
+async function inOrder<T>(connection: SqlConnection, issue: () => Promise<T>): Promise<T> {
+  const place = places.get(connection);
+  if (place !== undefined) {
+    await place.ready;
+    places.delete(connection);
+    place.onIssued();
+  }
+  return issue();
+}
+
+async function pipeRows(
+  connection: SqlConnection,
+  rows: AsyncGenerator<object, void>,
+  stream: Duplex,
+) {
+  // The stream would ask for it in a later turn, after later writes.
+  const first = inOrder(connection, () => rows.next());
+  const all = async function* () {
+    const { done, value } = await first;
+    if (done === true) return;
+    yield value;
+    yield* rows;
+  };
+  await Promise.all([first, pipeline(all, stream)]).finally(() => rows.return());
 }
 
 async function* rowsOf(

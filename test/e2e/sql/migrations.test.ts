@@ -205,7 +205,8 @@ test.each(["", "PRAGMA foreign_keys = ON;", "PRAGMA foreign_keys = OFF;"])(
   "a migration that begins with '%s' fires the actions of foreign keys as SQLite does",
   async (pragma) => {
     const schema = `DROP TABLE IF EXISTS pet; DROP TABLE IF EXISTS owner; CREATE TABLE owner (id INTEGER PRIMARY KEY, name);
-      CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO owner VALUES (1, 'a'); INSERT INTO pet VALUES (1);`;
+      CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE);
+      INSERT INTO owner VALUES (1, 'a'); INSERT INTO pet VALUES (1);`;
     const sql = `${pragma} DELETE FROM owner; INSERT INTO owner (name) VALUES ('b')`;
     await db.exec(schema);
     write("0001_replace.sql", sql);
