@@ -74,11 +74,7 @@ export function knexClient(db: Database): typeof Knex.Client {
     return (options?.safeIntegers ?? db.integers === "bigint") ? row : withNumbers(row);
   };
   const queue = new IssueQueue();
-  const open = (options: SqlConnectionOptions) => {
-    const connection = new SqlConnection(exact, { ...options, tracker });
-    places.set(connection, queue.next());
-    return connection;
-  };
+  const open = (options: SqlConnectionOptions) => enqueue(queue, exact, { ...options, tracker });
   class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
       refuseOptions(config);
@@ -140,6 +136,12 @@ export function knexClient(db: Database): typeof Knex.Client {
 
 /** Of the connections that have not issued a statement. */
 const places = new WeakMap<SqlConnection, IssuePlace>();
+
+function enqueue(queue: IssueQueue, db: Database, options: SqlConnectionOptions): SqlConnection {
+  const connection = new SqlConnection(db, options);
+  places.set(connection, queue.next());
+  return connection;
+}
 
 async function inOrder<T>(connection: SqlConnection, issue: () => Promise<T>): Promise<T> {
   const place = places.get(connection);
