@@ -289,6 +289,16 @@ describe("checks", () => {
     },
   );
 
+  test("a longer object that sorts later replaces one that was lost", async () => {
+    for (const text of ["a", "b", "c"]) insert(text);
+    for (const entries of [cluster.writer.log.slice(2, 3), cluster.writer.log.slice(1)]) {
+      const object = new LogObjectWriter(CLUSTER, 1);
+      object.add(entries);
+      await cluster.archive.putLog(object.seal(), await object.compress());
+    }
+    expect((await cluster.restore({ kind: "latest" })).digest).toBe(cluster.digests.get(4));
+  });
+
   test("a changed digit in a manifest is damage", async () => {
     const [base] = await cluster.archive.bases();
     const path = join(
