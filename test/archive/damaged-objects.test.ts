@@ -83,7 +83,7 @@ async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
   throw new Error("the outages never end");
 }
 
-test.each(Array.from({ length: cases(60) }, (_, at) => seed + at))(
+test.each(Array.from({ length: cases(80) }, (_, at) => seed + at))(
   "after objects were deleted, truncated and corrupted, verify and restore agree with what is left (seed %i)",
   async (one) => {
     const random = randomOf(one);
@@ -93,7 +93,7 @@ test.each(Array.from({ length: cases(60) }, (_, at) => seed + at))(
       const { copies, logs, times } = await fill(cluster, below);
       const intact = new Set([...copies.flat(), ...logs]);
       const damaged: Stored[] = [];
-      for (let count = below(4); count > 0; count -= 1) {
+      for (let count = below(7); count > 0; count -= 1) {
         const object = [...intact][below(intact.size)] as Stored;
         intact.delete(object);
         if (await spoil(cluster, object.key, below)) damaged.push(object);
