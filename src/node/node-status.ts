@@ -24,6 +24,7 @@ export interface NodeState {
   readonly databaseBytes: number;
   readonly peers: PeerDirectory;
   readonly progress: readonly ProgressView[];
+  readonly stuck: Pick<StuckFollowers, "has">;
   readonly unavailableReason: string;
   readonly settings: ClusterSettings;
 }
@@ -59,7 +60,7 @@ export function notServingProblem(id: NodeId, reason: string): Problem {
   return problem("NOT_SERVING", `node ${id} does not serve: ${reason}`, fix);
 }
 
-function membersOf({ config, raft, peers, progress, phase }: NodeState): MemberStatus[] {
+function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): MemberStatus[] {
   const { configuration } = raft;
   const { voters, records } = configuration;
   const ids = phase === "waiting" ? config.members : memberIds(configuration);
@@ -74,6 +75,7 @@ function membersOf({ config, raft, peers, progress, phase }: NodeState): MemberS
       connected: id === config.id || peers.isConnected(id),
       matchIndex: peer?.matchIndex ?? 0,
       caughtUp: peer?.isCaughtUp === true,
+      stuck: stuck.has(id),
       machineVersion: id === config.id ? config.machineVersion : peers.versionOf(id),
     };
   });
@@ -128,5 +130,32 @@ export class ReplicaLag {
   lagMs(nowMs: number): number {
     const lagMs = nowMs - this.#caughtUpAtMs;
     return Number.isFinite(lagMs) ? Math.round(lagMs) : -1;
+  }
+}
+
+const STUCK_MS = 5_000;
+
+/** Finds followers that lack entries and store none. Their lag does not show it: heartbeats name only entries that they have. */
+export class StuckFollowers {
+  #waiting = new Map<NodeId, { readonly matchIndex: LogIndex; readonly sinceMs: number }>();
+  #nowMs = 0;
+
+  /** Call it regularly. `progress` is empty unless this node leads. */
+  observe(progress: readonly ProgressView[], commitIndex: LogIndex, nowMs: number): void {
+    const before = this.#waiting;
+    this.#waiting = new Map();
+    this.#nowMs = nowMs;
+    for (const { id, matchIndex } of progress) {
+      if (matchIndex >= commitIndex) continue;
+      const known = before.get(id);
+      this.#waiting.set(
+        id,
+        known?.matchIndex === matchIndex ? known : { matchIndex, sinceMs: nowMs },
+      );
+    }
+  }
+
+  has(id: NodeId): boolean {
+    return this.#nowMs - (this.#waiting.get(id)?.sinceMs ?? this.#nowMs) >= STUCK_MS;
   }
 }

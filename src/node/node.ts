@@ -35,7 +35,13 @@ import { Revocations } from "./membership/revocations.ts";
 import { RollbackDetection } from "./membership/rollback-detection.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
 import { NodeMetrics } from "./node-metrics.ts";
-import { describeNode, idleStatus, notServingProblem, ReplicaLag } from "./node-status.ts";
+import {
+  describeNode,
+  idleStatus,
+  notServingProblem,
+  ReplicaLag,
+  StuckFollowers,
+} from "./node-status.ts";
 import { CONFIRM_MS, ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { ContentCheck } from "./repair/content-check.ts";
@@ -92,6 +98,7 @@ export class Node implements NodeService {
   readonly #disk: DiskSpace;
 
   readonly #lag = new ReplicaLag();
+  readonly #stuck = new StuckFollowers();
   readonly #subscribers = new Set<(status: NodeStatus) => void>();
   #identity: Identity;
   /** The database as of the writer's first start; null before. */
@@ -531,7 +538,9 @@ export class Node implements NodeService {
   }
 
   #sweep(): void {
-    this.#proposals.expire(this.#parts.environment.monotonicMs());
+    const nowMs = this.#parts.environment.monotonicMs();
+    this.#proposals.expire(nowMs);
+    this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);
     this.#storage.sweep();
     this.#membership.sweep();
     this.#revocations.sweep();
@@ -651,6 +660,7 @@ export class Node implements NodeService {
       databaseBytes: this.#parts.machine.readers.databaseBytes(),
       peers: this.#peers,
       progress: this.#raft.progress(),
+      stuck: this.#stuck,
       unavailableReason: this.#reason,
       settings: this.#settings ?? DEFAULT_SETTINGS,
     });

@@ -10,6 +10,8 @@ import {
   type MemberStatus,
   type NodeStatus,
 } from "../../src/client/index.ts";
+import { StuckFollowers } from "../../src/node/node-status.ts";
+import type { ProgressView } from "../../src/raft/progress.ts";
 import { type ProblemCode, problem } from "../../src/sql/problems.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
@@ -54,6 +56,7 @@ function assess({ size = 3, nodes = {}, members: changes = {} }: Situation) {
 const having = (code: ProblemCode, id = 3) => ({ problems: [problem(code, `node ${id}`, "")] });
 const [DOWN, CUT] = ["UNAVAILABLE", { connected: false }] as const;
 const STOPPED = { ...having("NOT_SERVING"), unavailableReason: "no" };
+const WITHOUT_2 = { members: [{ id: 2, role: "voter", connected: false } as MemberStatus] };
 const ARCHIVING = { archive: { archivedIndex: 1, lagMs: 0 } };
 const FULL = { 1: having("DISK_FULL", 1), 2: having("DISK_FULL", 2), 3: having("DISK_FULL") };
 
@@ -70,6 +73,9 @@ const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exit
   ["a node that refuses TLS", { nodes: { 3: "UNAUTHENTICATED" } }, "CLIENTS_REFUSED NO_SPARE_VOTER", 0, 1],
   ["an endpoint of no member", { nodes: { 9: DOWN } }, "NODE_UNREACHABLE", 1, 4],
   ["a voter that lacks many entries", { members: { 3: { matchIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a voter that stores nothing", { members: { 3: { stuck: true } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["followers that miss each other", { nodes: { 3: WITHOUT_2 } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["a copy of a node beside it", { size: 2, nodes: { 2: { id: 1, role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
   ["a voter with old data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a started voter that applies", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
@@ -116,4 +122,15 @@ test("a member does not count as healthy if another node answers at its address"
   expect(problems.map(({ message }) => message).join()).toMatch(
     /1 of 2 voters.*node 1 answers there/,
   );
+});
+
+test("a follower is stuck when it has lacked entries and stored none for five seconds", () => {
+  const stuck = new StuckFollowers();
+  const observe = (matchIndex: number, commitIndex: number, nowMs: number) => {
+    stuck.observe([{ id: 2, matchIndex } as ProgressView], commitIndex, nowMs);
+    return stuck.has(2);
+  };
+  const idle = [observe(5, 5, 0), observe(5, 5, 9_000)];
+  const lacking = [observe(5, 7, 10_000), observe(5, 7, 15_000), observe(6, 7, 15_100)];
+  expect([...idle, ...lacking]).toEqual([false, false, false, true, false]);
 });

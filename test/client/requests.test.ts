@@ -306,6 +306,7 @@ test("status shows a node once, though it is known by two addresses", async () =
     connected: true,
     matchIndex: 0,
     caughtUp: false,
+    stuck: false,
     machineVersion: "",
   }));
   for (const node of cluster.nodes) node.statusOverrides = { members };

@@ -68,6 +68,7 @@ const STATUS: NodeStatus = {
       connected: true,
       matchIndex: 12,
       caughtUp: false,
+      stuck: false,
       machineVersion: "engine 1",
     },
   ],

@@ -508,6 +508,7 @@ test("a status is decoded as it was encoded", () => {
         connected: true,
         matchIndex: 2 ** 33,
         caughtUp: true,
+        stuck: true,
         machineVersion: "engine 2",
       },
     ],

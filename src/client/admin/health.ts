@@ -16,7 +16,9 @@ export interface Health {
 }
 
 /** The part of a node's status on which health depends. */
-type Answer = Omit<StatusResponse, "version" | "pid" | "archiveProblem">;
+type Answer = Omit<StatusResponse, "version" | "pid" | "archiveProblem"> & {
+  readonly pid?: number;
+};
 
 /** An endpoint that did not answer. */
 interface Silence {
@@ -59,11 +61,22 @@ function mixedClusters(answers: readonly Answer[], silences: readonly Silence[])
   const message =
     groups.length > 1
       ? `the nodes belong to different clusters: ${groups.join("; ")}`
-      : foreign?.error.message;
+      : (foreign?.error.message ?? duplicateNode(answers));
   if (message === undefined) return null;
-  const fix =
-    "after balsa recover or a restore, stop the old nodes and restart your apps; otherwise correct the endpoints";
+  const fix = "stop the old or copied nodes and restart your apps, or correct the endpoints";
   return problem("TWO_CLUSTERS", message, fix);
+}
+
+/** A copy of a data directory has the same ids as its original. */
+function duplicateNode(answers: readonly Answer[]): string | undefined {
+  for (const one of answers) {
+    const copy = answers.find(
+      ({ id, pid, address }) => id === one.id && (pid !== one.pid || address !== one.address),
+    );
+    if (copy !== undefined)
+      return `two processes run as node ${one.id}, at ${one.address} and ${copy.address}`;
+  }
+  return undefined;
 }
 
 function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Problem[] {
@@ -145,8 +158,18 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
   if (member.awaitsVote) return behind("gets its vote when it has caught up");
   if (member.id === view.leader) return null;
   const unstored = isLeader ? view.lastIndex - member.matchIndex : 0;
-  if (unstored > BEHIND_ENTRIES) return behind(`is ${unstored} log entries behind`);
+  if (unstored > BEHIND_ENTRIES || member.stuck) return behind(`is ${unstored} log entries behind`);
   if (own === undefined) return null;
+  // One node of each such pair counts as lost: without the leader, they may not find a majority.
+  const isReached = ({ id }: MemberStatus) =>
+    view.members.some((one) => one.id === id && one.connected);
+  const cut = own.members.find(
+    (one) => !one.connected && one.role === "voter" && one.id < own.id && isReached(one),
+  );
+  if (cut !== undefined && member.role === "voter") {
+    const message = `${name} is not connected to ${nameOf(cut)}`;
+    return problem("NODE_UNREACHABLE", message, "check the network and --peers of both nodes");
+  }
   if (own.lagMs === LAG_NEVER) {
     const isBehind = own.appliedIndex < view.commitIndex;
     return isBehind ? behind("has not caught up since its start") : null;

@@ -381,6 +381,8 @@ function MemberStatus$encode(m,w,q){
     w.uint32(56).bool(m.caughtUp)
   if(m.machineVersion)
     w.uint32(66).string(m.machineVersion)
+  if(m.stuck)
+    w.uint32(72).bool(m.stuck)
   return w
 }
 function MemberStatus$decode(r,l,e,n){
@@ -397,7 +399,7 @@ function MemberStatus$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,address:"",role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,machineVersion:""}
+  m={id:0,address:"",role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,machineVersion:"",stuck:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -431,6 +433,10 @@ function MemberStatus$decode(r,l,e,n){
       }
       case 66:{
         m.machineVersion=r.string()
+        break
+      }
+      case 72:{
+        m.stuck=r.bool()
         break
       }
       default:

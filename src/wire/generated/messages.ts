@@ -113,6 +113,8 @@ export interface MemberStatus {
   readonly caughtUp: boolean;
   /** last known version of the member */
   readonly machineVersion: string;
+  /** from the leader only: it lacks entries, and has stored none for five seconds */
+  readonly stuck: boolean;
 }
 
 export interface MemberStep {
