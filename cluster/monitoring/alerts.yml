@@ -74,6 +74,15 @@ groups:
           description: "`balsa status` shows the facts, and the fix."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
+      - alert: BalsaDiskStalled
+        expr: "balsa_problem{code=\"DISK_STALLED\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A disk does not complete writes (seen at {{ $labels.instance }})"
+          description: "`balsa status` shows the facts, and the fix."
+          runbook_url: "docs/operating/runbooks.md#a-disk-does-not-complete-writes"
+
       - alert: BalsaDiskSpaceLow
         expr: "balsa_problem{code=\"DISK_SPACE_LOW\"} > 0"
         for: 5s

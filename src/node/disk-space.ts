@@ -1,5 +1,5 @@
 /**
- * Handles a full or missing disk, and a writer process that cannot start (docs/decisions/full-disks.md).
+ * Handles a full, stalled or missing disk, and a writer process that cannot start (docs/decisions/full-disks.md).
  * A leader limits the database to what a majority can store, and hands the leadership to a follower with space. A follower
  * leaves elections to the others. Votes, reads and deletions go on. All of this ends with its cause.
  */
@@ -9,12 +9,13 @@ import type { Log } from "../ports/log.ts";
 import type { SpaceLimit } from "../ports/machine.ts";
 import type { DiskFacts } from "../ports/transport.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
-import { quorumValue, voterIds } from "../raft/quorum.ts";
+import { memberIds, quorumValue, voterIds } from "../raft/quorum.ts";
 import type { Failure } from "../sql/errors.ts";
 import { NO_SPACE_LIMIT } from "../sql/limits.ts";
 import { type Problem, problem } from "../sql/problems.ts";
 import { bestSuccessor } from "./consensus/handover.ts";
 import type { RaftLoop } from "./consensus/raft-loop.ts";
+import { notServingProblem } from "./node-status.ts";
 import { noSpace } from "./unavailable-errors.ts";
 
 export interface DiskSpaceParts {
@@ -103,14 +104,42 @@ export class DiskSpace {
   }
 
   problems(): Problem[] {
-    const { id, dir, log } = this.#parts;
+    const { id, dir, log, raft } = this.#parts;
     if (log.missingFile !== null) {
       const why = `${log.missingFile} was deleted, moved or replaced, or its volume was unmounted`;
-      const fix = `stop node ${id}, mount or move ${dir} back, and start it; if that is lost, start it with an empty one`;
+      const fix = `stop node ${id}, mount or move ${dir} back, and start it; if that is lost, ${this.#afterLoss()}`;
       return [
         problem("DIRECTORY_MISSING", `node ${id} has stopped voting and serving: ${why}`, fix),
       ];
     }
+    const problems = this.#spaceProblems();
+    // Writes also wait while the log has no space for its next segment.
+    if (raft.status().isStalled && !log.isFull) {
+      const message = `the disk of node ${id} does not complete writes to ${dir}, so the node cannot vote, lead or acknowledge`;
+      const fix =
+        "check the disk or volume, and what else uses it; the node continues when its writes complete";
+      problems.push(problem("DISK_STALLED", message, fix));
+    }
+    // A writer that lacks space is part of DISK_FULL: the node still serves stale reads.
+    const why = this.#writerFailure;
+    if (why !== null && why.code !== "NO_SPACE") problems.push(notServingProblem(id, why.message));
+    return problems;
+  }
+
+  /** Only a majority of the other voters can readmit a node with an empty directory. */
+  #afterLoss(): string {
+    const { id, raft } = this.#parts;
+    const { configuration } = raft.status();
+    const restore = "restore a backup (balsa restore or balsa import)";
+    if (quorumValue(configuration, (voter) => (voter === id ? 0 : 1)) === 1) {
+      return `start it with an empty one while a majority has the data; otherwise see balsa recover --help, or ${restore}`;
+    }
+    return memberIds(configuration).some((member) => member !== id)
+      ? `too few voters are left: run balsa recover on another node, or ${restore}`
+      : `${restore}: no other node has the data`;
+  }
+
+  #spaceProblems(): Problem[] {
     if (this.#isFull || this.#parts.log.isFull || this.#writerFailure?.code === "NO_SPACE") {
       return [problem("DISK_FULL", this.#describe(), FIX)];
     }

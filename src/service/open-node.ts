@@ -81,22 +81,26 @@ export async function openNode(
     config.archive.url === null ? null : openStore(config.archive.url, options.archiveCredentials);
   makeDirectory(config.dir);
   demandLocalDisk(config.dir);
-  const lock = DirectoryLock.take(config.dir);
+  const reserve = new DiskReserve(config.dir, config.minFreeBytes);
+  const lock = await reserve.withSpace(() => DirectoryLock.take(config.dir));
   try {
     const extensions = await checkExtensions(config.extensions, parts);
     const disk = new NodeDisk();
-    const log = await openTrustedLog(config, disk, options.join === true, parts.logger);
+    const log = await reserve.withSpace(() =>
+      openTrustedLog(config, disk, options.join === true, parts.logger),
+    );
     const machine = createMachine(config, extensions, parts.logger);
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
-    await machine.recover({ index: dropped, term: log.term(dropped) }, holds);
+    await reserve.withSpace(() =>
+      machine.recover({ index: dropped, term: log.term(dropped) }, holds),
+    );
     const { identity } = log;
     const file = { id: config.id, identity, machine, holds, logger: parts.logger };
-    await checkFileAtStart(file, options.acceptChangedFile === true);
+    await reserve.withSpace(() => checkFileAtStart(file, options.acceptChangedFile === true));
     const { snapshots, ...rest } = parts;
     const environment = realEnvironment;
     const own = { log, machine, compactor: machine, environment, fetcher: snapshots };
-    const reserve = new DiskReserve(config.dir, config.minFreeBytes);
     const { logger } = parts;
     const files = machine.snapshots;
     const status = () => node.status();
@@ -124,6 +128,7 @@ export async function openNode(
     node.watch(() => {
       if (log.missingFile !== null) archiver?.stop();
     });
+    reserve.beforeStart();
     node.start();
     archiver?.start();
     const running = { stop, machine, archiver, logSyncs: disk.syncs };

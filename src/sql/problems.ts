@@ -28,6 +28,7 @@ export const PROBLEMS = {
   // Disks and data directories.
   DIRECTORY_MISSING: { severity: "critical", title: "A data directory is missing or replaced" },
   DISK_FULL: { severity: "critical", title: "A disk is full" },
+  DISK_STALLED: { severity: "critical", title: "A disk does not complete writes" },
   DISK_SPACE_LOW: { severity: "warning", title: "A disk has little space left" },
 
   // Requests.

@@ -513,6 +513,6 @@ describe("files and processes", () => {
   });
 
   test("a file that is not a database is refused and not changed", () => {
-    expect(() => openCore({ path: "/dev/null/main.db" })).toThrow(/cannot open/);
+    expect(() => openCore({ path: "/dev/null/main.db" })).toThrow(/cannot open.*SQLITE_CANTOPEN/);
   });
 });

@@ -1,9 +1,10 @@
 /** The writer on a disk without space: with a minimum of 1 TiB, only the pages of the database file are usable. */
 
-import { statSync, writeFileSync } from "node:fs";
+import { readdirSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, it } from "vitest";
+import { DirectoryLock } from "../../src/machine/data-dir/directory-lock.ts";
 import { DiskReserve } from "../../src/machine/data-dir/disk-reserve.ts";
 import {
   expectSameOnFollowers,
@@ -18,6 +19,8 @@ const FULL = 2 ** 40;
 const INSERT = "INSERT INTO t (content) VALUES (zeroblob(50000))";
 const SCHEMA = `CREATE TABLE t (id INTEGER PRIMARY KEY, n DEFAULT 0, content);
   CREATE TABLE other (content); INSERT INTO other VALUES (zeroblob(200000)); ${`${INSERT};`.repeat(4)}`;
+const history = (value: string) =>
+  `CREATE TRIGGER keep AFTER DELETE ON t BEGIN INSERT INTO other VALUES (${value}); END`;
 
 /** A leader whose own disk became full after these statements. */
 function fullLeader(schema = SCHEMA): TestLeader {
@@ -54,6 +57,20 @@ describe("a leader with a full disk", () => {
       leader.run(INSERT);
       const outcomes = [1, 2, 3, 4].map(() => leader.script(INSERT).kind);
       expect(outcomes.at(-1)).toBe("failure");
+      expectSameOnFollowers(leader);
+    },
+  );
+
+  it.each(["DELETE FROM t WHERE id = 1", "WITH c AS (SELECT 1) DELETE FROM t WHERE id IN c"])(
+    "refuses %s while a trigger stores more than the row",
+    (sql) => {
+      const leader = fullLeader(SCHEMA + history("hex(old.content)"));
+      expect(leader.fail(sql)).toMatchObject({
+        code: "NO_SPACE",
+        message: expect.stringContaining("adds more data than it removes"),
+      });
+      leader.run("DROP TRIGGER keep");
+      leader.run(sql);
       expectSameOnFollowers(leader);
     },
   );
@@ -107,10 +124,8 @@ describe("a leader whose followers have full disks", () => {
     });
   });
 
-  it("accepts only deletions if they have no space at all, also those whose triggers add rows", () => {
-    const trigger =
-      "CREATE TRIGGER keep AFTER DELETE ON t BEGIN INSERT INTO other VALUES (zeroblob(90000)); END";
-    const leader = leaderWithSchema(SCHEMA + trigger);
+  it("accepts only deletions if they have no space at all, also those whose triggers add less than they remove", () => {
+    const leader = leaderWithSchema(SCHEMA + history("zeroblob(9000)"));
     leader.core.space.setLimit({ bytes: 0, reason: "" });
     expect(leader.fail("UPDATE t SET n = 1").code).toBe("NO_SPACE");
     leader.exec("DELETE FROM t WHERE id = 1; WITH c AS (SELECT 2) DELETE FROM t WHERE id IN c");
@@ -124,6 +139,27 @@ it("a writer whose transaction was lost does not take its new data version for a
   // SQLite changes the version by itself only after ENOSPC.
   new Database(leader.path).exec("DELETE FROM other").close();
   expect(() => leader.core.detectChange()).not.toThrow();
+});
+
+it("the lock of a data directory needs no disk space", () => {
+  const dir = dirname(freshPath());
+  const lock = DirectoryLock.take(dir);
+  const files = readdirSync(dir).filter((name) => name.startsWith("node.lock"));
+  expect(files.map((name) => statSync(join(dir, name)).size)).toEqual([0]);
+  expect(() => DirectoryLock.take(dir)).toThrow(/in use/);
+  lock.release();
+});
+
+it("a step of a node's start gets the reserve only if the disk is full", async () => {
+  const dir = dirname(freshPath());
+  const reserve = new DiskReserve(dir, 4096);
+  writeFileSync(join(dir, "reserve"), Buffer.alloc(4096));
+  const failingWith = (code: string) => () => {
+    if (statSync(join(dir, "reserve")).size > 0) throw Object.assign(new Error(), { code });
+    return "started";
+  };
+  await expect(reserve.withSpace(failingWith("EACCES"))).rejects.toMatchObject({ code: "EACCES" });
+  expect(await reserve.withSpace(failingWith("ENOSPC"))).toBe("started");
 });
 
 it("the reserve is released in two halves, does not count as free space meanwhile, and is filled again", async () => {

@@ -47,6 +47,7 @@ describe("a node with little space", () => {
   let log: FakeLog;
   let role: "leader" | "follower";
   let isStalled: boolean;
+  let voters: number[];
   let progress: Partial<ProgressView>[];
   let connected: number[];
   let raft: FakeRaft;
@@ -60,6 +61,7 @@ describe("a node with little space", () => {
     log = new FakeLog();
     role = "leader";
     isStalled = false;
+    voters = [1, 2, 3];
     progress = [
       { id: 1, isReachable: true, matchIndex: 9 },
       { id: 2, isReachable: true, matchIndex: 8 },
@@ -67,7 +69,7 @@ describe("a node with little space", () => {
     ];
     connected = [2, 3];
     raft = new FakeRaft(
-      () => ({ id: 1, role, isStalled, configuration: votersOnly([1, 2, 3]) }),
+      () => ({ id: 1, role, isStalled, configuration: votersOnly(voters) }),
       () => progress,
     );
     refused = [];
@@ -185,12 +187,30 @@ describe("a node with little space", () => {
     expect([limit.bytes, low.facts.capacityBytes, disk.hasReserve]).toEqual([0, 0, true]);
     expect(raft.transfers).toEqual([3]);
     isStalled = true;
-    clock.advance(500);
+    expect(setFree(10 * MIN)).toEqual(["DISK_FULL"]);
     expect(disk.hasReserve).toBe(false);
+    isStalled = false;
     log.isFull = false;
     log.onSpace(false);
     expect(setFree(10 * MIN)).toEqual([]);
     expect([limit, disk.hasReserve]).toEqual([NO_SPACE_LIMIT, true]);
+  });
+
+  it("a disk is reported while it does not complete writes", () => {
+    isStalled = true;
+    expect(setFree(10 * MIN)).toEqual(["DISK_STALLED"]);
+    isStalled = false;
+    expect(setFree(10 * MIN)).toEqual([]);
+  });
+
+  it.each([
+    [[1], /lost, restore a backup/],
+    [[1, 2], /lost, too few voters are left: run balsa recover/],
+    [[1, 2, 3], /lost, start it with an empty one while a majority/],
+  ])("the fix for a lost directory with the voters %j keeps the data", (ids, fix) => {
+    voters = ids;
+    log.missingFile = "data/log";
+    expect(low.problems()[0]?.fix).toMatch(fix);
   });
 
   it("a writer that lacks space gets the reserve until it works again", () => {
@@ -209,6 +229,7 @@ describe("a node with little space", () => {
     expect(refused).toEqual([why]);
     expect(low.refusal()).toEqual(why);
     expect(low.unavailableReason).toBe(why.message);
+    expect(low.problems()).toMatchObject([{ code: "NOT_SERVING" }]);
     expect(raft.transfers).toEqual([3]);
   });
 

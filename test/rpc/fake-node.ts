@@ -14,6 +14,7 @@ import {
 } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { expect, vi } from "vitest";
+import { notServingProblem } from "../../src/node/node-status.ts";
 import type { RunningQuery } from "../../src/ports/machine.ts";
 import type { Monitor } from "../../src/ports/monitor.ts";
 import type {
@@ -256,7 +257,9 @@ export class FakeNode implements NodeService {
   reported: Problem[] = [];
 
   problems(): Problem[] {
-    return this.reported;
+    const { id, unavailableReason } = this.current;
+    if (unavailableReason === "") return this.reported;
+    return [notServingProblem(id, unavailableReason), ...this.reported];
   }
 
   status(): NodeStatus {

@@ -82,7 +82,7 @@ describe("health checks", () => {
     expect((await fetchText(address, "/livez")).status).toBe(503);
   });
 
-  test("on a node that serves, no problem but an invalid certificate fails a probe", () => {
+  test("only a node that does not serve or has an invalid certificate fails a probe", () => {
     const node = new FakeNode();
     const health = new HealthChecks(node);
     const failing = (Object.keys(PROBLEMS) as ProblemCode[]).filter((code) => {
@@ -91,7 +91,7 @@ describe("health checks", () => {
       expect(JSON.stringify(checks)).not.toContain("secret");
       return checks.some((check) => check.problem !== "");
     });
-    expect(failing).toEqual(["CERTIFICATE_INVALID"]);
+    expect(failing).toEqual(["NOT_SERVING", "CERTIFICATE_INVALID"]);
   });
 
   test("/readyz fails while the node does not serve, without the reason", async () => {

@@ -132,6 +132,16 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await expectRecovered(pids, items);
   });
 
+  it("killed nodes start on full disks, and can drop a table", async () => {
+    const db = await start();
+    await new Items(db).write(20);
+    await cluster.caughtUp(LIMIT_MS);
+    await cluster.kill(...cluster.ids);
+    for (const each of disks.values()) each.fill();
+    await cluster.restart(...cluster.ids);
+    await db.exec("DROP TABLE item", { deadlineMs: LIMIT_MS });
+  });
+
   it("writes fail and reads succeed while all disks are full, and writes succeed after that", async () => {
     const db = await start();
     const items = new Items(db);

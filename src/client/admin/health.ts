@@ -31,7 +31,11 @@ const BEHIND_ENTRIES = 10_000;
 /** Age of its data from which a member is behind. */
 const BEHIND_MS = 5_000;
 /** A voter that does not serve, or has one of these problems, does not count as a spare. */
-const DISABLING: readonly string[] = ["DISK_FULL", "CERTIFICATE_INVALID"] satisfies ProblemCode[];
+const DISABLING: readonly string[] = [
+  "DISK_FULL",
+  "DISK_STALLED",
+  "CERTIFICATE_INVALID",
+] satisfies ProblemCode[];
 /** Errors of an endpoint at which a process runs. */
 const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
 
@@ -104,14 +108,13 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   for (const member of view.members) {
     const own = answers.find(({ id }) => id === member.id);
     const isSilent = own === undefined && isAmong(silences, member.address);
-    const isDisabled =
-      own !== undefined && (own.unavailableReason !== "" || own.problems.some(isDisabling));
+    const isOut = own !== undefined && isDisabled(own);
     const found = ofMember(member, own, view);
     // A node that is silent or disabled is reported already.
-    if (found !== null && !isSilent && !isDisabled) problems.push(found);
+    if (found !== null && !isSilent && !isOut) problems.push(found);
     if (member.role !== "voter") continue;
     voters += 1;
-    if (found !== null || isDisabled) continue;
+    if (found !== null || isOut) continue;
     if (isSilent) unknown += 1;
     else working += 1;
   }
@@ -197,7 +200,9 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const fix =
     present < needed
       ? "start the missing nodes; if they are lost for good, see balsa recover --help"
-      : "an election takes a few seconds; then check the network between the nodes";
+      : answers.some(isDisabled)
+        ? "correct the other problems first"
+        : "an election takes a few seconds; then check the network between the nodes";
   return problem("NO_LEADER", `no leader answers, so writes fail: ${count}`, fix);
 }
 
@@ -211,8 +216,8 @@ function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
   });
 }
 
-function isDisabling({ code }: Problem): boolean {
-  return DISABLING.includes(code);
+function isDisabled({ unavailableReason, problems }: Answer): boolean {
+  return unavailableReason !== "" || problems.some(({ code }) => DISABLING.includes(code));
 }
 
 function isAmong(silences: readonly Silence[], address: string): boolean {

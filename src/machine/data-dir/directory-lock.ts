@@ -29,7 +29,8 @@ export class DirectoryLock {
       database = new Database(path, { timeout: 0 });
       // Any user who can read the file could lock it.
       if (isNew) chmodSync(path, PRIVATE_FILE);
-      database.exec("BEGIN EXCLUSIVE");
+      // A journal file would need disk space.
+      database.exec("PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE");
       return new DirectoryLock(database);
     } catch (error) {
       database?.close();

@@ -1,6 +1,7 @@
 /**
  * Measures the space of a data directory, and keeps its file `reserve` (docs/decisions/full-disks.md).
- * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit.
+ * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit,
+ * or if it cannot start without.
  */
 
 import { randomBytes } from "node:crypto";
@@ -17,6 +18,7 @@ const RESERVE_BYTES_MAX = 32 * MIB;
 const WORKING_BYTES = 192 * MIB;
 /** Below this part of the minimum there is no space for the WAL, so that free pages cannot be used either. */
 const EXHAUSTED_PART = 1 / 8;
+const DISK_FULL = /\b(ENOSPC|EDQUOT|SQLITE_FULL|SQLITE_IOERR_SHMSIZE|disk is full)\b/;
 
 export class DiskReserve implements DataDisk {
   readonly #dir: string;
@@ -85,6 +87,22 @@ export class DiskReserve implements DataDisk {
     this.#truncate(0);
   }
 
+  /** The first writer needs space for the WAL's index and a commit. Without it, it would start only after a backoff. */
+  beforeStart(): void {
+    if ((this.measure()?.freeBytes ?? MIB) < MIB) this.releaseSome(MIB);
+  }
+
+  /** Runs a repeatable step of a node's start. If that finds the disk full, releases the reserve and repeats it once. */
+  async withSpace<T>(step: () => T | Promise<T>): Promise<T> {
+    try {
+      return await step();
+    } catch (error) {
+      if (!isDiskFull(error)) throw error;
+      this.releaseReserve();
+      return step();
+    }
+  }
+
   /** Whether a deletion needs the reserve. With so little free space, the reserve is not filled again meanwhile. */
   isNeeded({ freeBytes }: DiskUsage): boolean {
     return freeBytes < this.#bytes;
@@ -106,6 +124,14 @@ export class DiskReserve implements DataDisk {
       // The write that needs the space reports that it is missing.
     }
   }
+}
+
+/** Wrapped errors and those of child processes have the cause only in their text. */
+function isDiskFull(error: unknown): boolean {
+  return (
+    error instanceof Error &&
+    DISK_FULL.test(`${(error as NodeJS.ErrnoException).code} ${error.message}`)
+  );
 }
 
 function sizeOf(path: string): number {

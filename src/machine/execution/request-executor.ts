@@ -213,7 +213,7 @@ export class RequestExecutor {
     }
     try {
       const outcome = this.#fastPath.run(prepared, facts, transaction);
-      if (prepared.shape.verb !== "delete") this.#space.check();
+      this.#space.check(prepared.shape.verb === "delete");
       this.#isOpen = true;
       return outcome;
     } catch (error) {
@@ -414,7 +414,7 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
-      if (progress.wrote && !onlyDeletes) this.#space.check();
+      if (progress.wrote) this.#space.check(onlyDeletes);
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       this.keys.defer(wasDeferring);

@@ -1,6 +1,6 @@
 /**
  * Refuses a write that adds more data than the disks can hold, before it enters the log (docs/decisions/full-disks.md).
- * It counts the database's used pages, so free pages inside the file are usable, and deletions always pass.
+ * It counts the database's used pages, so free pages inside the file are usable, and deletions pass unless they add pages.
  */
 
 import { statSync } from "node:fs";
@@ -19,6 +19,9 @@ const AMPLE_BYTES = 64 * MIB;
 /** On a tight disk, a larger WAL file is truncated. */
 const TIGHT_WAL_BYTES = 4 * MIB;
 const SMALL_COMMIT_BYTES = 256 * 1024;
+const DELETE_FIX = "DELETE and DROP still work, and make space";
+const DROP_FIX =
+  "This deletion adds more data than it removes, as triggers can: first DROP them, or make space in another table";
 
 export interface SpaceGuardOptions {
   readonly path: string;
@@ -65,7 +68,7 @@ export class SpaceGuard {
   begin(onlyDeletes: boolean): void {
     if (this.isAmple()) return;
     this.#measure();
-    if (!onlyDeletes) this.#demandSpace(this.#usedBytes);
+    if (!onlyDeletes) this.#demandSpace(this.#usedBytes, DELETE_FIX);
     else if (this.#disk !== null && this.#reserve.isNeeded(this.#disk)) this.#reserve.releaseHalf();
   }
 
@@ -77,25 +80,26 @@ export class SpaceGuard {
     }
   }
 
-  /** Called after a write that does more than delete. @throws BalsaError NO_SPACE; the caller undoes the write */
-  check(): void {
+  /** Called after each write. @throws BalsaError NO_SPACE; the caller undoes the write */
+  check(onlyDeletes: boolean): void {
     if (this.#options.limit() === null || (this.#wasAmple() && !this.#isStale())) return;
     const before = this.#usedBytes;
     this.#measure();
-    this.#demandSpace(before);
+    if (!onlyDeletes) this.#demandSpace(before, DELETE_FIX);
+    else if (this.#usedBytes > before) this.#demandSpace(before, DROP_FIX);
   }
 
-  #demandSpace(before: number): void {
+  #demandSpace(before: number, fix: string): void {
     const limit = this.#options.limit();
     if (limit === null) return;
     const used = this.#usedBytes;
     const exceeds = (capacity: number, needed: number) =>
       capacity === 0 || (used > before && needed > capacity);
     if (this.#disk !== null && exceeds(this.#disk.capacityBytes, used)) {
-      throw noSpace("the leader's disk is full");
+      throw noSpace("the leader's disk is full", fix);
     }
     // Other nodes need the space twice, in their WAL and in the file. Here, the measurement includes the WAL.
-    if (exceeds(limit.bytes, used + (used - before))) throw noSpace(limit.reason);
+    if (exceeds(limit.bytes, used + (used - before))) throw noSpace(limit.reason, fix);
   }
 
   /** Whether the WAL should be checkpointed and truncated now, to return its space. */
@@ -129,7 +133,7 @@ export class SpaceGuard {
 }
 
 /** The message has no byte counts: a transaction that is executed again must get the same error. */
-function noSpace(reason: string): BalsaError {
-  const fix = `DELETE and DROP still work, and make space (${runbookOf("DISK_FULL")})`;
-  return new BalsaError("NO_SPACE", `no space for this write: ${reason}. ${fix}`);
+function noSpace(reason: string, fix: string): BalsaError {
+  const message = `no space for this write: ${reason}. ${fix} (${runbookOf("DISK_FULL")})`;
+  return new BalsaError("NO_SPACE", message);
 }

@@ -117,6 +117,8 @@ export function openWriterConnection(
     return database;
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
-    throw new MachineFault(`cannot open ${path}: ${reason}`, { cause: error });
+    // The node recognizes a full disk by the code.
+    const code = error instanceof Database.SqliteError ? ` (${error.code})` : "";
+    throw new MachineFault(`cannot open ${path}: ${reason}${code}`, { cause: error });
   }
 }

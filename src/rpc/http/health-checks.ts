@@ -17,14 +17,15 @@ export interface HealthCheck {
 const READ_MS = 2_000;
 /** Roles of a node that belongs to no running cluster. */
 const OUTSIDE: readonly NodeStatus["role"][] = ["blank", "forming", "halted"];
+const PREVENTS_READS: readonly string[] = [
+  "NOT_SERVING",
+  "CERTIFICATE_INVALID",
+] satisfies ProblemCode[];
 
 /** Whether this node can serve at least stale reads. A full disk or an old backup does not prevent that. */
 export function isServing(node: Pick<NodeService, "status" | "problems">): boolean {
-  const { role, unavailableReason } = node.status();
-  if (unavailableReason !== "" || OUTSIDE.includes(role)) return false;
-  return !node
-    .problems()
-    .some(({ code }) => code === ("CERTIFICATE_INVALID" satisfies ProblemCode));
+  if (OUTSIDE.includes(node.status().role)) return false;
+  return !node.problems().some(({ code }) => PREVENTS_READS.includes(code));
 }
 
 export class HealthChecks {

@@ -1,8 +1,16 @@
 /** Faults of disks and data directories in status, exit status and alerts. soak/full-disk.test.ts fills real disks. */
 
 import { renameSync } from "node:fs";
+import { join } from "node:path";
+import { createClient } from "@libsql/client";
+import { Kysely, sql } from "kysely";
 import { expect } from "vitest";
+import { tlsFlags } from "../../../src/cli/options.ts";
+import { runProgram } from "../../../src/cli/program.ts";
+import { BalsaDialect } from "../../../src/kysely/index.ts";
+import { clusterFetch } from "../../../src/libsql/index.ts";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
+import { certificateOf } from "../../../src/tls/certificate-files.ts";
 import { testFaults } from "../../support/fault-table.ts";
 
 const LIMIT_MS = 60_000;
@@ -31,6 +39,37 @@ async function fillFollowers(cluster: TestCluster): Promise<void> {
   );
 }
 
+/** An adapter, a libSQL client and the command line report the code and the full disk. */
+async function expectCauseInOtherClients(cluster: TestCluster): Promise<void> {
+  const cause = /disks? of nodes? [23].* full/;
+  const refusal = { code: "NO_SPACE", message: expect.stringMatching(cause) };
+  const { endpoints } = cluster;
+  const certs = join(cluster.dir, "certs");
+  const database = cluster.connect({ deadlineMs: LIMIT_MS });
+  const kysely = new Kysely({ dialect: new BalsaDialect({ database }) });
+  const tls = certificateOf(certs, "client-admin");
+  const fetch = clusterFetch({ endpoints, tls, deadlineMs: LIMIT_MS });
+  const libsql = createClient({ url: "http://balsa", fetch });
+  const flags = [
+    "--endpoints",
+    endpoints.join(),
+    "--deadline-ms",
+    `${LIMIT_MS}`,
+    ...tlsFlags(certs, "client-admin"),
+  ];
+  const errors: string[] = [];
+  const command = runProgram(["sql", INSERT, ...flags], {
+    out() {},
+    err: (text) => void errors.push(text),
+  });
+  await Promise.all([
+    expect(sql.raw(INSERT).execute(kysely)).rejects.toMatchObject(refusal),
+    expect(libsql.execute(INSERT)).rejects.toMatchObject(refusal),
+    expect(command).resolves.toBe(1),
+  ]).finally(() => fetch.close());
+  expect(errors.join("")).toMatch(new RegExp(`NO_SPACE.*${cause.source}`));
+}
+
 /** Every kind of write gets the cause, and DELETE makes space for it. */
 async function deleteRows(cluster: TestCluster): Promise<void> {
   await cluster.caughtUp();
@@ -46,7 +85,10 @@ async function deleteRows(cluster: TestCluster): Promise<void> {
     outcome: "not-applied",
     message: expect.stringMatching(/nodes? [23]/),
   };
-  await Promise.all(writes.map((write) => expect(write()).rejects.toMatchObject(refusal)));
+  await Promise.all([
+    ...writes.map((write) => expect(write()).rejects.toMatchObject(refusal)),
+    expectCauseInOtherClients(cluster),
+  ]);
   await db.exec("DELETE FROM t");
   for (const write of writes) await write();
   await restart(cluster, [2, 3]);
