@@ -108,12 +108,15 @@ export function idleStatus(id: NodeId, members: readonly NodeId[]): RaftStatus {
  * It assumes that messages are fast, so no read relies on it: reads use the read gate.
  */
 export class ReplicaLag {
+  /** When the last append or heartbeat arrived. */
+  receivedAtMs = Number.NEGATIVE_INFINITY;
   #caughtUpAtMs = Number.NEGATIVE_INFINITY;
   /** What the leader had committed at that time, and this node has not applied yet. */
   #behind: { index: LogIndex; atMs: number } | null = null;
 
   received(message: Message, applied: LogIndex, nowMs: number): void {
     if (message.kind !== "AppendEntries" && message.kind !== "Heartbeat") return;
+    this.receivedAtMs = nowMs;
     const { leaderCommit } = message;
     if (leaderCommit > applied) this.#behind ??= { index: leaderCommit, atMs: nowMs };
     // A leader that does not know yet how much of the log this node has sends a lower index than it has committed.

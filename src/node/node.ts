@@ -7,9 +7,10 @@ import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
 import type { MachineState } from "../ports/machine.ts";
 import type { NodeService, NodeStatus } from "../ports/node-service.ts";
-import type { PeerHello } from "../ports/transport.ts";
+import type { MessageFacts, PeerHello } from "../ports/transport.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
+import type { Message } from "../raft/message.ts";
 import { memberIds, voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Failure } from "../sql/errors.ts";
@@ -22,6 +23,7 @@ import { Admission } from "./admission.ts";
 import type { NodeConfig, NodeParts } from "./config.ts";
 import { Failover } from "./consensus/failover.ts";
 import { Handover } from "./consensus/handover.ts";
+import { conflictIndex, conflictReason } from "./consensus/history-conflict.ts";
 import { RaftLoop } from "./consensus/raft-loop.ts";
 import { restoreRaft, tickMs } from "./consensus/restore-raft.ts";
 import { DiskSpace } from "./disk-space.ts";
@@ -111,6 +113,8 @@ export class Node implements NodeService {
   #leadership = "";
   /** Why this node does not serve; empty: it does. */
   #unavailableReason = "";
+  /** Why this node has left Raft until its next start; empty: it has not. */
+  #withdrawnReason = "";
   #halted = false;
   #stopped = false;
   /** By the function that they repeat. */
@@ -173,7 +177,7 @@ export class Node implements NodeService {
       identity: () => this.#identity,
     });
     this.#others = this.#createOtherClusters();
-    this.#rollbacks = new RollbackDetection({ log, raft: this.#raft });
+    this.#rollbacks = this.#createRollbackDetection();
     this.#versions = this.#createMachineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -280,11 +284,24 @@ export class Node implements NodeService {
     });
   }
 
+  #createRollbackDetection(): RollbackDetection {
+    const { log, logger } = this.#parts;
+    return new RollbackDetection({
+      electionMs: this.#config.electionMs,
+      logger,
+      log,
+      raft: this.#raft,
+      peers: this.#peers,
+      withdraw: (reason) => this.#withdraw(reason),
+    });
+  }
+
   #createOtherClusters(): OtherClusters {
     return new OtherClusters({
       id: this.#config.id,
       clusterId: () => (this.#identity.phase === "formed" ? this.#identity.clusterId : ""),
       isMember: (id) => this.isMember(id),
+      knowsMembers: () => this.#raft.isStarted,
       changed: () => {
         const reason = this.#others.unavailableReason;
         if (reason !== "") this.#parts.logger.error({}, reason);
@@ -443,7 +460,7 @@ export class Node implements NodeService {
   // --- starting ---------------------------------------------------------------------------------------------------
 
   start(): void {
-    const { transport, environment, log } = this.#parts;
+    const { transport, log } = this.#parts;
     log.onFailure = (error) => this.#halt(error);
     const handlers = transportHandlers({
       peers: this.#peers,
@@ -454,12 +471,8 @@ export class Node implements NodeService {
       raft: this.#raft,
       identity: () => this.#identity,
       rollbacks: this.#rollbacks,
-      received: (from, messages, facts) => {
-        const nowMs = environment.monotonicMs();
-        this.#disk.peerReported(from, facts);
-        this.#clock.peerReported(from, facts.clockMs, nowMs);
-        for (const one of messages) this.#lag.received(one, this.#driver.applied, nowMs);
-      },
+      liveLeader: () => this.#liveLeader(),
+      received: (from, messages, facts) => this.#received(from, messages, facts),
       finding: (from, finding) => {
         const part = finding.kind === "content" ? this.#contentCheck : this.#repair;
         part.received(from, finding);
@@ -473,6 +486,32 @@ export class Node implements NodeService {
     });
     this.#formation.start();
     this.#disk.start();
+  }
+
+  #liveLeader(): NodeId {
+    const silentMs = this.#parts.environment.monotonicMs() - this.#lag.receivedAtMs;
+    const isLive = this.#leadingTerm !== null || silentMs < this.#config.electionMs;
+    return isLive ? this.#raft.status().leader : NO_NODE;
+  }
+
+  /** Called before Raft receives the messages. */
+  #received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void {
+    const { environment, log } = this.#parts;
+    const nowMs = environment.monotonicMs();
+    if (this.#withdrawnReason !== "") {
+      if (!this.#peers.isMember(from)) return;
+      for (const one of messages) this.#rollbacks.received(one, nowMs);
+      return;
+    }
+    this.#disk.peerReported(from, facts);
+    this.#clock.peerReported(from, facts.clockMs, nowMs);
+    if (this.#stopped) return;
+    const committed = this.#raft.isStarted ? this.#driver.applicableIndex : 0;
+    for (const one of messages) {
+      const conflict = conflictIndex(one, log, committed);
+      if (conflict > 0) return this.#withdraw(conflictReason(from, conflict));
+      this.#lag.received(one, this.#driver.applied, nowMs);
+    }
   }
 
   /** How this node introduces itself to its peers. */
@@ -525,6 +564,8 @@ export class Node implements NodeService {
     this.#versions.started();
     // A single node needs no election timeout.
     if (this.#identity.members.length === 1) this.#raft.step({ kind: "campaign" });
+    this.#others.sweep();
+    this.#rollbacks.sweep();
     this.#notify();
   }
 
@@ -547,6 +588,8 @@ export class Node implements NodeService {
     this.#versions.sweep();
     this.#repair.sweep();
     this.#contentCheck.sweep();
+    this.#others.sweep();
+    this.#rollbacks.sweep();
   }
 
   // --- changes of Raft's status -----------------------------------------------------------------------------------
@@ -627,13 +670,17 @@ export class Node implements NodeService {
   }
 
   get #isOutOfService(): boolean {
-    return this.#repair.isDiverged || this.#stopped || this.#others.unavailableReason !== "";
+    const isExcluded = this.#withdrawnReason !== "" || this.#others.unavailableReason !== "";
+    return this.#repair.isDiverged || this.#stopped || isExcluded;
   }
 
   /** Why this node does not serve; empty: it does. */
   get #reason(): string {
     return (
-      this.#others.unavailableReason || this.#unavailableReason || this.#disk.unavailableReason
+      this.#others.unavailableReason ||
+      this.#withdrawnReason ||
+      this.#unavailableReason ||
+      this.#disk.unavailableReason
     );
   }
 
@@ -650,10 +697,11 @@ export class Node implements NodeService {
 
   status(): NodeStatus {
     const nowMs = this.#parts.environment.monotonicMs();
+    const raft = this.#raft.status();
     return describeNode({
       config: this.#config,
       identity: this.#identity,
-      raft: this.#raft.status(),
+      raft: this.#withdrawnReason === "" ? raft : { ...raft, role: "follower", leader: NO_NODE },
       phase: this.#halted ? "halted" : this.#raft.isStarted ? "running" : "waiting",
       appliedIndex: this.#driver.applied,
       lagMs: this.#leadingTerm !== null ? 0 : this.#lag.lagMs(nowMs),
@@ -732,8 +780,20 @@ export class Node implements NodeService {
     this.#proposals.abandon(why.code === "CLOSED" ? "CLOSED" : "NOT_SERVING", why.message);
   }
 
+  /** Leaves Raft and stops serving. The process stays to report the reason, and the files stay as they are. */
+  #withdraw(reason: string): void {
+    if (this.#stopped || this.#withdrawnReason !== "") return;
+    this.#withdrawnReason = reason;
+    this.#leadingTerm = null;
+    this.#stopParts();
+    this.#parts.logger.error({}, `this node has stopped voting and serving: ${reason}`);
+    this.#refuseAll(this.#notServing());
+    this.#notify();
+  }
+
   #halt(error: Error): void {
     if (this.#halted || this.#stopped) return;
+    this.#withdrawnReason = "";
     this.#halted = true;
     this.#stopped = true;
     this.#stopParts();
@@ -757,7 +817,7 @@ export class Node implements NodeService {
 
   /** Hands the leadership over, fails what waits, says goodbye to the peers, and closes machine and log. */
   stop(done: () => void): void {
-    if (this.#stopped) this.#end(done);
+    if (this.#stopped || this.#withdrawnReason !== "") this.#end(done);
     else this.#handover.start(() => this.#end(done));
   }
 

@@ -46,14 +46,14 @@ export interface TransportEvents {
   /** Whether this process replaces a connected one with the same id and the directory `incarnation`. */
   outranks(peer: PeerHello, incarnation: string): boolean;
   /** A peer refuses this process: another running process with the same id is connected to it. */
-  taken(holder: Taken): void;
+  taken(from: NodeId, holder: Taken): void;
   /**
    * A peer with a revoked certificate is being refused.
    * @returns the entry since which it is not a member, to be sent to it; 0: it belongs to another cluster
    */
   revoked(peer: PeerHello): LogIndex;
   /** A peer refuses this node, which is not a member since this entry. */
-  removed(index: LogIndex): void;
+  removed(from: NodeId, index: LogIndex): void;
 }
 
 /** Sends messages with best effort: they may be lost, repeated or reordered. Queues are bounded, and drop the rest. */

@@ -1,14 +1,21 @@
 import { expect, test } from "vitest";
-import { OtherClusters } from "../../src/node/membership/other-clusters.ts";
+import {
+  OtherClusters,
+  type OtherClustersParts,
+} from "../../src/node/membership/other-clusters.ts";
 import type { PeerHello } from "../../src/ports/transport.ts";
 import { successorId } from "../../src/sql/cluster-id.ts";
 
 const OWN = "0123456789abcdef".repeat(2);
 const SUCCESSOR = successorId(OWN, "f".repeat(16));
 
-function meeting(clusterId: string, id = 1): OtherClusters {
+function meeting(
+  clusterId: string,
+  id = 1,
+  given: Partial<OtherClustersParts> = {},
+): OtherClusters {
   const parts = { id: 2, clusterId: () => OWN, isMember: (one: number) => one <= 3, changed() {} };
-  const others = new OtherClusters(parts);
+  const others = new OtherClusters({ ...parts, knowsMembers: () => true, ...given });
   others.reached({ id, clusterId, phase: "formed", address: "n:1" } as PeerHello);
   return others;
 }
@@ -32,3 +39,15 @@ test("a node stops serving from when it meets a recovered member until that one 
 test("a node that was removed and then recovered does not stop its former cluster", () => {
   expect(meeting(SUCCESSOR, 4).unavailableReason).toBe("");
 });
+
+test.each([true, false])(
+  "a recovered founder that is met before Raft starts counts if it is a member: %s",
+  (isStillMember) => {
+    let isStarted = false;
+    const isMember = () => !isStarted || isStillMember;
+    const others = meeting(SUCCESSOR, 3, { knowsMembers: () => isStarted, isMember });
+    isStarted = true;
+    others.sweep();
+    expect(others.unavailableReason !== "").toBe(isStillMember);
+  },
+);

@@ -7,6 +7,7 @@ import type { Identity } from "../../src/ports/log.ts";
 import type { PeerHello } from "../../src/ports/transport.ts";
 import type { Input } from "../../src/raft/effect.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
+import type { Finding } from "../../src/wire/generated/messages.ts";
 import { heartbeat } from "../raft/raft-harness.ts";
 
 const CLUSTER = "c".repeat(32);
@@ -77,7 +78,7 @@ test("A12: the core resets its progress for a peer with a new incarnation", () =
   const raft = { step: (input: Input) => steps.push(input), status: () => ({ role: "follower" }) };
   const nothing = { hello: () => {}, form: () => {}, formResult: () => {}, disconnected: () => {} };
   const events = transportHandlers({
-    rollbacks: { hello() {}, peerReported() {} },
+    rollbacks: { hello() {}, peerReported() {}, ignores: () => false },
     peers: directory,
     formation: nothing,
     failover: nothing,
@@ -97,6 +98,54 @@ test("A12: the core resets its progress for a peer with a new incarnation", () =
   expect(steps).toHaveLength(1);
   events.messages(2, [heartbeat({ term: 5 })], { ...about, incarnation: "new" });
   expect(steps).toHaveLength(2);
+});
+
+describe("a peer that is not a member", () => {
+  /** @returns what its frames cause in a node with this live leader */
+  function effectsOf(from: number, liveLeader: number): string[] {
+    const effects: string[] = [];
+    const events = transportHandlers({
+      rollbacks: { peerReported() {}, ignores: () => false },
+      peers: directory,
+      formation: { formResult() {}, taken: () => effects.push("taken") },
+      revocations: { peerReported: () => effects.push("members") },
+      identity: () => own,
+      liveLeader: () => liveLeader,
+      raft: { isStarted: true, step: () => effects.push("raft") },
+      received() {},
+      finding: () => effects.push("finding"),
+      removed: () => effects.push("removed"),
+    } as unknown as Parameters<typeof transportHandlers>[0]);
+    directory.configure(votersOnly([1, 2, 3]));
+    const answer = { clusterId: CLUSTER, phase: "formed", removedAt: 99, votesFrom: 0 } as const;
+    events.messages(from, [heartbeat({ term: 5 })], {
+      clockMs: 0,
+      lowSpace: false,
+      incarnation: "a",
+    });
+    events.formResult(from, { ...answer, current: { index: 99, ids: [] } });
+    events.finding(from, {} as Finding, "a");
+    events.removed(from, 99);
+    events.taken(from, { address: "n:1", incarnation: "own" });
+    return effects;
+  }
+  const FOLLOWING = ["raft", "removed", "members", "finding", "removed"];
+
+  test("a non-member has no effect on a node with a leader, unlike a member", () => {
+    expect(effectsOf(9, 2)).toEqual([]);
+    expect(effectsOf(3, 2)).toEqual([...FOLLOWING, "taken"]);
+  });
+
+  test.each([0, 9])("a node with leader %i follows node 9, but keeps its log", (leader) => {
+    expect(effectsOf(9, leader)).toEqual(FOLLOWING);
+  });
+
+  test("a hello with a member's incarnation does not make that member count as replaced", () => {
+    directory.configure(votersOnly([1, 2, 3]));
+    directory.hello(hello(2, "b", { votesFrom: 30 }));
+    directory.hello(hello(9, "b"));
+    expect(directory.admits(2, "b", own)).toBe(true);
+  });
 });
 
 test("A12: a disk that was replaced while its node was disconnected is noticed", () => {
@@ -136,7 +185,7 @@ test("A12: a directory with an unknown admission is asked for it, then accepted"
   const received: number[] = [];
   const formation = { ask: (peer: number) => asked.push(peer), formResult: () => {} };
   const events = transportHandlers({
-    rollbacks: { hello() {}, peerReported() {} },
+    rollbacks: { hello() {}, peerReported() {}, ignores: () => false },
     peers: directory,
     formation,
     identity: () => own,

@@ -1,36 +1,58 @@
 import { describe, expect, it } from "vitest";
+import { PeerDirectory } from "../../src/node/membership/peer-directory.ts";
 import { RollbackDetection } from "../../src/node/membership/rollback-detection.ts";
 import { idleStatus } from "../../src/node/node-status.ts";
 import type { PeerHello } from "../../src/ports/transport.ts";
+import { votersOnly } from "../../src/raft/entry.ts";
+import { heartbeat } from "../raft/raft-harness.ts";
 import { FakeLog } from "./fakes.ts";
 
+const ELECTION_MS = 1_000;
+
 class Member {
+  /** The reasons for which it has left Raft. */
   readonly detected: string[] = [];
+  isLogDistrusted = false;
   readonly log;
+  readonly peers: PeerDirectory;
   readonly detection: RollbackDetection;
 
   constructor(id: number, writes: number, incarnation = `first ${id}`, clusterId = "cluster") {
     this.log = {
       identity: { ...new FakeLog().identity, nodeId: id, incarnation, clusterId },
       writes,
-      distrust: (message: string) => this.detected.push(message),
+      distrust: () => {
+        this.isLogDistrusted = true;
+      },
     };
+    this.peers = new PeerDirectory({ id, advertise: "", peers: new Map() }, () => {});
+    this.peers.configure(votersOnly([1, 2, 3]));
     this.detection = new RollbackDetection({
+      electionMs: ELECTION_MS,
+      logger: { warn() {} },
       log: this.log,
-      raft: { status: () => idleStatus(id, [1, 2, 3]), stop() {} },
+      raft: { status: () => idleStatus(id, [1, 2, 3]) },
+      peers: this.peers,
+      withdraw: (reason) => this.detected.push(reason),
     });
   }
 
   greets(other: Member): Member {
-    const { nodeId: id, clusterId } = this.log.identity;
-    other.detection.hello({ id, clusterId, known: this.detection.known() } as PeerHello);
+    const { nodeId: id, clusterId, incarnation } = this.log.identity;
+    const known = this.detection.known();
+    other.detection.hello({ id, clusterId, incarnation, known } as PeerHello);
     return other;
+  }
+
+  receivesHeartbeats(fromMs: number, toMs: number, term: number): void {
+    for (let atMs = fromMs; atMs <= toMs; atMs += 100)
+      this.detection.received(heartbeat({ term }), atMs);
   }
 }
 
-/** Node 1, which has received a frame after the tenth write of node 2. */
-function witness(): Member {
-  const member = new Member(1, 50);
+/** A node that has received a frame after the tenth write of node 2. */
+function witness(id = 1): Member {
+  const member = new Member(id, 50);
   member.detection.peerReported(2, "first 2", 10);
   return member;
 }
@@ -68,5 +90,42 @@ describe("the detection of older copies", () => {
         .greets(third)
         .greets(new Member(2, 4, "second")).detected,
     ).toHaveLength(1);
+  });
+});
+
+describe("claims of nodes that are not members", () => {
+  it("a non-member's claim only silences that node, until it becomes a member", () => {
+    const copy = witness(9).greets(new Member(2, 9));
+    expect([copy.detected, copy.detection.ignores(9)]).toEqual([[], true]);
+    copy.peers.configure(votersOnly([2, 3, 9]));
+    copy.detection.sweep();
+    expect(copy.detected).toHaveLength(1);
+  });
+
+  it("a replaced directory of a member proves nothing", () => {
+    const copy = new Member(2, 9);
+    const records = [{ id: 1, address: "", incarnation: "second", awaitsVote: false }];
+    copy.peers.configure({ ...votersOnly([1, 2, 3]), records, index: 7 });
+    expect(witness().greets(copy).detected).toEqual([]);
+  });
+
+  it("a member does not pass on the numbers of a non-member", () => {
+    expect(witness(9).greets(new Member(3, 50)).greets(new Member(2, 9)).detected).toEqual([]);
+  });
+});
+
+describe("the log of an older copy", () => {
+  it("the log is given up once a leader has lasted for three election timeouts", () => {
+    const copy = witness().greets(new Member(2, 9));
+    copy.receivesHeartbeats(0, 3 * ELECTION_MS, 5);
+    expect(copy.isLogDistrusted).toBe(true);
+  });
+
+  it("the log is kept while leaders lose their majority or pause", () => {
+    const copy = witness().greets(new Member(2, 9));
+    copy.receivesHeartbeats(0, 2_000, 5);
+    copy.receivesHeartbeats(2_100, 4_100, 6);
+    copy.receivesHeartbeats(9_000, 11_000, 6);
+    expect(copy.isLogDistrusted).toBe(false);
   });
 });

@@ -68,7 +68,7 @@ export class EventRecorder implements TransportEvents {
     return 0;
   }
   removed(): void {}
-  taken(holder: Taken): void {
+  taken(_from: number, holder: Taken): void {
     this.seen.push({ kind: "taken", holder });
   }
 

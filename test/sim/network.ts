@@ -46,6 +46,8 @@ export class SimNetwork {
   readonly givenUp = new Set<NodeId>();
   /** Nodes that exchange only hellos. On a real connection the hello precedes all messages; here it may be lost. */
   readonly onlyHellos = new Set<NodeId>();
+  /** Whether such a node has left Raft, so that it may receive all messages. */
+  hasWithdrawn: (id: NodeId) => boolean = () => false;
   /** Called after `to` has received the hello. */
   onGreeted: (from: SimTransport, to: NodeId) => void = () => {};
   /** Connected pairs. */
@@ -161,7 +163,7 @@ export class SimNetwork {
     if (addressee === undefined && kind !== "hello") return;
     if (kind !== "hello" && this.onlyHellos.has(from.id)) return;
     const delivery = (): void => {
-      if (kind !== "hello" && this.onlyHellos.has(to)) return;
+      if (kind !== "hello" && this.onlyHellos.has(to) && !this.hasWithdrawn(to)) return;
       const end = this.#up.get(to);
       const sender = this.#up.get(from.id);
       const isSame = addressee === undefined || end?.incarnation === addressee;

@@ -134,11 +134,17 @@ export class World {
       const view = this.host(from).life?.view;
       if (view !== undefined) this.guard(() => this.referee.sent(view, message));
     };
+    network.hasWithdrawn = (id) =>
+      this.host(id).life?.node.status().unavailableReason.includes("is an older copy") === true;
     network.onGreeted = (from, to) => {
       const { rollbackWitness, life } = this.host(to);
       if (rollbackWitness !== from || life === null) return;
       this.coverage.add("older copies detected");
-      if (life.log.checkFiles()) this.fail(new Error(`node ${to} trusts an older copy of its log`));
+      // Otherwise the proof waits until the copy knows the witness as a member.
+      const isKnown = life.view.raft !== null && life.node.isMember(from.id);
+      if (isKnown && life.log.checkFiles() && !network.hasWithdrawn(to)) {
+        this.fail(new Error(`node ${to} trusts an older copy of its log`));
+      }
     };
     network.onDelivered = (from, to, message) => {
       const index = "index" in message ? message.index : 0;

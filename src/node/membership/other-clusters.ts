@@ -13,6 +13,8 @@ export interface OtherClustersParts {
   /** Empty until this node's cluster is formed. */
   clusterId(): string;
   isMember(id: NodeId): boolean;
+  /** False before Raft has started: until then `isMember` names the founders, which may have been removed. */
+  knowsMembers(): boolean;
   /** Called when `unavailableReason` has changed. */
   changed(): void;
 }
@@ -33,7 +35,16 @@ export class OtherClusters {
     const own = this.#parts.clusterId();
     if (own === "" || peer.phase !== "formed" || peer.clusterId === own) {
       this.#foreign.delete(peer.id);
-    } else if (this.#parts.isMember(peer.id)) this.#foreign.set(peer.id, peer);
+    } else this.#foreign.set(peer.id, peer);
+    this.sweep();
+  }
+
+  /** Called when Raft starts, and regularly: only current members count. */
+  sweep(): void {
+    const { knowsMembers, isMember, clusterId } = this.#parts;
+    if (!knowsMembers()) return;
+    for (const id of this.#foreign.keys()) if (!isMember(id)) this.#foreign.delete(id);
+    const own = clusterId();
     const successor = [...this.#foreign.values()].find((one) => isSuccessor(one.clusterId, own));
     const reason =
       successor === undefined

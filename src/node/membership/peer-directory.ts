@@ -6,7 +6,7 @@
 import type { Identity, Phase } from "../../ports/log.ts";
 import type { PeerHello } from "../../ports/transport.ts";
 import type { Configuration, LogIndex, NodeId } from "../../raft/entry.ts";
-import { memberIds } from "../../raft/quorum.ts";
+import { isMember, memberIds } from "../../raft/quorum.ts";
 import type { FormResult } from "../../wire/generated/messages.ts";
 
 /** A connected peer, as of its last hello. */
@@ -30,8 +30,8 @@ export class PeerDirectory {
   readonly #views = new Map<NodeId, PeerView>();
   /** Last known incarnation. Kept after a disconnect: a disk may be replaced meanwhile. */
   readonly #incarnations = new Map<NodeId, string>();
-  /** By incarnation: the entry from which it may vote. */
-  readonly #admittedAt = new Map<string, LogIndex>();
+  /** By id and incarnation: the entry from which it may vote. A peer can claim the incarnation of another one. */
+  readonly #admittedAt = new Map<NodeId, Map<string, LogIndex>>();
   /** The highest of these for each id. */
   readonly #latest = new Map<NodeId, LogIndex>();
   /** Memory that each allows a request. Kept after a disconnect, like the next three. */
@@ -128,6 +128,15 @@ export class PeerDirectory {
   }
 
   /**
+   * Whether the configuration has this id, which TLS ties to the peer's certificate, and the directory, if given,
+   * was not replaced. False until Raft has started: the founders may have been removed since.
+   */
+  isMember(peer: NodeId, incarnation?: string): boolean {
+    if (this.#configuration === null || !isMember(this.#configuration, peer)) return false;
+    return incarnation === undefined || !this.#isReplaced(peer, { incarnation });
+  }
+
+  /**
    * Whether a process may replace a connected one with the same id and the directory `other`.
    * A replaced directory yields to its successor, and an empty one to that of a member.
    */
@@ -147,7 +156,7 @@ export class PeerDirectory {
   #isReplaced(
     peer: NodeId,
     { incarnation }: { readonly incarnation: string },
-    admittedAt: LogIndex = this.#admittedAt.get(incarnation) ?? 0,
+    admittedAt: LogIndex = this.#admittedAt.get(peer)?.get(incarnation) ?? 0,
   ): boolean {
     const { records, index } = this.#configuration ?? { records: [], index: 0 };
     const expected = records.find(({ id }) => id === peer)?.incarnation ?? "";
@@ -158,12 +167,13 @@ export class PeerDirectory {
   }
 
   /** True if this node knows when the cluster admitted this directory. */
-  knowsAdmission(incarnation: string): boolean {
-    return this.#admittedAt.has(incarnation);
+  knowsAdmission(peer: NodeId, incarnation: string): boolean {
+    return this.#admittedAt.get(peer)?.has(incarnation) === true;
   }
 
   #setAdmission(peer: NodeId, incarnation: string, votesFrom: LogIndex): void {
-    this.#admittedAt.set(incarnation, votesFrom);
+    const directories = this.#admittedAt.get(peer) ?? new Map<string, LogIndex>();
+    this.#admittedAt.set(peer, directories.set(incarnation, votesFrom));
     this.#latest.set(peer, Math.max(votesFrom, this.#latest.get(peer) ?? 0));
   }
 

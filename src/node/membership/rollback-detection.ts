@@ -1,24 +1,49 @@
 /**
  * Detects a node that runs on an older copy of its directory, such as a restored VM snapshot (docs/decisions/membership.md).
  * Each frame states how many writes the sender's log has made durable, and each hello repeats the highest known numbers.
- * A crash loses no durable write, so a node with a lower number than a peer knows is a copy.
+ * A crash loses no durable write, so a node with a lower number than a member knows is a copy.
+ * The node leaves Raft at once, but gives up its log only after a majority has continued without it.
  */
 
+import type { Logger } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { PeerHello } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
+import type { Message } from "../../raft/message.ts";
 import { memberIds } from "../../raft/quorum.ts";
 import type { KnownLog, KnownLogs } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
+import type { PeerDirectory } from "./peer-directory.ts";
 
 export interface RollbackDetectionParts {
+  readonly electionMs: number;
+  readonly logger: Pick<Logger, "warn">;
   readonly log: Pick<Log, "identity" | "writes" | "distrust">;
-  readonly raft: Pick<RaftLoop, "status" | "stop">;
+  readonly raft: Pick<RaftLoop, "status">;
+  readonly peers: Pick<PeerDirectory, "isMember">;
+  /** Stops Raft and all serving until the next start. */
+  withdraw(reason: string): void;
 }
+
+/** A hello that has no effect until its sender is known to be a member. */
+interface PendingHello {
+  readonly peer: PeerHello;
+  /** Why this node is an older copy; empty: the hello does not claim that. */
+  readonly claim: string;
+  isLogged: boolean;
+}
+
+/** A leader without a majority steps down within two election timeouts. */
+const LEADING_ELECTIONS = 3;
 
 export class RollbackDetection {
   readonly #parts: RollbackDetectionParts;
   readonly #known = new Map<NodeId, KnownLog>();
+  readonly #pending = new Map<NodeId, PendingHello>();
+  /** The claim of a member; empty: there is none. */
+  #proof = "";
+  /** The current series of heartbeats since the proof. */
+  #heartbeats = { term: 0, firstMs: 0, lastMs: 0 };
 
   constructor(parts: RollbackDetectionParts) {
     this.#parts = parts;
@@ -41,23 +66,74 @@ export class RollbackDetection {
   }
 
   hello(peer: PeerHello): void {
-    const { log, raft } = this.#parts;
-    const own = log.identity;
-    if (peer.clusterId !== own.clusterId) return;
+    const before = this.#pending.get(peer.id);
+    // This node's number grows, so a repeated claim may no longer be noticed.
+    if (before?.claim && before.peer.incarnation === peer.incarnation) return;
+    this.#pending.delete(peer.id);
+    if (peer.clusterId !== this.#parts.log.identity.clusterId) return;
+    this.#pending.set(peer.id, { peer, claim: this.#claimOf(peer), isLogged: false });
+    this.sweep();
+  }
+
+  /** Acts on the hellos of members. Called when Raft starts, because only then the members are known, and regularly. */
+  sweep(): void {
+    for (const { peer, claim } of this.#pending.values()) {
+      if (!this.#parts.peers.isMember(peer.id, peer.incarnation)) continue;
+      this.#pending.delete(peer.id);
+      if (claim === "") this.#adopt(peer);
+      else if (this.#proof === "") this.#withdraw(claim, peer);
+    }
+  }
+
+  /** Whether to drop the Raft messages of a non-member that claims this node is a copy: it may be a newer member. */
+  ignores(peer: NodeId): boolean {
+    const pending = this.#pending.get(peer);
+    if (!pending?.claim) return false;
+    if (!pending.isLogged) {
+      const what = `ignoring node ${peer}, which is not a known member and claims that ${pending.claim}`;
+      this.#parts.logger.warn({}, `${what}. If this node was restored, empty its directory`);
+    }
+    pending.isLogged = true;
+    return true;
+  }
+
+  /** Called with the messages of members after this node has withdrawn. A lasting leader shows a majority without it. */
+  received({ kind, term }: Message, nowMs: number): void {
+    if (this.#proof === "" || kind !== "Heartbeat") return;
+    const { electionMs, log } = this.#parts;
+    const before = this.#heartbeats;
+    const isSeries = term === before.term && nowMs - before.lastMs < electionMs;
+    const firstMs = isSeries ? before.firstMs : nowMs;
+    this.#heartbeats = { term, firstMs, lastMs: nowMs };
+    if (nowMs - firstMs < LEADING_ELECTIONS * electionMs) return;
+    log.distrust(
+      `${this.#proof}. Start the node again: it sets this log aside, and the leader readmits it`,
+    );
+  }
+
+  #claimOf(peer: PeerHello): string {
+    const { identity, writes } = this.#parts.log;
+    const { nodeId, incarnation } = identity;
+    const own = peer.known?.logs.find((one) => one.id === nodeId);
+    if (own?.incarnation !== incarnation || own.writes <= writes) return "";
+    return `the directory of node ${nodeId} is an older copy: its log has ${writes} writes, but node ${peer.id} knows of ${own.writes}`;
+  }
+
+  #withdraw(claim: string, { id, address }: PeerHello): void {
+    this.#proof = claim;
+    this.#parts.withdraw(
+      `${claim}. It keeps its log until the other nodes have a leader without it. If it was restored, empty its ` +
+        `directory. Otherwise stop node ${id} at ${address}, which may be a copy, and restart this node`,
+    );
+  }
+
+  /** The numbers of third nodes are adopted too, so that they survive a rolling restart. */
+  #adopt(peer: PeerHello): void {
+    const { log, peers } = this.#parts;
     for (const { id, incarnation, writes } of peer.known?.logs ?? []) {
-      if (id !== own.nodeId) {
-        // The numbers of third nodes are adopted too, so that they survive a rolling restart.
-        const isCurrent = (this.#known.get(id)?.incarnation ?? incarnation) === incarnation;
-        const isAdopted = id === peer.id || (isCurrent && this.#members().includes(id));
-        if (isAdopted) this.peerReported(id, incarnation, writes);
-      } else if (incarnation === own.incarnation && writes > log.writes) {
-        // The log reports its failure only in the next turn, and no further Raft message may leave.
-        raft.stop();
-        return log.distrust(
-          `the directory of node ${id} is an older copy: its log has ${log.writes} writes, but node ${peer.id} knows of ` +
-            `${writes}. Start the node again: it sets this log aside, and the leader readmits it`,
-        );
-      }
+      if (id === log.identity.nodeId || !peers.isMember(id, incarnation)) continue;
+      const isCurrent = (this.#known.get(id)?.incarnation ?? incarnation) === incarnation;
+      if (id === peer.id || isCurrent) this.peerReported(id, incarnation, writes);
     }
   }
 

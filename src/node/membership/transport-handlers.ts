@@ -1,11 +1,11 @@
 /**
  * Passes messages of peers to the part of the node that handles them.
- * Drops messages of other clusters' nodes, and of directories that were replaced.
+ * Drops messages of other clusters' nodes, and of directories that were replaced, and of non-members while there is a leader.
  */
 
 import type { Identity } from "../../ports/log.ts";
 import type { MessageFacts, TransportEvents } from "../../ports/transport.ts";
-import type { LogIndex, NodeId } from "../../raft/entry.ts";
+import { type LogIndex, NO_NODE, type NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import type { Failover } from "../consensus/failover.ts";
@@ -21,10 +21,12 @@ export interface TransportHandlersParts {
   readonly formation: Formation;
   readonly revocations: Revocations;
   readonly others: OtherClusters;
-  readonly rollbacks: Pick<RollbackDetection, "hello" | "peerReported">;
+  readonly rollbacks: Pick<RollbackDetection, "hello" | "peerReported" | "ignores">;
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
+  /** This node itself, or the leader that it has heard from within an election timeout; otherwise NO_NODE. */
+  liveLeader(): NodeId;
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
   /** Another node reports the effects that it found for a log entry. */
@@ -35,10 +37,13 @@ export interface TransportHandlersParts {
 
 export function transportHandlers(parts: TransportHandlersParts): TransportEvents {
   const { peers, formation, failover, raft } = parts;
+  // A node that lags must follow a leader that it does not know as a member yet.
+  const listensTo = (peer: NodeId): boolean =>
+    peers.isMember(peer) || [NO_NODE, peer].includes(parts.liveLeader());
   return {
     hello: (peer, route) => {
-      parts.rollbacks.hello(peer);
       if (peers.hello(peer, route)) raft.step({ kind: "peerReset", peer: peer.id });
+      parts.rollbacks.hello(peer);
       formation.hello(peer);
       if (route !== undefined) parts.others.reached(peer);
     },
@@ -46,10 +51,11 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       const identity = parts.identity();
       if (!peers.admits(from, facts.incarnation, identity)) {
         // The cluster may have admitted this directory, and the message about that may be lost.
-        if (!peers.knowsAdmission(facts.incarnation)) formation.ask(from);
+        if (!peers.knowsAdmission(from, facts.incarnation)) formation.ask(from);
         return;
       }
       peers.takesPart(from, facts.incarnation, identity.clusterId);
+      if (!listensTo(from) || parts.rollbacks.ignores(from)) return;
       parts.rollbacks.peerReported(from, facts.incarnation, facts.logWrites ?? 0);
       parts.received(from, messages, facts);
       for (const message of messages) raft.step({ kind: "message", message });
@@ -60,11 +66,13 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       formation.formResult(from, answer);
       // Before Raft starts, this node does not know which certificates are revoked.
       if (!raft.isStarted || answer.clusterId !== parts.identity().clusterId) return;
+      if (!listensTo(from)) return;
       if (answer.removedAt > 0) parts.removed(answer.removedAt);
       if (answer.current !== undefined) parts.revocations.peerReported(answer.current);
     },
     finding: (from, finding, incarnation) => {
-      if (peers.admits(from, incarnation, parts.identity())) parts.finding(from, finding);
+      const isAdmitted = peers.admits(from, incarnation, parts.identity());
+      if (isAdmitted && listensTo(from)) parts.finding(from, finding);
     },
     disconnected: (peer) => {
       peers.gone(peer);
@@ -73,14 +81,17 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       failover.disconnected(peer);
     },
     outranks: (peer, incarnation) => peers.outranks(peer, incarnation),
-    taken: (holder) => formation.taken(holder),
+    taken: (from, holder) => {
+      // It can cost this node its log. A member repeats it with each attempt to connect.
+      if (parts.identity().phase !== "formed" || peers.isMember(from)) formation.taken(holder);
+    },
     revoked: ({ clusterId }) => {
       if (clusterId !== parts.identity().clusterId) return 0;
       formation.askAll();
       return raft.status().configuration.index;
     },
-    removed: (index) => {
-      if (raft.isStarted) parts.removed(index);
+    removed: (from, index) => {
+      if (raft.isStarted && listensTo(from)) parts.removed(index);
     },
     unreachable: (peer, how) => {
       if (how === "refused") failover.refused(peer);

@@ -261,8 +261,8 @@ export class PeerTransport implements Transport {
           logger.info({ peer, address: hello.address }, "connected to the peer");
           this.#events?.hello(toPeerHello(hello), route);
         },
-        taken: (holder) => this.#events?.taken(holder),
-        removed: (index) => this.#events?.removed(index),
+        taken: (holder) => this.#events?.taken(peer, holder),
+        removed: (index) => this.#events?.removed(peer, index),
         lost: (how) => {
           this.#events?.disconnected(peer, how);
           this.#admitNext(peer);

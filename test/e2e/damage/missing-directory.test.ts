@@ -84,3 +84,48 @@ it("a leader that starts on an older copy of its directory is readmitted like a 
   expect(readdirSync(node.dir)).toContain("log.damaged-1");
   await cluster.assertIdentical();
 });
+
+it("a node whose committed write the others have lost stops serving, and keeps its directory", async () => {
+  const holder = await cluster.leader();
+  const [copy, lagging] = await followers();
+  const statusOf = async ({ endpoint }: NodeProcess) =>
+    (await cluster.status()).nodes.find((node) => node.endpoint === endpoint)?.status;
+  const poll = { timeout: LIMIT_MS };
+  await copy.stop();
+  cpSync(copy.dir, `${copy.dir}.older`, { recursive: true, preserveTimestamps: true });
+  copy.start();
+  await expectVoter(copy);
+  await lagging.stop();
+  await db.exec("INSERT INTO t VALUES (5)");
+  const { commitIndex = 0, term = 0 } = (await statusOf(await cluster.leader())) ?? {};
+  await expect
+    .poll(async () => (await statusOf(holder))?.appliedIndex, poll)
+    .toBeGreaterThanOrEqual(commitIndex);
+  await copy.kill();
+  await holder.stop();
+  rmSync(copy.dir, { recursive: true, maxRetries: 5 });
+  renameSync(`${copy.dir}.older`, copy.dir);
+  copy.start();
+  lagging.start();
+  // The copy may have forgotten the term of the lost write, too.
+  await expect
+    .poll(async () => {
+      const leader = await cluster.leader();
+      const reached = (await statusOf(leader))?.term ?? 0;
+      if (reached > term) return true;
+      await cluster.admin.transferLeadership(leader === copy ? lagging.id : copy.id);
+      return false;
+    }, poll)
+    .toBe(true);
+  holder.start();
+  await expect
+    .poll(async () => (await statusOf(holder))?.unavailableReason, poll)
+    .toMatch(/conflicts with that of the leader.*move its directory away/);
+  expect(await problemsOf(holder)).toContain("NOT_SERVING");
+  expect((await fetch(`http://${holder.endpoint}/readyz`)).status).toBe(503);
+  await holder.stop();
+  renameSync(holder.dir, `${holder.dir}.kept`);
+  holder.start();
+  await expectVoter(holder);
+  await cluster.assertIdentical();
+});
