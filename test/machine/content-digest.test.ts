@@ -80,16 +80,31 @@ test("an FTS5 index that does not match its content changes the content digest",
   expect(digestOf(bad)).not.toBe(digestOf(good));
 });
 
-test("an unreadable virtual table has another digest than a readable one", () => {
+test.each([
+  ["a view", "v", "CREATE VIEW v AS SELECT id, text, random() AS r FROM c"],
+  [
+    "a view named as a shadow table",
+    "fc_content",
+    "CREATE VIEW fc_content AS SELECT id, text, random() AS r FROM c",
+  ],
+  ["a dropped table", "gone", ""],
+])("the digest of FTS5 over %s depends only on stored values", (_what, content, view) => {
   const external = [
-    "CREATE TABLE c (id INTEGER PRIMARY KEY, text)",
-    "CREATE VIRTUAL TABLE fc USING fts5(text, content = 'c', content_rowid = 'id')",
-    "INSERT INTO c VALUES (1, 'hello')",
+    "CREATE TABLE c (id INTEGER PRIMARY KEY, text); INSERT INTO c VALUES (1, 'hello')",
+    view,
+    `CREATE VIRTUAL TABLE fc USING fts5(text, r UNINDEXED, content = ${content}, content_rowid = id)`,
+    "INSERT INTO fc(rowid, text) VALUES (1, 'hello')",
   ];
-  const gone = fileWith(...external, "DROP TABLE c");
-  expect(digestOf(gone)).toBe(digestOf(fileWith(...external, "DROP TABLE c")));
-  const row = (path: string) => readFileContent(path).tables.find(({ name }) => name === "fc");
-  expect(row(gone)).not.toStrictEqual(row(fileWith(...external)));
+  const path = fileWith(...external);
+  expect(digestOf(path)).toBe(digestOf(path));
+  expect(differing(path, path)).toEqual([]);
+  expect(digestOf(fileWith(...external, "UPDATE c SET text = 'x'"))).not.toBe(digestOf(path));
+});
+
+test("a virtual table that stores nothing does not change the digest", () => {
+  const pages = "CREATE VIRTUAL TABLE pages USING dbstat";
+  const churn = "INSERT INTO balsa_meta VALUES (zeroblob(9000))";
+  expect(digestOf(fileWith(pages, churn))).toBe(digestOf(fileWith(pages)));
 });
 
 test("reading the content leaves no temporary tables", () => {

@@ -1,11 +1,18 @@
 /** Checks and compact copies of a whole database file: valid content is no damage, and a copy behaves as its original. */
 
-import { closeSync, openSync, rmSync, writeSync } from "node:fs";
+import { closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
 import { readFileContent } from "../../src/machine/content/content-digest.ts";
+import { findDamage } from "../../src/machine/content/find-damage.ts";
+import { checkAndDigest } from "../../src/machine/content/whole-file.ts";
+import { makePlain } from "../../src/machine/import-export/export-database.ts";
 import { checkSeed, finishSeed } from "../../src/machine/import-export/import-database.ts";
-import { compactDatabase, inspectDatabase } from "../../src/machine/snapshot/snapshot-main.ts";
+import {
+  checkCopy,
+  compactDatabase,
+  inspectDatabase,
+} from "../../src/machine/snapshot/snapshot-main.ts";
 import { freshPath, openCore, TestLeader } from "./support/machine-harness.ts";
 
 function rowsOf(path: string, sql: string): unknown[] {
@@ -23,6 +30,49 @@ test("a snapshot can have a CHECK that is violated by now", () => {
   leader.run("INSERT INTO t VALUES ('2024-03-01')");
   leader.commit();
   expect(() => inspectDatabase(leader.path)).not.toThrow();
+});
+
+const FAILING_COLUMN = "kind TEXT AS (json_extract(body, '$.kind'))";
+
+test.each([FAILING_COLUMN, "b NOT NULL DEFAULT (-NULL)"])(
+  "a database with the added column %s can be copied, compacted, exported and imported",
+  (column) => {
+    const leader = new TestLeader();
+    leader.exec("CREATE TABLE t (body); CREATE INDEX i ON t (body); INSERT INTO t VALUES ('')");
+    leader.exec(`ALTER TABLE t ADD COLUMN ${column}`);
+    leader.commit();
+    const [path, compact] = [leader.follower(), freshPath()];
+    const { digest } = readFileContent(path);
+    expect(checkAndDigest(path, [])).toEqual({ digest });
+    expect(checkCopy(path)).toMatchObject({ kind: "intact", contentDigest: digest });
+    compactDatabase(path, compact);
+    makePlain(compact);
+    checkSeed(compact, compact);
+    expect(readFileContent(compact).digest).toBe(digest);
+  },
+);
+
+test.each([
+  ["(body, v)", "CREATE INDEX i ON t (v COLLATE NOCASE DESC)"],
+  ["(body, v UNIQUE)", ""],
+  ["(body, v)", "CREATE INDEX i ON t (body, substr(v, 1, 9) || '' DESC) WHERE (t.v >= 'm') -- end"],
+  ["(body PRIMARY KEY, v) WITHOUT ROWID", "CREATE INDEX i ON t (v)"],
+])("a failing column does not hide a damaged index of t %s: %s", (columns, index) => {
+  const path = freshPath();
+  const file = new Database(path);
+  file.exec(`PRAGMA synchronous = OFF; CREATE TABLE t ${columns}; ${index}`);
+  file.exec(
+    `INSERT INTO t VALUES ('', 'a'), ('{}', 'marker'); ALTER TABLE t ADD ${FAILING_COLUMN}`,
+  );
+  expect([...findDamage(file, "integrity_check")]).toEqual([]);
+  file.close();
+  const bytes = readFileSync(path);
+  bytes.write("z", bytes.lastIndexOf("marker") + 5);
+  writeFileSync(path, bytes);
+  const damaged = new Database(path, { readonly: true });
+  const found = [...findDamage(damaged, "integrity_check")];
+  damaged.close();
+  expect(found).toEqual([expect.stringMatching(/^index \w+ differs from its table t$/)]);
 });
 
 test.each([

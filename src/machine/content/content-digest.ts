@@ -6,8 +6,10 @@
  * its `digest` must be the logged one. Any SQLite file will do, also a plain one that `balsa export` made.
  *
  * The digest covers the schema's text, `user_version`, `application_id` and every row of every table with its rowid, also of
- * `sqlite_sequence` and `sqlite_stat1`; virtual tables by the rows that they return, FTS5 also by the terms of its index. It
- * does not cover Balsa's own tables (`balsa_*`), other indexes, shadow tables and the order of columns in a page.
+ * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes and the order of columns in a page.
+ *
+ * It depends only on stored values, so it reads no views, virtual columns or virtual tables that may compute their rows. FTS5 is
+ * covered by its own content and the terms of its index, R*Tree by its rows, and any other module by its shadow tables.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -21,7 +23,7 @@ import { RowBytes } from "./row-encoder.ts";
 import { readRows } from "./row-reader.ts";
 import {
   describeTable,
-  isFts5,
+  moduleOf,
   ROWID_NAMES,
   type StoredTable,
   storedNames,
@@ -47,8 +49,8 @@ export interface Content {
 
 interface TableInfo {
   readonly name: string;
-  readonly type: string;
-  readonly sql: string;
+  /** Of a virtual table; null: the table is stored. */
+  readonly module: string | null;
   readonly isBeneath?: boolean;
 }
 
@@ -65,6 +67,8 @@ export interface ReadTablesOptions {
 const OWN = "name NOT IN ('balsa_meta', 'balsa_session')";
 /** Codes of a damaged file or disk. */
 const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)/;
+/** Modules whose rows are exactly what their shadow tables store. */
+const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
 const PROGRESS_ROWS = 4_096;
 export const SCHEMA_NAME = "(schema)";
 
@@ -112,24 +116,28 @@ export function* readTables(
   yield hashSchema(database);
   const listed = listTables(database);
   const names = new Set(listed.map(({ name }) => name));
+  const allStored = storedNames(database);
   if (beneath) {
-    const others = storedNames(database).filter((name) => !names.has(name));
-    listed.push(...others.map((name) => ({ name, type: "table", sql: "", isBeneath: true })));
+    const others = allStored.filter((name) => !names.has(name));
+    listed.push(...others.map((name) => ({ name, module: null, isBeneath: true })));
   }
   listed.sort((a, b) => (a.name < b.name ? -1 : 1));
-  for (const { name, type, sql, isBeneath } of listed) {
+  for (const { name, module, isBeneath } of listed) {
     const report = (rows: number) => progress?.(name, rows);
     const read = (what: string, run: () => TableContent) => (beneath ? readable(what, run) : run());
     yield read(name, () => {
-      const stored = type === "virtual" ? null : describeTable(database, name);
-      if (stored !== null) {
-        const content = hashStored(database, stored, report);
-        return isBeneath === true ? { ...content, isBeneath } : content;
+      if (SPATIAL.includes(module ?? "")) {
+        return hashSelect(database, name, selectVirtual(database, name), report);
       }
-      return hashSelect(database, name, selectVirtual(database, name), report);
+      const source = module === "fts5" ? allStored.find(isContentOf(name)) : name;
+      const isStored = source !== undefined && (module === null || module === "fts5");
+      const stored = isStored ? describeTable(database, source) : null;
+      if (stored === null) return { name, rows: 0, hash: new RowHash().finish() };
+      const content = { ...hashStored(database, stored, report), name };
+      return isBeneath === true ? { ...content, isBeneath } : content;
     });
     const index = `${name} (index)`;
-    if (type === "virtual" && isFts5(sql)) {
+    if (module === "fts5") {
       yield read(index, () => indexOf(database, name, index, report));
     }
   }
@@ -165,16 +173,34 @@ function hashSchema(database: Database.Database): TableContent {
   return { name: SCHEMA_NAME, rows, hash: sum.finish() };
 }
 
+/** Leaves out the shadow tables of FTS5 and R*Tree, whose layout depends on the order of the writes. */
 function listTables(database: Database.Database): TableInfo[] {
-  return database
-    .prepare<unknown[], TableInfo>(
+  const tables = database
+    .prepare<unknown[], { name: string; type: string; sql: string }>(
       `SELECT l.name, l.type, coalesce(s.sql, '') AS sql
        FROM pragma_table_list AS l LEFT JOIN main.sqlite_schema AS s
          ON s.name = l.name AND s.type = 'table'
-       WHERE l.schema = 'main' AND l.type IN ('table', 'virtual')
+       WHERE l.schema = 'main' AND l.type <> 'view'
          AND l.${OWN} AND l.name <> 'sqlite_schema'`,
     )
-    .all();
+    .all()
+    .map(({ name, type, sql }) => ({
+      name,
+      type,
+      module: type === "virtual" ? moduleOf(sql) : null,
+    }));
+  const covered = tables.filter(
+    ({ module }) => module === "fts5" || SPATIAL.includes(module ?? ""),
+  );
+  const owners = new Set(covered.map(({ name }) => name.toLowerCase()));
+  return tables.filter(({ name, type }) => {
+    return type !== "shadow" || !owners.has(name.slice(0, name.lastIndexOf("_")).toLowerCase());
+  });
+}
+
+/** An FTS5 table with external content, or without content, has no such table. */
+function isContentOf(fts5: string): (name: string) => boolean {
+  return (name) => name.toLowerCase() === `${fts5}_content`.toLowerCase();
 }
 
 type Progress = (rows: number) => void;
@@ -222,7 +248,7 @@ function indexOf(
   }
 }
 
-/** Hashes the rows, or the error if they cannot be read on any node, such as a contentless FTS5 table. */
+/** Hashes the rows, or the error if they cannot be read on any node. */
 function hashSelect(
   database: Database.Database,
   name: string,

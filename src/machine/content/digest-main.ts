@@ -18,7 +18,7 @@ import {
   type TableContent,
   unreadable,
 } from "./content-digest.ts";
-import { findDamage } from "./whole-file.ts";
+import { findDamage } from "./find-damage.ts";
 
 const BUSY_TIMEOUT_MS = 1_000;
 /** Between two messages of progress. */

@@ -51,10 +51,11 @@ const RESULT_COLUMNS_MAX = 2_000;
 /** Read instead of a large value, followed by its type and length. */
 const LARGE_MARK = "a large value: ";
 
-export function isFts5(sql: string): boolean {
+/** The module in CREATE VIRTUAL TABLE, in lower case. */
+export function moduleOf(sql: string): string {
   const tokens = tokenize(sql);
   const using = tokens.findIndex((token) => wordOf(sql, token) === "using");
-  return anyName(sql, tokens[using + 1]) === "fts5";
+  return anyName(sql, tokens[using + 1]) ?? "";
 }
 
 /** Names of all tables with stored rows, including shadow tables, without `balsa_meta`. */
@@ -100,7 +101,7 @@ function storedSql(database: Database, table: string, column: string): string {
     )
     .pluck(true)
     .get(table.slice(0, -"_data".length));
-  return owner !== undefined && isFts5(owner)
+  return owner !== undefined && moduleOf(owner) === "fts5"
     ? "CASE id WHEN 10 THEN substr(block, 5) ELSE block END"
     : sql;
 }

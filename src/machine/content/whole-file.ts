@@ -2,42 +2,11 @@
 
 import Database from "better-sqlite3";
 import type { Extension } from "../../sql/extension.ts";
-import { quoteName } from "../../sql/tokenizer.ts";
 import { createPrivateFile } from "../../std/files.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { isSqliteError } from "../machine-fault.ts";
 import { readContent } from "./content-digest.ts";
-import { storedNames } from "./table-reader.ts";
-
-/** More than a file has problems. */
-const LINES_MAX = 1_000_000;
-/** An index that does not fit its external content, or has no content to compare. The file is intact. */
-const FULL_TEXT = /^(malformed|unable to validate the) inverted index for FTS/;
-
-/**
- * The lines of the pragma that mean damage. Constraints are left out: a CHECK with the current time may be violated by now, and
- * SQLite does not evaluate it here.
- */
-export function* findDamage(
-  database: Database.Database,
-  pragma: "quick_check" | "integrity_check",
-): Generator<string> {
-  database.pragma("ignore_check_constraints = ON");
-  for (const line of linesOf(database, pragma)) {
-    if (line !== "ok" && !FULL_TEXT.test(line)) yield line;
-  }
-}
-
-function linesOf(database: Database.Database, pragma: string): Iterable<string> {
-  const lines = (argument: number | string) =>
-    database.prepare<unknown[], string>(`PRAGMA main.${pragma}(${argument})`).pluck();
-  try {
-    return lines(LINES_MAX).iterate();
-  } catch {
-    // A virtual table that cannot be used, because what it refers to was dropped, prevents the check of all others.
-    return storedNames(database).flatMap((name) => lines(quoteName(name)).all());
-  }
-}
+import { findDamage } from "./find-damage.ts";
 
 /** Checks the pages of a file, and returns the first damage or the digest of its content. */
 export function checkAndDigest(

@@ -16,7 +16,7 @@ import type { ClusterSettings } from "../../sql/settings.ts";
 import { quoteName, splitStatements } from "../../sql/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
-import { findDamage } from "../content/whole-file.ts";
+import { findDamage } from "../content/find-damage.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";

@@ -19,7 +19,8 @@ import {
 } from "../../wire/snapshot-sizes.ts";
 import { readContent } from "../content/content-digest.ts";
 import { runDigestTask } from "../content/digest-main.ts";
-import { findDamage, vacuumInto } from "../content/whole-file.ts";
+import { findDamage } from "../content/find-damage.ts";
+import { vacuumInto } from "../content/whole-file.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import {
@@ -199,12 +200,8 @@ function firstDamage(database: Database.Database): string | undefined {
     const [damage] = findDamage(database, "integrity_check");
     return damage;
   } catch (error) {
-    if (!isSqliteError(error)) throw error;
-    if (error.code.startsWith("SQLITE_CORRUPT")) return error.message;
-    if (error.code !== "SQLITE_ERROR") throw error;
-    // An index whose expression cannot be evaluated must not prevent every backup.
-    const [damage] = findDamage(database, "quick_check");
-    return damage;
+    if (isSqliteError(error) && error.code.startsWith("SQLITE_CORRUPT")) return error.message;
+    throw error;
   }
 }
 
