@@ -34,6 +34,8 @@ export interface BaseManifest extends Engine {
   readonly cluster: string;
   /** Id of the node that has made it. No other one writes into its folder, or removes the pieces of a copy that failed. */
   readonly node: NodeId;
+  /** The entry as of which that node had last fetched its database from another one, as in a repair; 0: never. */
+  readonly originIndex: LogIndex;
   /** The last entry that the copy contains. */
   readonly index: LogIndex;
   readonly term: Term;
@@ -49,7 +51,7 @@ export interface BaseManifest extends Engine {
   readonly pieces: readonly string[];
   /** Size of each stored piece, so that a listing reveals one that was truncated. */
   readonly pieceBytes: readonly number[];
-  /** Digest of the stored values: `readFileContent(path).digest` of the copy, or of any database as of `index`. */
+  /** Digest of the stored values: `readFileContent(path).digest` of the copy. No other node has confirmed it. */
   readonly contentDigest: string;
   /** Null: the archive has all entries between the copy before and this one. */
   readonly missing: MissingEntries | null;
@@ -58,7 +60,14 @@ export interface BaseManifest extends Engine {
 /** Facts that the copy itself does not have. */
 export type BaseFacts = Pick<
   BaseManifest,
-  "cluster" | "node" | "entryChecksum" | "madeAtMs" | "contentDigest" | "missing" | keyof Engine
+  | "cluster"
+  | "node"
+  | "originIndex"
+  | "entryChecksum"
+  | "madeAtMs"
+  | "contentDigest"
+  | "missing"
+  | keyof Engine
 >;
 
 export function baseFolder({
@@ -67,6 +76,14 @@ export function baseFolder({
   node,
 }: Pick<BaseManifest, "index" | "sha256" | "node">): string {
   return `${indexText(index)}-${sha256.slice(0, DIGEST_DIGITS)}-${node}`;
+}
+
+/** Whether a node has replaced the database of which it made this copy. A majority may have found other values in it. */
+export function isReplaced(
+  copy: BaseManifest,
+  later: Pick<BaseManifest, "node" | "originIndex">,
+): boolean {
+  return later.node === copy.node && later.originIndex > copy.originIndex;
 }
 
 export function pieceName(piece: number): string {

@@ -41,8 +41,8 @@ export interface PastDatabase {
   readonly index: number;
   readonly writtenAt: Date;
   /**
-   * The last entry as of which all stored values were compared with a digest that the cluster made; null: none. Of later
-   * entries only the results and row counts were compared.
+   * The last entry as of which all stored values were compared with a digest that a majority of the nodes confirmed in
+   * a daily content check; null: the replayed log had no such check. Of other entries only the results and row counts were compared.
    */
   readonly verifiedIndex: number | null;
   /** What `balsa restore` prints as warnings, such as a damaged object that was avoided. Usually empty. */

@@ -2,10 +2,10 @@
  * Restores the database of a cluster as of any log entry or time in its archive.
  *
  * The planned copy is fetched and checked, and the log entries after it are replayed through the writer's own code. After a
- * damaged object, the restore is planned again without it. A gap or an effect that differs is an error.
+ * damaged object, or a copy that leads to other results than the cluster had, the restore is planned again without it.
  */
 
-import { LogReplay } from "../machine/import-export/log-replay.ts";
+import { LogReplay, ReplayDiffers } from "../machine/import-export/log-replay.ts";
 import { MachineFault } from "../machine/machine-fault.ts";
 import { verdictCodec } from "../machine/state-machine/majority-verdict.ts";
 import type { DigestMismatch, Verdict } from "../ports/machine.ts";
@@ -15,7 +15,7 @@ import type { KnownExtension } from "../sql/extension.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
-import { baseFolder } from "./base-copy.ts";
+import { baseFolder, isReplaced } from "./base-copy.ts";
 import {
   forkText,
   formatTime,
@@ -61,8 +61,10 @@ export interface Restored extends Moment {
   readonly plan: RestorePlan;
   /** The first write after a target time; null: there is none, or the target is no time. */
   readonly next: Moment | null;
-  /** The last entry as of which all stored values were compared with a digest that the cluster made; null: none. */
+  /** The last entry as of which all stored values were compared with a digest that a majority confirmed; null: none. */
   readonly verifiedIndex: LogIndex | null;
+  /** The copy has the digest that the node which made it computed. That shows no fault which the node already had. */
+  readonly matchesManifest: boolean;
   /** Only with `keepDamaged`. */
   readonly isDamaged: boolean;
   readonly warnings: readonly string[];
@@ -83,6 +85,46 @@ export async function restoreDatabase(
   archive: Archive,
   options: RestoreOptions,
 ): Promise<Restored> {
+  const search: Search = {
+    avoidsSuspect: options.keepDamaged !== true,
+    hasAvoided: false,
+    differs: null,
+  };
+  // The second round uses a suspect copy, because no other one leads to the target.
+  for (;;) {
+    try {
+      return await restoreFromAny(archive, options, search);
+    } catch (error) {
+      if (!(error instanceof BalsaError) || error.code === "UNAVAILABLE") throw error;
+      const { avoidsSuspect, hasAvoided, differs } = search;
+      if (avoidsSuspect && hasAvoided)
+        Object.assign(search, { avoidsSuspect: false, differs: null });
+      else if (differs === null || error instanceof ReplayDiffers) throw error;
+      else throw new ReplayDiffers(`${differs.message}. No older copy helps: ${error.message}`);
+    }
+  }
+}
+
+/** The state of the search for a copy with the cluster's values. */
+interface Search {
+  avoidsSuspect: boolean;
+  hasAvoided: boolean;
+  /** Why the first copy was given up during its replay; null: none was. */
+  differs: ReplayDiffers | null;
+}
+
+/** Why the planned copy may have wrong values; null: there is no sign of that. */
+function suspicionOf({ base, copies: { manifests } }: RestorePlan): string | null {
+  const next = manifests.find(({ index }) => index > base.index);
+  if (next === undefined || !isReplaced(base, next)) return null;
+  return `the copy of entry ${base.index} may have wrong values: node ${base.node} made it, and then had to fetch another node's database`;
+}
+
+async function restoreFromAny(
+  archive: Archive,
+  options: RestoreOptions,
+  search: Search,
+): Promise<Restored> {
   const { target, events } = options;
   const damage: KnownDamage = new Map();
   const withDamagedPages: string[] = [];
@@ -93,13 +135,20 @@ export async function restoreDatabase(
     try {
       plan = await planRestore(archive, target, damage);
     } catch (error) {
-      if (!(error instanceof BalsaError) || withDamagedPages.length === 0) throw error;
+      if (!(error instanceof BalsaError)) throw error;
+      if (withDamagedPages.length === 0) throw search.differs ?? error;
       if (options.keepDamaged !== true) {
         const way = "balsa restore --keep-damaged writes a file with the damaged pages";
         throw new BalsaError(error.code, `${error.message}. ${way}`);
       }
       for (const folder of withDamagedPages.splice(0)) damage.delete(folder);
       mayBeDamaged = true;
+      continue;
+    }
+    const suspicion = search.avoidsSuspect ? suspicionOf(plan) : null;
+    if (suspicion !== null) {
+      damage.set(baseFolder(plan.base), suspicion);
+      search.hasAvoided = true;
       continue;
     }
     demandPermitted(plan, target.kind === "time" ? plan.base.index : plan.lastIndex, options);
@@ -111,7 +160,7 @@ export async function restoreDatabase(
       continue;
     }
     const known = damage.size;
-    const restored = await replayPlan({ archive, damage, plan, options }, copy);
+    const restored = await replayPlan({ archive, damage, plan, options, search }, copy);
     if (restored !== null) return restored;
     if (damage.size === known) {
       throw new BalsaError("UNAVAILABLE", "objects were removed during the restore: repeat it");
@@ -142,9 +191,10 @@ interface Attempt {
   readonly damage: KnownDamage;
   readonly plan: RestorePlan;
   readonly options: RestoreOptions;
+  readonly search: Search;
 }
 
-/** @returns null if planned entries could not be read */
+/** @returns null if planned entries could not be read, or the copy may be the cause of other results */
 async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored | null> {
   const { damage, plan, options } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
@@ -156,17 +206,27 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
     if (end === null) return null;
     const { at, timeMs, checkedIndex, settings } = replay;
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
+    const suspicion = checkedIndex === null ? suspicionOf(plan) : null;
     const warnings = [
+      ...(suspicion === null ? [] : [suspicion]),
       ...plan.copies.forks.map(forkText),
       ...[...avoided].map((problem) => `${problem}; the restore did not need it`),
       ...(copy.kind === "damagedPages" ? [copy.problem] : []),
       ...(guard.warning === null ? [] : [guard.warning]),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
-    const verifiedIndex = checkedIndex ?? (copy.kind === "verified" ? plan.base.index : null);
+    const checks = { verifiedIndex: checkedIndex, matchesManifest: copy.kind === "verified" };
     const isDamaged = copy.kind === "damagedPages";
-    return { index: at.index, timeMs, ...end, plan, verifiedIndex, isDamaged, warnings, settings };
+    return { index: at.index, timeMs, ...end, plan, ...checks, isDamaged, warnings, settings };
   } catch (error) {
+    // After a content check has confirmed the copy's values, an older copy would fail in the same way.
+    if (error instanceof ReplayDiffers && replay?.checkedIndex === null) {
+      const { index, node } = plan.base;
+      attempt.search.differs ??= error;
+      const problem = `node ${node}'s copy of entry ${index} leads to other results than the cluster had`;
+      damage.set(baseFolder(plan.base), problem);
+      return null;
+    }
     if (!(error instanceof MachineFault)) throw error;
     const message = `the log cannot be replayed on the copy of entry ${plan.base.index}: ${error.message}`;
     throw new BalsaError("INTERNAL", message, { cause: error });
@@ -246,7 +306,7 @@ async function findVerdict(
 
 function differs({ index, detail }: DigestMismatch): BalsaError {
   const message = `entry ${index} has other effects here than on its leader (${detail}). The last moment is index ${index - 1}`;
-  return new BalsaError("INTERNAL", message);
+  return new ReplayDiffers(message);
 }
 
 /** After a clock was ahead, log time stands still until the clock has caught up. `latestMs`: the latest time read. */

@@ -737,6 +737,11 @@ export class Node implements NodeService {
     return this.#membership.isRemoved;
   }
 
+  /** The entry as of which this node last fetched its database from another one; 0: never. */
+  get originIndex(): number {
+    return this.#repair.originIndex;
+  }
+
   isMember(id: NodeId): boolean {
     if (id === this.#config.id) return !this.isRemoved;
     return memberIds(this.#raft.status().configuration).includes(id);

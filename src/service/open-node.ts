@@ -105,7 +105,8 @@ export async function openNode(
     const files = machine.snapshots;
     const status = () => node.status();
     const engine = { ...ownEngine(extensions), machineVersion: config.machineVersion };
-    const archiving = { log, environment, logger, files, status, engine };
+    const originIndex = () => node.originIndex;
+    const archiving = { log, environment, logger, files, status, originIndex, engine };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
     const logTime = new LogTimeCheck(log);
     const problems = () => [

@@ -86,6 +86,8 @@ export class ArchivingNode {
   store: FaultyStore;
   firstIndex = 1;
   applied = 0;
+  /** The entry as of which it last fetched the database of another node. */
+  originIndex = 0;
   /** It does not apply new entries for now. */
   isBehind = false;
   archiver: Archiver;
@@ -167,6 +169,7 @@ export class ArchivingNode {
       environment: cluster.environment,
       logger,
       status: () => this.#status(),
+      originIndex: () => this.originIndex,
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,
       keepMs: cluster.keepMs,
@@ -208,6 +211,8 @@ export class ArchivingCluster {
   keepMs = 0;
   engine = ownEngine([]);
   #copies = 0;
+  /** Changes each copy before its checksums are computed, as a fault in the database of its node would. */
+  alterCopy: (path: string) => void = () => {};
   /** Files of the copies of the database, by their id. */
   readonly copyPaths = new Map<string, string>();
   /** SHA-256 of the content after each entry, by index. */
@@ -263,7 +268,9 @@ export class ArchivingCluster {
   async copy(): Promise<OutgoingSnapshot> {
     this.#copies += 1;
     const path = `${this.writer.path}-copy${this.#copies}`;
-    const manifest = describe(await copyDatabase(this.writer.path, path), path, `${path}.hashes`);
+    const copied = await copyDatabase(this.writer.path, path);
+    this.alterCopy(path);
+    const manifest = describe(copied, path, `${path}.hashes`);
     this.copyPaths.set(manifest.id, path);
     const bytes = readFileSync(path);
     return {

@@ -1,7 +1,7 @@
 /** A restore returns exactly the content of the moment that was asked for, or an error. */
 
 import { createHash } from "node:crypto";
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
@@ -135,12 +135,12 @@ test("openArchive fails with UNAVAILABLE and the reason if the directory is miss
   });
 });
 
-test("openArchive reports lasting damage as REFUSED, and says up to which entry values were compared", async () => {
+test("openArchive reports lasting damage as REFUSED, and does not call the values of one node verified", async () => {
   insert("a");
   await cluster.pass(2_000);
   const past = await openArchive(`file://${cluster.dir}`);
   await past.close();
-  expect(past).toMatchObject({ index: 2, verifiedIndex: 1 });
+  expect(past).toMatchObject({ index: 2, verifiedIndex: null });
   await truncate((await logFiles())[0] ?? "", 20);
   await expect(openArchive(`file://${cluster.dir}`)).rejects.toMatchObject({ code: "REFUSED" });
 });
@@ -240,7 +240,7 @@ describe("a copy with a damaged page", () => {
     const { cluster: id, node, madeAtMs, missing } = first as BaseManifest;
     const facts = { ...cluster.engine, cluster: id, node, madeAtMs, missing, contentDigest };
     const put = cluster.archive.putPiece.bind(cluster.archive);
-    const all = { ...facts, entryChecksum: null };
+    const all = { ...facts, originIndex: 0, entryChecksum: null };
     await cluster.archive.putManifest(await writePieces({ ...copy, manifest, read }, all, put));
   }
 
@@ -254,7 +254,7 @@ describe("a copy with a damaged page", () => {
     const latest = { kind: "latest" } as const;
     for (const keepDamaged of [false, true]) {
       const restored = await cluster.restore(latest, { keepDamaged });
-      expect(restored).toMatchObject({ index, isDamaged: false, verifiedIndex: 1 });
+      expect(restored).toMatchObject({ index, isDamaged: false, matchesManifest: true });
     }
     await cluster.archive.remove(
       `${CLUSTER}/base/${baseFolder(good as BaseManifest)}/manifest.json`,
@@ -443,5 +443,78 @@ describe("checks", () => {
     } finally {
       await other.close();
     }
+  });
+});
+
+describe("a copy with a value that only its node had", () => {
+  const latest = { kind: "latest" } as const;
+  let copied: number;
+
+  beforeEach(async () => {
+    cluster.alterCopy = (path) => {
+      const bytes = readFileSync(path);
+      bytes.write("9", bytes.indexOf("balance=1") + 8);
+      writeFileSync(path, bytes);
+    };
+    copied = insert("balance=1");
+    cluster.wallOffsetMs = 86_400_000;
+    await cluster.pass(3_000);
+    cluster.alterCopy = () => {};
+  });
+
+  async function removeFirstCopy(): Promise<void> {
+    const [first] = await cluster.archive.bases();
+    await cluster.archive.remove(
+      `${CLUSTER}/base/${baseFolder(first as BaseManifest)}/manifest.json`,
+    );
+  }
+
+  test("the restore does not call it verified, and uses an older copy once a content check contradicts it", async () => {
+    expect(await cluster.restore(latest)).toMatchObject({
+      plan: { base: { index: copied } },
+      verifiedIndex: null,
+    });
+    const digest = cluster.digests.get(copied) ?? "";
+    propose(
+      contentCodec.encode({
+        index: propose(contentCodec.encode({ index: 0, digest: "" })),
+        digest,
+      }),
+    );
+    await cluster.pass(2_000);
+    const warnings = [expect.stringContaining("leads to other results")];
+    expect(await cluster.restore(latest)).toMatchObject({
+      digest,
+      verifiedIndex: copied,
+      warnings,
+    });
+    await removeFirstCopy();
+    await expect(cluster.restore(latest)).rejects.toThrow(
+      /differs from that of the cluster/,
+    );
+  });
+
+  test("the restore uses an older copy if a write has other effects on it", async () => {
+    const index = cluster.write("DELETE FROM t WHERE a = 'balance=1'");
+    await cluster.pass(2_000);
+    expect(await cluster.restore(latest)).toMatchObject({
+      index,
+      digest: cluster.digests.get(index),
+    });
+  });
+
+  test("the repaired node makes a new copy, and a restore avoids the old one or warns", async () => {
+    const index = insert("b");
+    cluster.node(1).originIndex = index;
+    cluster.node(1).restart();
+    await cluster.pass(3_000);
+    insert("c");
+    await cluster.pass(3_000);
+    expect((await cluster.archive.bases()).map((base) => base.index)).toEqual([1, copied, index]);
+    const moment = { kind: "index", index: copied } as const;
+    expect(await cluster.restore(moment)).toMatchObject({ digest: cluster.digests.get(copied) });
+    await removeFirstCopy();
+    const { warnings } = await cluster.restore(moment);
+    expect(warnings).toEqual([expect.stringMatching(/may have wrong values.*database$/)]);
   });
 });

@@ -97,7 +97,13 @@ class ArchiveWriter {
       pageHashes: (_chunk, done) => done(null, new Uint8Array(0)),
       release() {},
     };
-    const own = { cluster: CLUSTER, node: 1, entryChecksum: null, madeAtMs: Date.now() };
+    const own = {
+      cluster: CLUSTER,
+      node: 1,
+      originIndex: 0,
+      entryChecksum: null,
+      madeAtMs: Date.now(),
+    };
     const facts = {
       ...own,
       ...ownEngine([]),

@@ -147,7 +147,7 @@ describe("one cluster", () => {
       const done = await balsa("archive", command, archive);
       expect(done).toMatchObject({ code: 0, out: expect.stringMatching(out) });
     }
-    await succeeds("the same as the cluster", "archive", "drill", archive);
+    await succeeds("the same as on one running node", "archive", "drill", archive);
   });
 
   test("balsa migrate creates a migration, tries it, applies it, and lists it", async () => {

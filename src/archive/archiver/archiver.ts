@@ -15,6 +15,7 @@ import { BalsaError } from "../../sql/errors.ts";
 import type { Problem } from "../../sql/problems.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { Archive } from "../archive.ts";
+import { type BaseManifest, isReplaced } from "../base-copy.ts";
 import { type Engine, engineDifferences } from "../engine.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ObjectStore } from "../store.ts";
@@ -35,6 +36,8 @@ export interface ArchiverParts {
   readonly environment: Environment;
   readonly logger: Logger;
   status(): NodeStatus;
+  /** The entry as of which this node last fetched its database from another one; 0: never. */
+  originIndex(): LogIndex;
   /** Longest time that an entry waits for its upload. */
   readonly intervalMs: number;
   /** Payload bytes of the log that are kept until they are archived. */
@@ -519,6 +522,8 @@ export class Archiver {
     if (situation.kind !== "continuing" || view.agreed === 0) return false;
     // Only another check can show that this node's database was repaired.
     if (this.#bases.foundDamage) return true;
+    // No other node knows that this copy is due.
+    if (isDue && this.#isReplaced(view.copies.base)) return true;
     const takeoverMs = this.#hasNewEngine(view) ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
     return isDue && nowMs - (this.#copyDueSinceMs ?? nowMs) >= rank * takeoverMs;
   }
@@ -526,10 +531,17 @@ export class Archiver {
   #isCopyOutdated(view: ArchiveView, { appliedIndex }: NodeStatus): boolean {
     const { base, isDamaged } = view.copies;
     if (base === null || appliedIndex <= base.index) return false;
+    if (this.#isReplaced(base)) return true;
     const isOld = Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= BASE_MS;
     return (
       isOld || isDamaged || appliedIndex - base.index >= BASE_ENTRIES || this.#hasNewEngine(view)
     );
+  }
+
+  /** Whether this node made the copy, and has been repaired since. */
+  #isReplaced(copy: BaseManifest | null): boolean {
+    const { status, originIndex } = this.#parts;
+    return copy !== null && isReplaced(copy, { node: status().id, originIndex: originIndex() });
   }
 
   /** Whether entries after the newest copy were executed by another engine than it records. */
@@ -552,7 +564,8 @@ export class Archiver {
       return;
     }
     if (situation.kind === "ahead") return;
-    if (situation.kind === "forked" || copy.index <= (view.copies.base?.index ?? 0)) {
+    const isObsolete = copy.index <= (view.copies.base?.index ?? 0) || this.#isReplaced(copy);
+    if (situation.kind === "forked" || isObsolete) {
       await archive.removeIncomplete(copy.node);
     } else {
       // The manifest waits for the log up to the copy, or declares the entries that are missing.

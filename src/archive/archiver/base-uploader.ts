@@ -9,6 +9,7 @@ import type {
   OutgoingSnapshot,
   SnapshotFiles,
 } from "../../ports/snapshot.ts";
+import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, writePieces } from "../base-copy.ts";
@@ -21,6 +22,7 @@ export interface BaseUploaderParts {
   readonly environment: Environment;
   readonly logger: Logger;
   readonly engine: Engine;
+  originIndex(): LogIndex;
   /** Longest pause after a copy that failed quickly. */
   readonly retryMs: number;
   /** All pieces of a copy are in the archive. */
@@ -139,10 +141,11 @@ export class BaseUploader {
     const { files, environment, engine, log } = this.#parts;
     await archive.removeIncomplete(node);
     if (this.#phase !== "running") throw new Error("the node is stopping");
+    const originIndex = this.#parts.originIndex();
     const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, "", done));
     try {
       const { id, index } = copy.manifest;
-      const own = { cluster, node, madeAtMs: environment.wallMs(), missing: null };
+      const own = { cluster, node, originIndex, madeAtMs: environment.wallMs(), missing: null };
       const checksum = this.#isStopped() ? null : entryChecksum(log, index);
       const check = await completed<CopyCheck>((done) => files.checkCopy(id, done));
       if (check.kind === "damaged") {

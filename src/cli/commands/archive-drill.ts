@@ -79,7 +79,7 @@ async function drill(
       return EXIT.failed;
     }
     output.out(
-      `restored in ${tookMs} ms; stored values verified: the same as the cluster at entry ${index}\n`,
+      `restored in ${tookMs} ms; all stored values are the same as on one running node at entry ${index}\n`,
     );
     return EXIT.ok;
   } finally {

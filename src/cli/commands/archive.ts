@@ -206,7 +206,9 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
     );
   }
   if (verified.length > 0)
-    lines.push(`pages and stored values verified in ${copiesText(verified)}`);
+    lines.push(
+      `pages are intact in ${copiesText(verified)}; stored values match those of the uploading node, and were not compared with other nodes`,
+    );
   if (hasProblems(found)) return lines;
   const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;
   return [...lines, intact, "the log was not replayed; balsa archive drill does that"];

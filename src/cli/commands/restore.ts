@@ -256,10 +256,11 @@ function showPlan(
 
 function report(
   what: string,
-  { index, timeMs, plan, next, verifiedIndex, warnings, isDamaged: damaged }: Restored,
+  restored: Restored,
   { json = false, path }: { readonly json?: boolean; readonly path?: string },
   output: Output,
 ): void {
+  const { index, timeMs, plan, next, verifiedIndex, warnings, isDamaged: damaged } = restored;
   const time = formatTime(timeMs);
   if (json) {
     const replayed = index - plan.base.index;
@@ -272,14 +273,18 @@ function report(
       `the first write that is left out: entry ${next.index} of ${formatTime(next.timeMs)}\n`,
     );
   }
-  output.out(
-    verifiedIndex === null
-      ? "no stored values were compared\n"
-      : `stored values verified as of entry ${verifiedIndex}: they match a digest that the cluster made\n`,
-  );
+  output.out(`${comparisonText(restored)}\n`);
   const first = (verifiedIndex ?? plan.base.index) + 1;
   if (first > index) return;
   output.out(
     `entries ${first} to ${index} replayed: their results and row counts match, their stored values were not compared\n`,
   );
+}
+
+function comparisonText({ verifiedIndex, matchesManifest, plan: { base } }: Restored): string {
+  if (verifiedIndex !== null) {
+    return `stored values verified as of entry ${verifiedIndex}: they match a digest that a majority of the nodes confirmed`;
+  }
+  if (!matchesManifest) return "no stored values were compared";
+  return `stored values as of entry ${base.index} match those that node ${base.node} had; they were not compared with other nodes`;
 }

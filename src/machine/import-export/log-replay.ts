@@ -18,6 +18,13 @@ import { StateMachine } from "../state-machine/state-machine.ts";
 /** Size of the write-ahead log at which it is copied into the file. */
 const WAL_BYTES_MAX = 64 * 1024 * 1024;
 
+/** A replay has other results than the cluster. Its code is INTERNAL. */
+export class ReplayDiffers extends BalsaError {
+  constructor(message: string) {
+    super("INTERNAL", message);
+  }
+}
+
 export class LogReplay {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
@@ -56,7 +63,7 @@ export class LogReplay {
 
   /**
    * Applies the entries that follow. @returns the entry whose effects differ, which is not applied; null: none
-   * @throws BalsaError INTERNAL if the whole content differs from what the log says
+   * @throws ReplayDiffers if the whole content differs from what the log says
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;
@@ -97,8 +104,7 @@ export class LogReplay {
     const found = readContent(this.#check.snapshot).digest;
     this.#endSnapshot();
     if (found !== digest) {
-      throw new BalsaError(
-        "INTERNAL",
+      throw new ReplayDiffers(
         `the content before entry ${index} differs from that of the cluster: its digest is ${found} instead of ${digest}`,
       );
     }

@@ -129,6 +129,11 @@ export class DivergenceRepair {
     return this.#current !== null;
   }
 
+  /** The entry as of which this node last fetched its database from another one; 0: never. */
+  get originIndex(): LogIndex {
+    return this.#originIndex;
+  }
+
   /** A diverged node leads only to log a verdict, or if no other node does. */
   get mayLead(): boolean {
     const current = this.#current;

@@ -57,7 +57,9 @@ test("a wrong DELETE is undone by restoring the entry before it", async () => {
 
   const out = join(home, "out.db");
   const restored = await balsa("restore", url, out, "--index", `${index}`);
-  expect(restored.out).toMatch(new RegExp(`as of entry ${index},.*\nstored values verified`));
+  expect(restored.out).toMatch(
+    new RegExp(`as of entry ${index},.*\nstored values (verified )?as of`),
+  );
   expect(restored.code).toBe(0);
   expect(readFileContent(out)).toEqual(readFileContent(path));
   const file = new Database(out, { readonly: true });

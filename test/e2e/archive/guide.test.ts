@@ -54,8 +54,12 @@ test("the commands of the guide about backups work", {
     writeFileSync(join(dir, "guide.sh"), script);
     const run = promisify(execFile);
     const { stdout } = await run("unshare", ["--net", "bash", "guide.sh"], { cwd: dir });
-    expect(stdout).toMatch(/can be restored: entry \d+ .*stored values verified as of entry \d+/s);
-    expect(stdout).toMatch(/all objects are intact.*the same as the cluster at entry 1\d{9}\n$/s);
+    expect(stdout).toMatch(
+      /can be restored: entry \d+ .*stored values (verified )?as of entry \d+/s,
+    );
+    expect(stdout).toMatch(
+      /all objects are intact.*the same as on one running node at entry 1\d{9}\n$/s,
+    );
     const file = new Database(join(dir, "city.db"), { readonly: true });
     const cities = file.prepare("SELECT name FROM city").pluck().all();
     file.close();
