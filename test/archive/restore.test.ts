@@ -489,9 +489,7 @@ describe("a copy with a value that only its node had", () => {
       warnings,
     });
     await removeFirstCopy();
-    await expect(cluster.restore(latest)).rejects.toThrow(
-      /differs from that of the cluster/,
-    );
+    await expect(cluster.restore(latest)).rejects.toThrow(/differs from that of the cluster/);
   });
 
   test("the restore uses an older copy if a write has other effects on it", async () => {

@@ -57,6 +57,8 @@ interface Copy {
   readonly file: FileHandle;
   readonly hashes: FileHandle;
   users: number;
+  /** The database was replaced since, perhaps because it had wrong values. */
+  isStale: boolean;
   expiry: NodeJS.Timeout | null;
 }
 
@@ -87,11 +89,12 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   }
 
   async #offer(atLeast: LogIndex, id: string): Promise<OutgoingSnapshot> {
-    for (const copy of this.#copies) {
+    const current = [...this.#copies].filter(({ isStale }) => !isStale);
+    for (const copy of current) {
       // Prefer the copy of which the receiver already has a part.
       if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
     }
-    for (const copy of this.#copies) if (copy.manifest.index >= atLeast) return this.#use(copy);
+    for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
     const made = this.#making;
     if (made !== null) {
       const copy = await made;
@@ -151,7 +154,16 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       const manifest = (await this.#run(task)) as SnapshotManifest;
       const file = await open(path, "r");
       const hashes = await open(hashesPath, "r");
-      const copy: Copy = { manifest, path, hashesPath, file, hashes, users: 0, expiry: null };
+      const copy: Copy = {
+        manifest,
+        path,
+        hashesPath,
+        file,
+        hashes,
+        users: 0,
+        isStale: false,
+        expiry: null,
+      };
       this.#copies.add(copy);
       const tookMs = Math.round(performance.now() - startedAtMs);
       const { index, bytes } = manifest;
@@ -360,6 +372,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   }
 
   resume(): void {
+    for (const copy of this.#copies) copy.isStale = true;
     this.#suspended = false;
   }
 

@@ -198,3 +198,15 @@ test("a snapshot that was damaged in the transfer is refused and removed", async
   const ready = join(bench.dir, "snapshots", "ready-2-2.db");
   expect(statSync(ready).size).toBe(offered.manifest.bytes);
 });
+
+test("a copy of a database that was replaced since is not offered again", async () => {
+  const [source, bench] = [await started(), await started()];
+  await write(source, 1, "CREATE TABLE healthy (b)");
+  await write(bench, 1, "CREATE TABLE diverged (b)");
+  const before = await offer(bench.machine, 1);
+  const manifest = await take(bench.machine, await offer(source.machine, 1));
+  bench.writer.writer.kill();
+  await install(bench.machine, manifest);
+  await new WatchedWriter(bench.machine).expect("ready");
+  expect((await offer(bench.machine, 1)).manifest.id).not.toBe(before.manifest.id);
+});
