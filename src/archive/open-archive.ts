@@ -42,7 +42,8 @@ export interface PastDatabase {
   readonly writtenAt: Date;
   /**
    * The last entry as of which all stored values were compared with a digest that a majority of the nodes confirmed in
-   * a daily content check; null: the replayed log had no such check. Of other entries only the results and row counts were compared.
+   * a daily content check; null: the replayed log had no such check. Of other entries
+   * only the results and row counts were compared.
    */
   readonly verifiedIndex: number | null;
   /** What `balsa restore` prints as warnings, such as a damaged object that was avoided. Usually empty. */

@@ -117,7 +117,7 @@ interface Search {
 function suspicionOf({ base, copies: { manifests } }: RestorePlan): string | null {
   const next = manifests.find(({ index }) => index > base.index);
   if (next === undefined || !isReplaced(base, next)) return null;
-  return `the copy of entry ${base.index} may have wrong values: node ${base.node} made it, and then had to fetch another node's database`;
+  return `the copy of entry ${base.index} may have wrong values: node ${base.node} later replaced its database`;
 }
 
 async function restoreFromAny(

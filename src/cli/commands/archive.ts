@@ -207,7 +207,7 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
   }
   if (verified.length > 0)
     lines.push(
-      `pages are intact in ${copiesText(verified)}; stored values match those of the uploading node, and were not compared with other nodes`,
+      `pages are intact in ${copiesText(verified)}; stored values were compared only with the uploading node's`,
     );
   if (hasProblems(found)) return lines;
   const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;

@@ -283,8 +283,8 @@ function report(
 
 function comparisonText({ verifiedIndex, matchesManifest, plan: { base } }: Restored): string {
   if (verifiedIndex !== null) {
-    return `stored values verified as of entry ${verifiedIndex}: they match a digest that a majority of the nodes confirmed`;
+    return `stored values verified as of entry ${verifiedIndex}: they match a digest that a majority of nodes confirmed`;
   }
   if (!matchesManifest) return "no stored values were compared";
-  return `stored values as of entry ${base.index} match those that node ${base.node} had; they were not compared with other nodes`;
+  return `stored values as of entry ${base.index} match those that node ${base.node} had; no other node has confirmed them`;
 }

@@ -6,7 +6,7 @@
  * its `digest` must be the logged one. Any SQLite file will do, also a plain one that `balsa export` made.
  *
  * The digest covers the schema's text, `user_version`, `application_id` and every row of every table with its rowid, also of
- * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes and the order of columns in a page.
+ * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes and the layout of pages.
  *
  * It depends only on stored values, so it reads no views, virtual columns or virtual tables that may compute their rows. FTS5 is
  * covered by its own content and the terms of its index, R*Tree by its rows, and any other module by its shadow tables.

@@ -2,7 +2,7 @@
  * Finds damage in a database file: pages and records that cannot be read, and indexes that differ from their tables.
  *
  * SQLite's checks also evaluate constraints and generated columns, which can fail in an intact file: `ADD COLUMN` does not try
- * every expression on existing rows, and a CHECK may depend on the time. Such a failure is no damage, and does not end the search.
+ * every expression on existing rows, and a CHECK may depend on the time. Such a failure is no damage, and the search continues.
  */
 
 import type { Database, Statement } from "better-sqlite3";
