@@ -10,6 +10,7 @@
  */
 
 import type { LogIndex, NodeId } from "../raft/entry.ts";
+import { messageOf } from "../std/error-message.ts";
 import {
   type BaseManifest,
   baseFolder,
@@ -89,7 +90,7 @@ export class Archive {
   readLog(range: LogRange): Promise<LogObject> {
     const key = this.logKey(range);
     return this.#read(key, async (outside) => {
-      return decodeLogObject(this.cluster, range, await outside(this.#store.get(key)));
+      return decodeLogObject(this.cluster, range, await outside(this.#get(key)));
     });
   }
 
@@ -109,7 +110,7 @@ export class Archive {
     const [folder = "", name] = key.slice(`${this.cluster}/base/`.length).split("/");
     if (name !== MANIFEST) return null;
     return this.#read(key, async (outside) => {
-      return decodeManifest(this.cluster, folder, await outside(this.#store.get(key)));
+      return decodeManifest(this.cluster, folder, await outside(this.#get(key)));
     });
   }
 
@@ -167,7 +168,7 @@ export class Archive {
   ): Promise<void> {
     const folder = `${this.cluster}/base/${baseFolder(manifest)}/`;
     return this.#read(folder, (outside) => {
-      const get = (name: string) => outside(this.#store.get(folder + name));
+      const get = (name: string) => outside(this.#get(folder + name));
       return readPieces(manifest, get, (piece, at) => outside(receive(piece, at)));
     });
   }
@@ -197,6 +198,16 @@ export class Archive {
     await this.#store.put(key, Buffer.from(content));
   }
 
+  /** Adds the key to errors of the store, which may not name it. */
+  async #get(key: string): Promise<Buffer> {
+    try {
+      return await this.#store.get(key);
+    } catch (error) {
+      if (isLost(error)) throw error;
+      throw new Error(`cannot read ${key}: ${messageOf(error)}`, { cause: error });
+    }
+  }
+
   /** An error means damage, unless it comes from a step that `read` passes to `outside`: that one may be temporary. */
   async #read<T>(
     key: string,
@@ -212,8 +223,7 @@ export class Archive {
       );
     } catch (error) {
       if (isOutside) throw error;
-      const message = error instanceof Error ? error.message : String(error);
-      throw new ArchiveDamaged(`${this.#store.name}/${key} cannot be used: ${message}`, {
+      throw new ArchiveDamaged(`${this.#store.name}/${key} cannot be used: ${messageOf(error)}`, {
         cause: error,
       });
     }

@@ -27,7 +27,7 @@ export interface MissingEntries {
   readonly reason: string;
 }
 
-/** Its engine is the one that executed the entries after the copy. A change of the engine starts a new copy. */
+/** Its engine executes the entries after the copy, until one names another. A change of the engine starts a new copy. */
 export interface BaseManifest extends Engine {
   readonly balsa: "base";
   readonly version: number;

@@ -22,8 +22,10 @@ export interface ListedCopies {
   readonly usable: readonly BaseManifest[];
   /** Indexes of all copies, also of those whose manifest is damaged. */
   readonly indexes: readonly LogIndex[];
-  /** A line for each damaged copy. */
+  /** A line for each damaged or unreadable copy. */
   readonly damaged: readonly string[];
+  /** Copies whose manifest the store did not deliver. They may be intact, so a caller that needs one throws its error. */
+  readonly unreadable: readonly { readonly index: LogIndex; readonly error: Error }[];
   readonly forks: readonly ForkMark[];
   /** Key of the last object of any copy, also of one that is being uploaded; empty: there is none. */
   readonly lastKey: string;
@@ -61,6 +63,7 @@ export async function listCopies(
 ): Promise<ListedCopies> {
   const [manifests, usable]: [BaseManifest[], BaseManifest[]] = [[], []];
   const [indexes, damaged, forks]: [LogIndex[], string[], ForkMark[]] = [[], [], []];
+  const unreadable: ListedCopies["unreadable"][number][] = [];
   // A manifest sorts after its pieces.
   const sizes = new Map<string, number>();
   const after = from === null ? "" : `${archive.cluster}/base/${baseFolder(from)}`;
@@ -70,13 +73,12 @@ export async function listCopies(
     const fork = archive.forkOf(key);
     if (fork !== null) forks.push(fork);
     else lastKey = key;
-    const manifest = await archive.readManifest(key).catch((error: unknown) => {
-      if (error instanceof ArchiveDamaged) return error;
-      throw error;
-    });
+    const manifest = await archive.readManifest(key).catch((error: Error) => error);
     if (manifest === null) continue;
-    indexes.push(archive.baseIndexOf(key));
-    if (manifest instanceof ArchiveDamaged) {
+    const index = archive.baseIndexOf(key);
+    indexes.push(index);
+    if (manifest instanceof Error) {
+      if (!(manifest instanceof ArchiveDamaged)) unreadable.push({ index, error: manifest });
       // Retention may have removed it since the listing.
       if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);
     } else {
@@ -87,7 +89,17 @@ export async function listCopies(
     }
     sizes.clear();
   }
-  return { manifests, usable, indexes, damaged, forks, lastKey };
+  return { manifests, usable, indexes, damaged, unreadable, forks, lastKey };
+}
+
+/** @throws the store's error for the newest unreadable copy with an index above `after`, up to `until` */
+export function demandReadable(
+  { unreadable }: ListedCopies,
+  after: LogIndex = 0,
+  until: LogIndex = Number.MAX_SAFE_INTEGER,
+): void {
+  const needed = unreadable.filter(({ index }) => index > after && index <= until).at(-1);
+  if (needed !== undefined) throw needed.error;
 }
 
 function pieceProblem(
@@ -139,7 +151,10 @@ export async function readCoverage(
   // Each further round has found another damaged object.
   for (;;) {
     const known = damage.size;
-    const { usable, indexes, damaged, forks } = await listCopies(archive, damage);
+    const copies = await listCopies(archive, damage);
+    // Without all manifests, moments would be reported as lost that are not.
+    demandReadable(copies);
+    const { usable, indexes, damaged, forks } = copies;
     const [oldest] = indexes;
     if (oldest === undefined) return { parts: [], gaps: [], damaged, forks };
     const log = await listLog(archive, damage, oldest, until);
@@ -212,7 +227,10 @@ export async function planRestore(
 ): Promise<RestorePlan> {
   const copies = await listCopies(archive, damage);
   const base = copies.usable.filter((copy) => isAtOrBefore(copy, target)).at(-1);
-  if (base === undefined) throw noCopy(archive, copies, target);
+  if (base === undefined) {
+    demandReadable(copies, 0, target.kind === "index" ? target.index : copies.usable[0]?.index);
+    throw noCopy(archive, copies, target);
+  }
   const bases = copies.usable.slice(copies.usable.indexOf(base));
   const next = bases[1]?.index ?? Number.MAX_SAFE_INTEGER;
   const until = target.kind === "index" ? target.index : next;
@@ -228,6 +246,7 @@ export async function planRestore(
   if (damage.size > known) return planRestore(archive, target, damage);
   if (target.kind === "time" && target.timeMs <= lastTimeMs) return plan;
   if (gap === undefined) throw endsEarlier(part.last, lastTimeMs);
+  demandReadable(copies, part.last, until);
   const resumes = [...ranges].find(({ first }) => first > gap.first)?.first ?? gap.last + 1;
   const why = gap.reason ?? ([...damaged, ...copies.damaged].join("; ") || "objects were lost");
   const later = bases[1] === undefined ? "" : `, and index ${next} the first one after them`;

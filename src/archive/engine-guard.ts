@@ -1,71 +1,94 @@
-/** Stops a replay before it executes SQL that the cluster has executed with another engine, which may store other values. */
+/**
+ * Follows which engine has executed the SQL in the log, because another one may store other values.
+ *
+ * Each leader logs its engine with its first SQL. The manifest of a copy has the engine of the leader at that entry.
+ */
 
 import type { Entry, LogIndex } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
-import { MACHINE_VERSION } from "../sql/settings.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
-import type { BaseManifest } from "./base-copy.ts";
-import type { RestorePlan } from "./coverage.ts";
-import { type Engine, engineDifferences } from "./engine.ts";
+import { decodeEngine, type Engine, engineDifferences } from "./engine.ts";
 
-/**
- * The log records each change of the machine version. A change of the platform or the extensions shows only in the next copy, so
- * an entry needs those of the copies on both sides.
- */
+/** The engines of the SQL after a copy of the database. */
+class LoggedEngines {
+  readonly #base: Engine;
+  #hasSql = false;
+
+  constructor(base: Engine) {
+    this.#base = base;
+  }
+
+  /** Yields the first entry with SQL, and each later one that names its engine. Call it with all entries in order. */
+  *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: Engine }> {
+    for (const { index, kind, payload } of entries) {
+      if (kind !== "command") continue;
+      const { action, engine } = decodeCommand(payload);
+      if (action.kind !== "batch" && action.kind !== "transaction") continue;
+      const isFirst = !this.#hasSql;
+      this.#hasSql = true;
+      if (engine !== undefined) yield { index, engine: decodeEngine(engine) };
+      else if (isFirst) yield { index, engine: this.#base };
+    }
+  }
+}
+
+/** Names of the extensions that a restore of the copy needs, and that `engine` lacks. */
+export function missingExtensions(base: Engine, engine: Pick<Engine, "extensions">): string[] {
+  const names = base.extensions.map(({ name }) => name);
+  return names.filter((name) => !engine.extensions.some((other) => other.name === name));
+}
+
+/** Finds the first entry that no single engine can restore from a copy. */
+export class EngineChange {
+  readonly #base: Engine;
+  readonly #logged: LoggedEngines;
+  #first: Engine | null = null;
+  /** Null: there is none so far. */
+  index: LogIndex | null = null;
+
+  constructor(base: Engine) {
+    this.#base = base;
+    this.#logged = new LoggedEngines(base);
+  }
+
+  /** Call it with all entries after the copy, in order. */
+  read(entries: readonly Entry[]): void {
+    for (const { index, engine } of this.#logged.read(entries)) {
+      this.#first ??= engine;
+      const isOther = engineDifferences(this.#first, engine).length > 0;
+      if (isOther || missingExtensions(this.#base, engine).length > 0) this.index ??= index;
+    }
+  }
+}
+
+/** Stops a replay before it executes SQL that the cluster has executed with another engine. */
 export class EngineGuard {
+  readonly #logged: LoggedEngines;
   readonly #own: Engine;
   readonly #isAllowed: boolean;
-  /** The last copy before the next entry, and all later ones. */
-  #copies: readonly BaseManifest[];
-  #machineVersion: string;
-  #isCompared = false;
   /** Describes the first entry that was admitted despite another engine; null: none was. */
   warning: string | null = null;
 
-  constructor({ base, copies: { manifests } }: RestorePlan, own: Engine, isAllowed: boolean) {
+  constructor(base: Engine, own: Engine, isAllowed: boolean) {
+    this.#logged = new LoggedEngines(base);
     this.#own = own;
     this.#isAllowed = isAllowed;
-    this.#copies = manifests.slice(manifests.indexOf(base));
-    this.#machineVersion = base.machineVersion;
   }
 
   /** Call it with all entries in order, before they are applied. @throws BalsaError REFUSED */
   admit(entries: readonly Entry[]): void {
-    for (const { index, kind, payload } of entries) {
-      if (kind !== "command" || this.warning !== null) continue;
-      while (index > (this.#copies[1]?.index ?? index)) {
-        this.#copies = this.#copies.slice(1);
-        this.#isCompared = false;
+    for (const { index, engine } of this.#logged.read(entries)) {
+      const differences = engineDifferences(engine, this.#own).join("; ");
+      if (differences === "") continue;
+      const text = `the cluster executed entry ${index} with another engine: this program has ${differences}`;
+      if (!this.#isAllowed) {
+        throw new BalsaError(
+          "REFUSED",
+          `${text}. Stored values could differ unnoticed. Restore with the cluster's version and --extension files, ` +
+            `or only up to --index ${index - 1}, or accept the risk with --allow-other-engine (openArchive: allowOtherEngine)`,
+        );
       }
-      const { action } = decodeCommand(payload);
-      if (action.kind === "setting" && action.setting.name === MACHINE_VERSION) {
-        this.#machineVersion = action.setting.value;
-        this.#isCompared = false;
-      }
-      const isSql = action.kind === "batch" || action.kind === "transaction";
-      if (isSql && !this.#isCompared) this.#compare(index);
+      this.warning ??= `${text}. Stored values may differ from the cluster's`;
     }
-  }
-
-  #compare(index: LogIndex): void {
-    this.#isCompared = true;
-    const [before = [], after = []] = this.#copies.slice(0, 2).map((copy) => {
-      return engineDifferences({ ...copy, machineVersion: this.#machineVersion }, this.#own);
-    });
-    if (before.length === 0 && after.length === 0) return;
-    const text =
-      before.length > 0
-        ? `the cluster executed entry ${index} with another engine: this program has ${before.join("; ")}`
-        : `the cluster changed its engine somewhere between the entries ${index} and ${this.#copies[1]?.index}: ` +
-          `this program has ${after.join("; ")}`;
-    if (this.#isAllowed) {
-      this.warning = `${text}. Stored values may differ from the cluster's`;
-      return;
-    }
-    throw new BalsaError(
-      "REFUSED",
-      `${text}. Stored values could differ unnoticed. Restore with the cluster's version and --extension files, or only up to ` +
-        `--index ${index - 1}, or accept the risk with --allow-other-engine (openArchive: allowOtherEngine)`,
-    );
   }
 }

@@ -24,6 +24,16 @@ export function ownEngine(extensions: readonly Extension[]): Engine {
   };
 }
 
+/** The form in log entries. Equal engines have equal texts. */
+export function encodeEngine({ machineVersion, platform, extensions }: Engine): string {
+  const sorted = [...extensions].sort((one, other) => (one.name < other.name ? -1 : 1));
+  return JSON.stringify({ machineVersion, platform, extensions: sorted });
+}
+
+export function decodeEngine(text: string): Engine {
+  return JSON.parse(text) as Engine;
+}
+
 /** One line for each difference, such as `x64 musl instead of x64 glibc`; empty: replay gives the same results. */
 export function engineDifferences(recorded: Engine, actual: Engine): string[] {
   const pairs = [

@@ -66,17 +66,13 @@ export async function* readLog(
   limit: ReadLimit = { until: Number.MAX_SAFE_INTEGER },
 ): AsyncGenerator<ArchivedEntries> {
   const seen = new SeenEntries(after);
-  function* accept(object: LogObject): Generator<ArchivedEntries> {
+  async function* accept(object: LogObject): AsyncGenerator<ArchivedEntries> {
     const { first, previousTerm, timeMs } = object.header;
     const entries = object.entries();
     const differing = seen.differenceFrom(entries, previousTerm);
-    if (differing !== null) {
-      throw new BalsaError(
-        "REFUSED",
-        `the archive has two different log entries ${differing}: two clusters with the id ` +
-          `${archive.cluster} have written to it, such as one that was started twice from the same disk`,
-      );
-    }
+    // Objects may agree up to the limit, and differ after it.
+    if (differing !== null && differing > limit.until) return;
+    if (differing !== null) throw await conflictAt(archive, differing, object.header.first);
     const fresh = entries.slice(seen.last + 1 - first);
     seen.add(fresh);
     if (fresh.length > 0) yield { entries: fresh, timeMs };
@@ -91,6 +87,21 @@ export async function* readLog(
     }
     yield* accept(object);
   }
+}
+
+/** @param first the first entry of the object that has revealed the conflict */
+async function conflictAt(archive: Archive, index: LogIndex, first: LogIndex): Promise<BalsaError> {
+  const keys: string[] = [];
+  for await (const range of listObjects(archive, index - 1, { until: Math.max(index, first) })) {
+    keys.push(archive.logKey(range));
+  }
+  return new BalsaError(
+    "REFUSED",
+    `the archive has two different log entries ${index}: two clusters with the id ${archive.cluster} have written to it, ` +
+      `such as one that was started twice from the same disk. --accept-fork cannot choose between them. ` +
+      `Restore up to --index ${index - 1}, or copy the archive and remove the wrong cluster's objects from the copy. ` +
+      `The entry is in ${keys.join(", ")}, and in any folder of ${archive.cluster}/base/ with that index`,
+  );
 }
 
 async function findObjectWith(

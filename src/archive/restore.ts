@@ -24,7 +24,7 @@ import {
   type RestoreTarget,
 } from "./coverage.ts";
 import { ownEngine } from "./engine.ts";
-import { EngineGuard } from "./engine-guard.ts";
+import { EngineGuard, missingExtensions } from "./engine-guard.ts";
 import { type FetchedCopy, fetchCopy } from "./fetch-copy.ts";
 import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
@@ -174,9 +174,9 @@ function demandPermitted(
   index: LogIndex,
   { extensions, acceptFork = false, allowOtherEngine = false }: RestoreOptions,
 ): void {
-  const missing = base.extensions.filter(({ name }) => !extensions.some((e) => e.name === name));
+  const missing = missingExtensions(base, { extensions });
   if (missing.length > 0 && !allowOtherEngine) {
-    const names = missing.map(({ name }) => name).join(", ");
+    const names = missing.join(", ");
     const message = `the cluster loads SQLite extensions that the restore needs too: name ${names} with --extension`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
@@ -198,7 +198,7 @@ interface Attempt {
 async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored | null> {
   const { damage, plan, options } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
-  const guard = new EngineGuard(plan, ownEngine(extensions), allowOtherEngine);
+  const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
   let replay: LogReplay | undefined;
   try {
     replay = new LogReplay(path, extensions);

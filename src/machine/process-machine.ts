@@ -29,6 +29,8 @@ export interface ProcessMachineOptions {
   readonly limits?: Limits;
   /** See StateMachineOptions. */
   readonly machineVersion?: string;
+  /** See StateMachineOptions. */
+  readonly engine?: string;
   /** Mode of a new database file. Default none. */
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
@@ -253,6 +255,7 @@ function supplyOptions(options: ProcessMachineOptions): ChildSupplyOptions {
     dir,
     limits: limits ?? DEFAULT_LIMITS,
     machineVersion: machineVersion ?? "",
+    engine: options.engine ?? "",
     autoVacuum: autoVacuum ?? "none",
     minFreeBytes: options.minFreeBytes ?? 0,
     lockWaitMs: lockWaitMs ?? 10_000,

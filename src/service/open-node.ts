@@ -5,7 +5,7 @@ import { totalmem } from "node:os";
 import { join } from "node:path";
 import { Archiver, type ArchiverParts } from "../archive/archiver/archiver.ts";
 import { KnownArchives } from "../archive/archiver/known-archives.ts";
-import { ownEngine } from "../archive/engine.ts";
+import { type Engine, encodeEngine, ownEngine } from "../archive/engine.ts";
 import { openStore } from "../archive/open-store.ts";
 import type { ArchiveCredentials } from "../archive/s3-store.ts";
 import { LogUntrustedError } from "../log/errors.ts";
@@ -89,7 +89,8 @@ export async function openNode(
     const log = await reserve.withSpace(() =>
       openTrustedLog(config, disk, options.join === true, parts.logger),
     );
-    const machine = createMachine(config, extensions, parts.logger);
+    const engine = { ...ownEngine(extensions), machineVersion: config.machineVersion };
+    const machine = createMachine(config, extensions, engine, parts.logger);
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
     await reserve.withSpace(() =>
@@ -104,7 +105,6 @@ export async function openNode(
     const { logger } = parts;
     const files = machine.snapshots;
     const status = () => node.status();
-    const engine = { ...ownEngine(extensions), machineVersion: config.machineVersion };
     const originIndex = () => node.originIndex;
     const archiving = { log, environment, logger, files, status, originIndex, engine };
     const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
@@ -150,6 +150,7 @@ function hooksOf(archiver: Archiver | null) {
 function createMachine(
   config: NodeConfig,
   extensions: readonly KnownExtension[],
+  engine: Engine,
   logger: Logger,
 ): ProcessMachine {
   return new ProcessMachine({
@@ -161,6 +162,7 @@ function createMachine(
     limits: config.limits,
     extensions,
     machineVersion: config.machineVersion,
+    engine: encodeEngine(engine),
     autoVacuum: config.autoVacuum,
     minFreeBytes: config.minFreeBytes,
     logger,

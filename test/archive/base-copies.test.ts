@@ -2,6 +2,7 @@
 
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
+import type { Entry } from "../../src/raft/entry.ts";
 import { ArchivingCluster } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
@@ -43,6 +44,36 @@ test("a manifest has the digest of the stored values and the engine, and each ch
       contentDigest: cluster.digests.get(copied),
     });
   }
+});
+
+test("writes do not count as archived after a change of the engine without a copy, also if it is undone", async () => {
+  await begin();
+  const node = cluster.node(1);
+  node.store.fault = (operation) => {
+    if (/^put .*base/.test(operation)) throw new Error("slow down");
+  };
+  for (const engine of [{ ...cluster.engine, platform: "arm64 musl" }, cluster.engine]) {
+    cluster.engine = engine;
+    cluster.term += 1;
+    node.restart();
+    const index = cluster.write("INSERT INTO t VALUES (1, 2)");
+    const { log } = cluster.writer;
+    log[index - 1] = { ...(log[index - 1] as Entry), term: cluster.term };
+    await cluster.pass(3_000);
+    expect(node.archiver.state.archivedIndex).toBe(1);
+    await node.archiver.close();
+    expect(node.logged.splice(0).at(-1)).toContain("stops before its last writes are archived");
+  }
+});
+
+test("a node makes no copy before it has applied an entry of the current leader", async () => {
+  await begin();
+  cluster.write("INSERT INTO t VALUES (1, 2)");
+  cluster.engine = { ...cluster.engine, platform: "arm64 musl" };
+  cluster.term = 2;
+  cluster.node(1).restart();
+  await cluster.pass(3_000);
+  expect(await cluster.archive.bases()).toHaveLength(1);
 });
 
 test("a copy with a damaged index is not published, and the damage is reported until it is repaired", async () => {

@@ -1,6 +1,10 @@
 /** The requests of archivers: few listings, and none of old objects. */
 
 import { afterEach, expect, test } from "vitest";
+import { Archive } from "../../src/archive/archive.ts";
+import { ArchiveView } from "../../src/archive/archiver/archive-view.ts";
+import { type BaseManifest, baseFolder, pieceName } from "../../src/archive/base-copy.ts";
+import type { StoredObject } from "../../src/archive/store.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
@@ -41,4 +45,46 @@ test("a restart, a check, a call and a new copy list no log object before the ne
   await cluster.pass(2_000);
   expect(await cluster.archive.bases()).toHaveLength(2);
   expect(store.listed).toBeLessThan(100);
+});
+
+/** Has one log object for each entry up to `last`, and makes their names only when a listing reaches them. */
+class AgedStore extends MemoryStore {
+  last = 0;
+
+  override async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
+    if (!prefix.includes("/log/")) return yield* super.list(prefix, after);
+    const archive = new Archive(this, CLUSTER);
+    const before = Number(/\/(\d{16})~$/.exec(after)?.[1] ?? 0);
+    for (let index = before + 1; index <= this.last; index += 1) {
+      this.listed += 1;
+      yield {
+        key: archive.logKey({ first: index, last: index, digest: "0".repeat(32) }),
+        bytes: 30,
+      };
+    }
+  }
+}
+
+test("of 1.5 million objects, a node lists the copies at its start, and then only the last day", async () => {
+  cluster = await ArchivingCluster.open(1, () => new MemoryStore());
+  cluster.write("CREATE TABLE t (a)");
+  await cluster.pass(1_000);
+  const [base] = (await cluster.archive.bases()) as [BaseManifest];
+  const [days, daily] = [174, 8_640];
+  const store = new AgedStore();
+  const archive = new Archive(store, CLUSTER);
+  for (let day = 0; day < days; day += 1) {
+    const copy = { ...base, index: day * daily + 1, pieceBytes: [1] };
+    await archive.putPiece(baseFolder(copy), pieceName(0), Buffer.alloc(1));
+    await archive.putManifest(copy);
+  }
+  store.last = days * daily;
+  const log = { firstIndex: () => store.last + 1, term: () => 1, entries: () => [] };
+  const view = new ArchiveView(archive, { log, applied: () => store.last, turn: async () => {} });
+  for (const copies of [days, 1]) {
+    store.listed = 0;
+    await view.read("all");
+    expect(view.coverage).toEqual({ end: 1_503_360, gaps: [] });
+    expect(store.listed).toBe(2 * copies + daily - 1);
+  }
 });

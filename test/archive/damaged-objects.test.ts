@@ -13,7 +13,7 @@ import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 const ENTRIES = 12;
 const RETRIES_MAX = 1_000;
-const OUTAGE = "503";
+const OUTAGE = "503 outage";
 
 /** An object, and the entries that it holds. A copy holds the result of one entry. */
 interface Stored {
@@ -83,7 +83,7 @@ async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
     try {
       return await run();
     } catch (error) {
-      if ((error as Error).message !== OUTAGE) throw error;
+      if (!(error as Error).message.endsWith(OUTAGE)) throw error;
     }
   }
   throw new Error("the outages never end");

@@ -185,6 +185,7 @@ export class ArchivingNode {
       id: this.id,
       role: this.id === leader ? "leader" : "follower",
       leader,
+      term: this.#cluster.term,
       members,
       clusterId: CLUSTER,
       unavailableReason: "",
@@ -203,6 +204,8 @@ export class ArchivingCluster {
   readonly nodes: ArchivingNode[] = [];
   /** Id of the leader. */
   leader = 1;
+  /** The current term. All entries have the term 1. */
+  term = 1;
   nowMs = START_MS;
   /** Error of the wall clock. */
   wallOffsetMs = 0;

@@ -13,6 +13,7 @@ import {
   pieceName,
   writePieces,
 } from "../../src/archive/base-copy.ts";
+import { type Engine, encodeEngine } from "../../src/archive/engine.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { openArchive } from "../../src/archive/open-archive.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
@@ -21,6 +22,7 @@ import { readFileContent } from "../../src/machine/content/content-digest.ts";
 import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
+import { TestLeader } from "../machine/support/machine-harness.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 let cluster: ArchivingCluster;
@@ -201,28 +203,62 @@ describe("engines", () => {
     },
   );
 
-  test("a replay stops at the first write after the log has changed the machine version", async () => {
-    insert("a");
-    cluster.writer.set("machine_version", "better-sqlite3 99.0.0, machine 1");
-    const index = insert("b");
-    const entries = new LogObjectWriter(CLUSTER, 1);
-    entries.add(cluster.writer.log.slice(1));
-    await cluster.archive.putLog(entries.seal(), await entries.compress());
-    await expect(cluster.restore(latest)).rejects.toThrow(`executed entry ${index} with another`);
-    expect(await cluster.restore({ kind: "index", index: index - 1 })).toMatchObject({ index: 3 });
-  });
-
-  test("writes before a copy with other extensions are replayed only on request", async () => {
+  /** Inserts a row, as the first SQL of a leader with this engine. */
+  function insertWith(change: Partial<Engine>): number {
     const index = insert("a");
+    const entry = cluster.writer.log[index - 1] as Entry;
+    const engine = encodeEngine({ ...cluster.engine, ...change });
+    const payload = encodeCommand({ ...decodeCommand(entry.payload), engine });
+    cluster.writer.log[index - 1] = { ...entry, payload };
+    return index;
+  }
+
+  const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
+
+  test.each([{ machineVersion: "better-sqlite3 99" }, { platform: "mips uclibc" }, { extensions }])(
+    "a replay stops at the first write of a leader with %o, and verify fails until a copy follows",
+    async (change) => {
+      insertWith({});
+      const first = insertWith(change);
+      const last = insert("b");
+      await cluster.pass(2_000);
+      await expect(cluster.restore(latest)).rejects.toThrow(`executed entry ${first} with another`);
+      expect(await cluster.restore({ kind: "index", index: 2 })).toMatchObject({ index: 2 });
+      expect(hasProblems(await cluster.verify())).toBe(true);
+      cluster.nowMs += 86_400_000;
+      insert("c");
+      await cluster.pass(4_000);
+      const found = await cluster.verify();
+      expect(found.mixed).toEqual([{ first, last }]);
+      expect(hasProblems(found)).toBe(false);
+    },
+  );
+
+  test("the engine in the log counts, not those of the copies before and after the entry", async () => {
+    const index = insertWith({});
     cluster.nowMs += 86_400_000;
     insert("b");
     await cluster.pass(4_000);
-    const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
-    const newest = (await cluster.archive.bases()).at(-1) as BaseManifest;
-    await cluster.archive.putManifest({ ...newest, extensions });
-    await expect(cluster.restore({ kind: "index", index })).rejects.toThrow(
-      /changed its engine somewhere between the entries 2 and 3/,
-    );
+    for (const base of await cluster.archive.bases()) {
+      await cluster.archive.putManifest({ ...base, platform: "mips uclibc" });
+    }
+    expect(await cluster.restore({ kind: "index", index })).toMatchObject({ index });
+    expect((await cluster.verify()).mixed).toEqual([]);
+  });
+
+  test("a writer logs its engine with its first SQL, and again after it has applied entries", () => {
+    const leader = new TestLeader({ engine: "own" });
+    leader.openSession();
+    leader.exec("CREATE TABLE a (v)");
+    leader.exec("CREATE TABLE b (v)");
+    leader.commit();
+    const noop: Entry = { index: 4, term: 1, kind: "noop", payload: new Uint8Array(0) };
+    leader.core.apply([noop]);
+    leader.begin(new Uint8Array(0));
+    leader.step("INSERT INTO a VALUES (1)");
+    leader.transact("commit");
+    const engines = leader.log.map(({ payload }) => decodeCommand(payload).engine);
+    expect(engines).toEqual([undefined, "own", undefined, "own"]);
   });
 });
 
@@ -288,6 +324,30 @@ describe("checks", () => {
       expect(restored).toMatchObject({ index });
     },
   );
+
+  test("a manifest that the store refuses stops only verify and the restores that need it", async () => {
+    cluster.nowMs += 86_400_000;
+    insert("a");
+    await cluster.pass(4_000);
+    const node = cluster.node(1);
+    let refused = /^get .*base\/0+1-.*manifest/;
+    node.store.fault = (operation) => {
+      if (refused.test(operation)) throw new Error("access denied");
+    };
+    node.restart();
+    const index = insert("b");
+    await node.archiver.archived(index, 1_000);
+    const archive = new Archive(node.store, CLUSTER);
+    const restore = (index: number) => cluster.restore({ kind: "index", index }, {}, archive);
+    const named = /cannot read .*manifest.json: access denied/;
+    const warnings = expect.arrayContaining([expect.stringMatching(named)]);
+    expect(await restore(index)).toMatchObject({ index, warnings });
+    await expect(restore(1)).rejects.toThrow(named);
+    await expect(cluster.verify(archive)).rejects.toThrow(named);
+
+    refused = /^get .*base\/0+2-.*manifest/;
+    expect(await restore(index)).toMatchObject({ digest: cluster.digests.get(index), warnings });
+  });
 
   test("a longer object that sorts later replaces one that was lost", async () => {
     for (const text of ["a", "b", "c"]) insert(text);
@@ -417,6 +477,19 @@ describe("checks", () => {
     }
   });
 
+  test("objects that differ only after the target do not stop a restore", async () => {
+    insert("a");
+    insert("b");
+    await cluster.pass(2_000);
+    const [same, last] = cluster.writer.log.slice(1) as [Entry, Entry];
+    const object = new LogObjectWriter(CLUSTER, 1);
+    object.add([same, { ...last, term: 2 }]);
+    await cluster.archive.putLog(object.seal(), await object.compress());
+    await expect(cluster.restore({ kind: "latest" })).rejects.toThrow("up to --index 2,");
+    const { digest } = await cluster.restore({ kind: "index", index: 2 });
+    expect(digest).toBe(cluster.digests.get(2));
+  });
+
   test("two histories in one archive are detected, also if their objects begin together", async () => {
     insert("a");
     insert("b");
@@ -435,6 +508,8 @@ describe("checks", () => {
           const restoring = cluster.restore(target);
           await expect(restoring, `${index}`).rejects.toThrow(/two different log entries [23]:/);
         }
+        const accepted = cluster.restore({ kind: "latest" }, { acceptFork: true });
+        await expect(accepted).rejects.toThrow(cluster.archive.logKey(range));
         const name = `${String(range.last).padStart(16, "0")}-`;
         for (const path of await logFiles()) {
           if (path.includes(name) && path.includes(range.digest)) await rm(path);

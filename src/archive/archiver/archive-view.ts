@@ -8,7 +8,7 @@
 import type { LogIndex } from "../../raft/entry.ts";
 import type { Archive, ForkMark } from "../archive.ts";
 import { type BaseManifest, baseFolder } from "../base-copy.ts";
-import { listCopies } from "../coverage.ts";
+import { demandReadable, listCopies } from "../coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogRange } from "../log-object.ts";
 import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
 import { entryChecksum, hasSameEntries, type ReadableLog } from "./node-log.ts";
@@ -122,8 +122,10 @@ export class ArchiveView {
   }
 
   async #listCopies(from: BaseManifest | null): Promise<Copies> {
-    const { usable, indexes, forks, lastKey } = await listCopies(this.archive, new Map(), from);
+    const copies = await listCopies(this.archive, new Map(), from);
+    const { usable, indexes, forks, lastKey } = copies;
     const base = usable.at(-1) ?? null;
+    demandReadable(copies, base?.index);
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
     // The first copy declares everything before it as missing, which is no gap.
     const gaps = usable.slice(1).filter(({ missing }) => missing !== null).length;

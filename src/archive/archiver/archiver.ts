@@ -10,13 +10,13 @@ import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log, LogHold } from "../../ports/log.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
-import type { LogIndex } from "../../raft/entry.ts";
+import type { LogIndex, Term } from "../../raft/entry.ts";
 import { BalsaError } from "../../sql/errors.ts";
 import type { Problem } from "../../sql/problems.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { Archive } from "../archive.ts";
 import { type BaseManifest, isReplaced } from "../base-copy.ts";
-import { type Engine, engineDifferences } from "../engine.ts";
+import { type Engine, encodeEngine, engineDifferences } from "../engine.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ObjectStore } from "../store.ts";
 import { archiveProblems, forkText, markedText } from "./archive-problems.ts";
@@ -42,7 +42,7 @@ export interface ArchiverParts {
   readonly intervalMs: number;
   /** Payload bytes of the log that are kept until they are archived. */
   readonly holdBytes: number;
-  readonly known: Pick<KnownArchives, "path" | "volumeOf" | "add">;
+  readonly known: Pick<KnownArchives, "path" | "volumeOf" | "add" | "noteEngine">;
   /** Moments of this time can be restored; 0: all since the beginning. */
   readonly keepMs: number;
   /** Of this node. */
@@ -115,6 +115,9 @@ export class Archiver {
   #timer: Timer | null = null;
   #callTimer: Timer | null = null;
 
+  /** The cluster's machine version, and the term in which its engine last changed; null: not noted since the start. */
+  #noted: { readonly machineVersion: string; readonly term: Term } | null = null;
+
   /** When the whole log after the newest copy was last listed. */
   #checkedAtMs = Number.NEGATIVE_INFINITY;
   #uploadedAtMs = Number.NEGATIVE_INFINITY;
@@ -175,13 +178,14 @@ export class Archiver {
     await this.#round;
     const view = this.#openView(this.#parts.status());
     if (view === null) return NO_BASE;
+    this.#noteEngine(this.#parts.status());
     await this.#runRound(view, true);
-    if (this.#situation.kind === "needsCopy") {
+    if (this.#awaitsCopy()) {
       await copied;
       await this.#runRound(view, true);
     }
     const isContinued = this.#failure === null && this.#situation.kind === "continuing";
-    return isContinued && index <= view.coverage.end ? "" : this.#explain(index);
+    return isContinued && index <= this.#replayable(view) ? "" : this.#explain(index);
   }
 
   /** Abandons all work at once. */
@@ -248,21 +252,24 @@ export class Archiver {
   #restorable(): LogIndex {
     const view = this.#view;
     if (view === null || this.#situation.kind !== "continuing") return 0;
-    // No single engine replays the entries before and after a change.
-    const end = this.#hasNewEngine(view) ? (view.copies.base?.index ?? 0) : view.coverage.end;
     return Math.min(
-      end,
+      this.#replayable(view),
       view.agreed,
       (view.copies.forks[0]?.index ?? Number.POSITIVE_INFINITY) - 1,
     );
+  }
+
+  /** The end of the archived log, or the newest copy after a change of the engine: no single engine replays across it. */
+  #replayable(view: ArchiveView): LogIndex {
+    return this.#hasNewEngine(view) ? (view.copies.base?.index ?? 0) : view.coverage.end;
   }
 
   get state(): ArchiveState {
     const lagMs = this.#age.ageMs(this.#parts.environment.monotonicMs());
     const view = this.#situation.kind === "unread" ? null : this.#view;
     if (view === null) return { lagMs, archivedIndex: 0, gaps: null };
-    const { end, gaps } = view.coverage;
-    return { lagMs, archivedIndex: end, gaps: view.copies.gaps + gaps.length };
+    const gaps = view.copies.gaps + view.coverage.gaps.length;
+    return { lagMs, archivedIndex: this.#replayable(view), gaps };
   }
 
   problems(): Problem[] {
@@ -302,6 +309,7 @@ export class Archiver {
     const now = status();
     const view = this.#openView(now);
     if (this.#phase !== "running" || view === null) return;
+    this.#noteEngine(now);
     const nowMs = environment.monotonicMs();
     this.#age.applied(now.appliedIndex, nowMs);
     if (this.#round !== null) return;
@@ -512,8 +520,7 @@ export class Archiver {
     this.#copyDueSinceMs = isDue ? (this.#copyDueSinceMs ?? nowMs) : null;
     if (!isDue && situation.kind !== "needsCopy") this.#bases.forgetFailure();
     // Without a leader the order of the nodes is not settled, and two would begin.
-    const hasLeader = status.members.some(({ id }) => id === status.leader);
-    const isFit = hasLeader && status.unavailableReason === "";
+    const isFit = this.#followsLeader(status) && status.unavailableReason === "";
     if (!isFit || !this.#bases.mayBegin) return false;
     const rank = this.#rank(status);
     if (situation.kind === "needsCopy") {
@@ -546,11 +553,30 @@ export class Archiver {
 
   /** Whether entries after the newest copy were executed by another engine than it records. */
   #hasNewEngine({ copies: { base } }: ArchiveView): boolean {
-    const { engine, status } = this.#parts;
-    const { machineVersion, appliedIndex } = status();
-    if (base === null || appliedIndex <= base.index) return false;
-    const current = { ...engine, machineVersion: machineVersion || engine.machineVersion };
-    return engineDifferences(base, current).length > 0;
+    const now = this.#parts.status();
+    if (base === null || now.appliedIndex <= base.index) return false;
+    const isChangedSince = base.term < (this.#noted?.term ?? 0);
+    return isChangedSince || engineDifferences(base, this.#clusterEngine(now)).length > 0;
+  }
+
+  #clusterEngine({ machineVersion }: NodeStatus): Engine {
+    const { engine } = this.#parts;
+    return { ...engine, machineVersion: machineVersion || engine.machineVersion };
+  }
+
+  #noteEngine(status: NodeStatus): void {
+    const { clusterId, machineVersion, term } = status;
+    if (this.#noted?.machineVersion === machineVersion || !this.#followsLeader(status)) return;
+    const engine = encodeEngine(this.#clusterEngine(status));
+    this.#noted = { machineVersion, term: this.#parts.known.noteEngine(clusterId, engine, term) };
+  }
+
+  /** The node has applied an entry of the current leader, which has this node's platform and extensions. */
+  #followsLeader(status: NodeStatus): boolean {
+    const { log } = this.#parts;
+    const applied = appliedOf(status);
+    const hasLeader = status.members.some(({ id }) => id === status.leader);
+    return hasLeader && applied + 1 >= log.firstIndex() && log.term(applied) >= status.term;
   }
 
   /** Publishes the copy that was uploaded, or begins one. */

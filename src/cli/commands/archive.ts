@@ -7,6 +7,7 @@ import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import {
   type ArchiveCoverage,
+  demandReadable,
   forkText,
   formatTime,
   listCopies,
@@ -128,6 +129,7 @@ function indented(lines: readonly string[]): string {
 async function list(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
   const copies = await Promise.all(archives.map((archive) => listCopies(archive)));
+  for (const listed of copies) demandReadable(listed);
   for (const problem of copies.flatMap(({ damaged }) => damaged)) {
     output.err(`warning: ${problem}\n`);
   }
@@ -187,8 +189,11 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
 
 /** Says what `verify` has checked, and what it has not. */
 function checkedLines(found: Verification, extensions: readonly Extension[]): string[] {
-  const { parts, verified, unverified } = found;
-  const lines: string[] = [];
+  const { parts, verified, unverified, mixed } = found;
+  const lines = mixed.map(
+    ({ first, last }) =>
+      `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the copy before them`,
+  );
   const own = ownEngine(extensions);
   const engines = new Map<string, number[]>();
   for (const base of parts.flatMap(({ bases }) => bases)) {

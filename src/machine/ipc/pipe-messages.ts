@@ -139,6 +139,8 @@ export interface ChildArguments {
   readonly limits: Limits;
   /** Machine version of this node: a writer stops if the cluster uses another. */
   readonly machineVersion?: string;
+  /** See StateMachineOptions. */
+  readonly engine?: string;
   /** For a new database file. */
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */

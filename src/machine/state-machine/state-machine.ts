@@ -56,6 +56,8 @@ export interface StateMachineOptions {
   readonly sessionLimits?: SessionLimits;
   /** This program's machine version: it does not execute for a cluster with another one. Default empty: for any cluster. */
   readonly machineVersion?: string;
+  /** Describes this program for restores. It is logged with the first SQL of each leadership. Default empty: never. */
+  readonly engine?: string;
   /** Mode of a new file. Default none. May differ between nodes. */
   readonly autoVacuum?: AutoVacuum;
   /** Free disk space that new data must leave. Default 0: the disk is not checked. May differ between nodes. */
@@ -117,6 +119,8 @@ export class StateMachine {
   #configuration: Configuration | null = null;
   /** The open transaction contains requests that are not in the log yet. */
   #leading = false;
+  /** The last SQL in the log is this writer's, so the log names its engine. */
+  #isEngineLogged = false;
   /** Why the open transaction was lost; empty if it was not. */
   #broken = "";
   #spaceLimit = NO_SPACE_LIMIT;
@@ -232,12 +236,15 @@ export class StateMachine {
     const seed = this.#on.functions.logRequest(context.timeMs);
     const endMs = Math.max(this.#jobMs + this.#delayMs(), lastNowOf(context.timeMs, action));
     const commitMs = endMs > context.timeMs ? endMs : undefined;
-    if (!this.#on.settings.areKeysSuspended) {
-      return commandOf(context, digest, action, seed, commitMs);
-    }
     // The entry must record that foreign keys were off even if an earlier request turned them off.
-    const writeOptions = withoutForeignKeys(context.writeOptions);
-    return commandOf({ ...context, writeOptions }, digest, action, seed, commitMs);
+    const logged = this.#on.settings.areKeysSuspended
+      ? { ...context, writeOptions: withoutForeignKeys(context.writeOptions) }
+      : context;
+    const command = commandOf(logged, digest, action, seed, commitMs);
+    if (this.#isEngineLogged) return command;
+    this.#isEngineLogged = true;
+    const { engine = "" } = this.#options;
+    return engine === "" ? command : { ...command, engine };
   }
 
   /** Changes a setting. A switch changes between transactions, and the next one begins with it. */
@@ -306,6 +313,8 @@ export class StateMachine {
   apply(entries: readonly Entry[]): Applied {
     invariant(!this.#leading, "no leader's transaction is open");
     this.#on.requests.keys.user = null;
+    // Each leadership begins with an entry that is applied.
+    this.#isEngineLogged = false;
     const { from, to } = this.#verdicts.rangeIn(entries);
     let applied: Applied = { last: this.#applied, mismatch: null };
     if (from > 0) applied = this.#applyTogether(entries.slice(0, from));

@@ -2033,6 +2033,8 @@ function Command$encode(m,w,q){
     LoggedContent$encode(m.action.content,w.uint32(138).fork(),q+1).ldelim()
   if(m.commitMs!==undefined)
     w.uint32(144).uint64(m.commitMs)
+  if(m.engine!==undefined)
+    w.uint32(154).string(m.engine)
   return w
 }
 function Command$decode(r,l,e,n){
@@ -2049,7 +2051,7 @@ function Command$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,action:undefined}
+  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,engine:undefined,action:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2091,6 +2093,10 @@ function Command$decode(r,l,e,n){
       }
       case 144:{
         m.commitMs=r.uint64()
+        break
+      }
+      case 154:{
+        m.engine=r.string()
         break
       }
       case 90:{

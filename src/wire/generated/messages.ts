@@ -329,6 +329,8 @@ export interface Command {
   readonly writeOptions?: WriteOptions | undefined;
   /** log time of the commit of a transaction or a slow write; absent: time_ms */
   readonly commitMs?: number | undefined;
+  /** JSON: what executes SQL from this entry on; in at least the first SQL of each leader */
+  readonly engine?: string | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
     | ({ readonly kind: "openSession" } & OpenSessionAction)
