@@ -5,6 +5,7 @@ import type { Environment } from "../ports/environment.ts";
 import type { Failure } from "../sql/errors.ts";
 import type { Consistency } from "../sql/statement.ts";
 import { EventCounter, Histogram } from "../std/metrics.ts";
+import type { Admission } from "./admission.ts";
 import { CachedClock } from "./time/cached-clock.ts";
 
 export type RequestKind = "write" | "read" | "transaction";
@@ -101,4 +102,10 @@ export class NodeMetrics {
     if (why !== null && why.code !== "DEADLINE_EXCEEDED") return;
     if (bytes !== undefined && bytes.length > 0) this.onSlow({ kind, bytes, durationMs });
   }
+}
+
+export interface NodeGauges {
+  readonly pending: Admission["pending"];
+  /** This node's clock minus a majority's or the leader's; NaN: unknown. */
+  readonly clockOffsetMs: number;
 }

@@ -2,6 +2,7 @@
 
 import type { Identity } from "../ports/log.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
+import type { PeerHello } from "../ports/transport.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
@@ -9,7 +10,7 @@ import type { ProgressView } from "../raft/progress.ts";
 import { isVoter, memberIds } from "../raft/quorum.ts";
 import { type Problem, problem } from "../sql/problems.ts";
 import { type ClusterSettings, changedSwitches } from "../sql/settings.ts";
-import type { MemberStatus } from "../wire/generated/messages.ts";
+import type { KnownLogs, MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
 
@@ -58,6 +59,17 @@ export function describeNode(state: NodeState): NodeStatus {
 export function notServingProblem(id: NodeId, reason: string): Problem {
   const fix = `do what the reason says, or wait while node ${id} repairs itself`;
   return problem("NOT_SERVING", `node ${id} does not serve: ${reason}`, fix);
+}
+
+/** How a node introduces itself to its peers. */
+export function helloOf(config: NodeConfig, identity: Identity, known: KnownLogs): PeerHello {
+  const { id, members, advertise, machineVersion, limits } = config;
+  const { clusterId, phase, incarnation, seed, votesFrom } = identity;
+  return {
+    ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, machineVersion, known },
+    address: advertise,
+    memoryBytes: limits.memoryBytes,
+  };
 }
 
 function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): MemberStatus[] {

@@ -1,16 +1,11 @@
-/**
- * One node of the cluster: creates its parts, connects them, and offers `NodeService`.
- * README.md in this folder says which part does what.
- */
+/** One node of the cluster: creates and connects its parts (see README.md here), and offers `NodeService`. */
 
 import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
 import type { MachineState } from "../ports/machine.ts";
 import type { NodeService, NodeStatus } from "../ports/node-service.ts";
-import type { MessageFacts, PeerHello } from "../ports/transport.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
-import type { Message } from "../raft/message.ts";
 import { memberIds, voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Failure } from "../sql/errors.ts";
@@ -18,12 +13,13 @@ import { failure } from "../sql/errors.ts";
 import type { Problem } from "../sql/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../sql/settings.ts";
 import type { Users } from "../sql/users.ts";
+import { toError } from "../std/error-message.ts";
 import { NodeActivity } from "./activity.ts";
 import { Admission } from "./admission.ts";
 import type { NodeConfig, NodeParts } from "./config.ts";
 import { Failover } from "./consensus/failover.ts";
 import { Handover } from "./consensus/handover.ts";
-import { conflictIndex, conflictReason } from "./consensus/history-conflict.ts";
+import { incomingMessages } from "./consensus/incoming-messages.ts";
 import { RaftLoop } from "./consensus/raft-loop.ts";
 import { restoreRaft, tickMs } from "./consensus/restore-raft.ts";
 import { DiskSpace } from "./disk-space.ts";
@@ -36,9 +32,10 @@ import { PeerDirectory } from "./membership/peer-directory.ts";
 import { Revocations } from "./membership/revocations.ts";
 import { RollbackDetection } from "./membership/rollback-detection.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
-import { NodeMetrics } from "./node-metrics.ts";
+import { type NodeGauges, NodeMetrics } from "./node-metrics.ts";
 import {
   describeNode,
+  helloOf,
   idleStatus,
   notServingProblem,
   ReplicaLag,
@@ -56,12 +53,6 @@ import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
 
 const SWEEP_MS = 100;
-
-export interface NodeGauges {
-  readonly pending: Admission["pending"];
-  /** This node's clock minus a majority's or the leader's; NaN: unknown. */
-  readonly clockOffsetMs: number;
-}
 
 export class Node implements NodeService {
   /** Called when the node has stopped by itself: a broken invariant, a failed disk. Set it before start(). */
@@ -177,7 +168,8 @@ export class Node implements NodeService {
       identity: () => this.#identity,
     });
     this.#others = this.#createOtherClusters();
-    this.#rollbacks = this.#createRollbackDetection();
+    const detection = { electionMs: config.electionMs, logger, log, withdraw: this.#withdraw };
+    this.#rollbacks = new RollbackDetection({ ...detection, raft: this.#raft, peers: this.#peers });
     this.#versions = this.#createMachineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -281,18 +273,6 @@ export class Node implements NodeService {
       identity: () => this.#identity,
       notLeader: () => this.#notLeader(),
       setUnavailable: (reason) => this.#setUnavailable(reason),
-    });
-  }
-
-  #createRollbackDetection(): RollbackDetection {
-    const { log, logger } = this.#parts;
-    return new RollbackDetection({
-      electionMs: this.#config.electionMs,
-      logger,
-      log,
-      raft: this.#raft,
-      peers: this.#peers,
-      withdraw: (reason) => this.#withdraw(reason),
     });
   }
 
@@ -462,24 +442,28 @@ export class Node implements NodeService {
   start(): void {
     const { transport, log } = this.#parts;
     log.onFailure = (error) => this.#halt(error);
+    const shared = { peers: this.#peers, raft: this.#raft, rollbacks: this.#rollbacks };
+    const received = incomingMessages(this.#parts, {
+      ...{ ...shared, disk: this.#disk, clock: this.#clock, lag: this.#lag, driver: this.#driver },
+      hasLeftRaft: () => this.#stopped || this.#withdrawnReason !== "",
+      withdraw: this.#withdraw,
+    });
     const handlers = transportHandlers({
-      peers: this.#peers,
+      ...shared,
       formation: this.#formation,
       revocations: this.#revocations,
       others: this.#others,
       failover: this.#failover,
-      raft: this.#raft,
       identity: () => this.#identity,
-      rollbacks: this.#rollbacks,
       liveLeader: () => this.#liveLeader(),
-      received: (from, messages, facts) => this.#received(from, messages, facts),
+      received,
       finding: (from, finding) => {
         const part = finding.kind === "content" ? this.#contentCheck : this.#repair;
         part.received(from, finding);
       },
       removed: (index) => this.#membership.removed(index),
     });
-    transport.start(handlers, () => this.#hello());
+    transport.start(handlers, () => helloOf(this.#config, this.#identity, this.#rollbacks.known()));
     this.#driver.start((state) => {
       this.#machineState = state;
       this.#startRaft();
@@ -492,38 +476,6 @@ export class Node implements NodeService {
     const silentMs = this.#parts.environment.monotonicMs() - this.#lag.receivedAtMs;
     const isLive = this.#leadingTerm !== null || silentMs < this.#config.electionMs;
     return isLive ? this.#raft.status().leader : NO_NODE;
-  }
-
-  /** Called before Raft receives the messages. */
-  #received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void {
-    const { environment, log } = this.#parts;
-    const nowMs = environment.monotonicMs();
-    if (this.#withdrawnReason !== "") {
-      if (!this.#peers.isMember(from)) return;
-      for (const one of messages) this.#rollbacks.received(one, nowMs);
-      return;
-    }
-    this.#disk.peerReported(from, facts);
-    this.#clock.peerReported(from, facts.clockMs, nowMs);
-    if (this.#stopped) return;
-    const committed = this.#raft.isStarted ? this.#driver.applicableIndex : 0;
-    for (const one of messages) {
-      const conflict = conflictIndex(one, log, committed);
-      if (conflict > 0) return this.#withdraw(conflictReason(from, conflict));
-      this.#lag.received(one, this.#driver.applied, nowMs);
-    }
-  }
-
-  /** How this node introduces itself to its peers. */
-  #hello(): PeerHello {
-    const { id, members, advertise, machineVersion, limits } = this.#config;
-    const { clusterId, phase, incarnation, seed, votesFrom } = this.#identity;
-    return {
-      ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, machineVersion },
-      address: advertise,
-      memoryBytes: limits.memoryBytes,
-      known: this.#rollbacks.known(),
-    };
   }
 
   #storeIdentity(identity: Identity, done: () => void): void {
@@ -786,7 +738,7 @@ export class Node implements NodeService {
   }
 
   /** Leaves Raft and stops serving. The process stays to report the reason, and the files stay as they are. */
-  #withdraw(reason: string): void {
+  readonly #withdraw = (reason: string): void => {
     if (this.#stopped || this.#withdrawnReason !== "") return;
     this.#withdrawnReason = reason;
     this.#leadingTerm = null;
@@ -794,7 +746,7 @@ export class Node implements NodeService {
     this.#parts.logger.error({}, `this node has stopped voting and serving: ${reason}`);
     this.#refuseAll(this.#notServing());
     this.#notify();
-  }
+  };
 
   #halt(error: Error): void {
     if (this.#halted || this.#stopped) return;
@@ -843,8 +795,4 @@ export class Node implements NodeService {
       this.#driver.stop(ended);
     });
   }
-}
-
-function toError(error: unknown): Error {
-  return error instanceof Error ? error : new Error(String(error));
 }

@@ -116,7 +116,8 @@ export class RollbackDetection {
     const { nodeId, incarnation } = identity;
     const own = peer.known?.logs.find((one) => one.id === nodeId);
     if (own?.incarnation !== incarnation || own.writes <= writes) return "";
-    return `the directory of node ${nodeId} is an older copy: its log has ${writes} writes, but node ${peer.id} knows of ${own.writes}`;
+    const why = `its log has ${writes} writes, but node ${peer.id} knows of ${own.writes}`;
+    return `the directory of node ${nodeId} is an older copy: ${why}`;
   }
 
   #withdraw(claim: string, { id, address }: PeerHello): void {

@@ -1,8 +1,7 @@
 /** All metrics of a node: name, type, meaning and value. The dashboard and the alerts are checked against this list. */
 
 import type { ArchiveState } from "../../archive/archiver/archiver.ts";
-import type { NodeGauges } from "../../node/node.ts";
-import type { NodeMetrics, RequestKind } from "../../node/node-metrics.ts";
+import type { NodeGauges, NodeMetrics, RequestKind } from "../../node/node-metrics.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import { PROBLEMS, type Problem } from "../../sql/problems.ts";

@@ -1,0 +1,47 @@
+/** Inspects the messages of peers before Raft receives them: for the lag, the peers' disks and clocks, and conflicts. */
+
+import type { NodeId } from "../../raft/entry.ts";
+import type { NodeParts } from "../config.ts";
+import type { DiskSpace } from "../disk-space.ts";
+import type { PeerDirectory } from "../membership/peer-directory.ts";
+import type { RollbackDetection } from "../membership/rollback-detection.ts";
+import type { TransportHandlersParts } from "../membership/transport-handlers.ts";
+import type { ReplicaLag } from "../node-status.ts";
+import type { LogClock } from "../time/log-clock.ts";
+import type { WriterDriver } from "../writer-driver/writer-driver.ts";
+import { conflictIndex, conflictReason } from "./history-conflict.ts";
+import type { RaftLoop } from "./raft-loop.ts";
+
+export interface IncomingMessagesParts {
+  readonly raft: Pick<RaftLoop, "isStarted">;
+  readonly peers: Pick<PeerDirectory, "isMember">;
+  readonly rollbacks: Pick<RollbackDetection, "received">;
+  readonly disk: Pick<DiskSpace, "peerReported">;
+  readonly clock: Pick<LogClock, "peerReported">;
+  readonly lag: Pick<ReplicaLag, "received">;
+  readonly driver: Pick<WriterDriver, "applied" | "applicableIndex">;
+  hasLeftRaft(): boolean;
+  withdraw(reason: string): void;
+}
+
+export function incomingMessages(
+  { environment, log }: Pick<NodeParts, "environment" | "log">,
+  parts: IncomingMessagesParts,
+): TransportHandlersParts["received"] {
+  const { raft, peers, rollbacks, disk, clock, lag, driver } = parts;
+  return (from: NodeId, messages, facts) => {
+    const nowMs = environment.monotonicMs();
+    if (parts.hasLeftRaft()) {
+      if (peers.isMember(from)) for (const one of messages) rollbacks.received(one, nowMs);
+      return;
+    }
+    disk.peerReported(from, facts);
+    clock.peerReported(from, facts.clockMs, nowMs);
+    const committed = raft.isStarted ? driver.applicableIndex : 0;
+    for (const one of messages) {
+      const conflict = conflictIndex(one, log, committed);
+      if (conflict > 0) return parts.withdraw(conflictReason(from, conflict));
+      lag.received(one, driver.applied, nowMs);
+    }
+  };
+}
