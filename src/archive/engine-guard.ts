@@ -4,7 +4,7 @@
  * Each leader logs its engine with its first SQL. The manifest of a copy has the engine of the leader at that entry.
  */
 
-import type { Entry, LogIndex } from "../raft/entry.ts";
+import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
 import { decodeEngine, type Engine, engineDifferences } from "./engine.ts";
@@ -28,6 +28,20 @@ class LoggedEngines {
       this.#hasSql = true;
       if (engine !== undefined) yield { index, engine: decodeEngine(engine) };
       else if (isFirst) yield { index, engine: this.#base };
+    }
+  }
+}
+
+/** Finds the engines that leaders have logged. It decodes only the first SQL of each term. */
+export class LeaderEngines {
+  #term: Term = 0;
+
+  *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: Engine }> {
+    for (const { index, term, kind, payload } of entries) {
+      if (kind !== "command" || term === this.#term) continue;
+      const { action, engine } = decodeCommand(payload);
+      if (action.kind === "batch" || action.kind === "transaction") this.#term = term;
+      if (engine !== undefined) yield { index, engine: decodeEngine(engine) };
     }
   }
 }

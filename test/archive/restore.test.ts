@@ -234,6 +234,12 @@ describe("engines", () => {
     },
   );
 
+  test("an engine that only the uploaded entries name starts a new copy", async () => {
+    const index = insertWith({ platform: "mips uclibc" });
+    await cluster.pass(8_000);
+    expect((await cluster.archive.bases()).at(-1)?.index).toBe(index);
+  });
+
   test("the engine in the log counts, not those of the copies before and after the entry", async () => {
     const index = insertWith({});
     cluster.nowMs += 86_400_000;

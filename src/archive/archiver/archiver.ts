@@ -17,13 +17,14 @@ import { messageOf } from "../../std/error-message.ts";
 import { Archive } from "../archive.ts";
 import { type BaseManifest, isReplaced } from "../base-copy.ts";
 import { type Engine, encodeEngine, engineDifferences } from "../engine.ts";
+import { LeaderEngines } from "../engine-guard.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ObjectStore } from "../store.ts";
 import { archiveProblems, forkText, markedText } from "./archive-problems.ts";
 import { ArchiveView, type ReadDepth } from "./archive-view.ts";
 import { BaseUploader } from "./base-uploader.ts";
 import type { KnownArchives } from "./known-archives.ts";
-import { collectEntries } from "./node-log.ts";
+import { collectEntries, type ReadableLog } from "./node-log.ts";
 import { PendingAge } from "./pending-age.ts";
 import { removeExpired } from "./retention.ts";
 import { nextSituation, type Situation } from "./situation.ts";
@@ -103,6 +104,9 @@ export class Archiver {
   readonly #age = new PendingAge();
   readonly #bases: BaseUploader;
   readonly #calls: WaitingCalls;
+  readonly #leaderEngines = new LeaderEngines();
+  /** The last uploaded entry that names another engine than the newest copy did. */
+  #otherEngineIndex: LogIndex = 0;
   /** Null until the node knows its cluster. */
   #view: ArchiveView | null = null;
   #situation: Situation = { kind: "unread" };
@@ -500,13 +504,33 @@ export class Archiver {
       // The next read decides how the archive continues.
       if (view.agreed < end || log.firstIndex() > end + 1) return this.#read(view, "all");
       const wanted = { first: end + 1, last: Math.min(applied, view.holeAfter(end)) };
-      const writer = await collectEntries(log, view.archive.cluster, wanted, () => this.#turn());
+      const watched = this.#watchEngines(view);
+      const writer = await collectEntries(watched, view.archive.cluster, wanted, () =>
+        this.#turn(),
+      );
       const object = writer.seal();
       await view.archive.putLog(object, await writer.compress());
       view.uploaded(object);
       this.#uploadedAtMs = environment.monotonicMs();
       this.#age.archived(view.coverage.end);
     }
+  }
+
+  /** The log, whose reads note a change of the engine: it may have happened, and been undone, while no archiver ran. */
+  #watchEngines({ copies: { base } }: ArchiveView): ReadableLog {
+    const { log } = this.#parts;
+    return {
+      firstIndex: () => log.firstIndex(),
+      term: (index) => log.term(index),
+      entries: (...range) => {
+        const entries = log.entries(...range);
+        for (const { index, engine } of this.#leaderEngines.read(entries)) {
+          const isOther = base !== null && engineDifferences(base, engine).length > 0;
+          if (isOther) this.#otherEngineIndex = Math.max(this.#otherEngineIndex, index);
+        }
+        return entries;
+      },
+    };
   }
 
   // --- copies of the database -------------------------------------------------------------------------------------
@@ -555,7 +579,8 @@ export class Archiver {
   #hasNewEngine({ copies: { base } }: ArchiveView): boolean {
     const now = this.#parts.status();
     if (base === null || now.appliedIndex <= base.index) return false;
-    const isChangedSince = base.term < (this.#noted?.term ?? 0);
+    const isChangedSince =
+      base.term < (this.#noted?.term ?? 0) || base.index < this.#otherEngineIndex;
     return isChangedSince || engineDifferences(base, this.#clusterEngine(now)).length > 0;
   }
 
