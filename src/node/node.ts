@@ -669,7 +669,7 @@ export class Node implements NodeService {
   problems(): Problem[] {
     const { id } = this.#config;
     if (this.#parts.log.missingFile !== null) return this.#disk.problems();
-    const reason = this.#others.unavailableReason || this.#unavailableReason;
+    const reason = this.#reason === this.#disk.unavailableReason ? "" : this.#reason;
     const nowMs = this.#parts.environment.monotonicMs();
     return [
       ...(reason === "" ? [] : [notServingProblem(id, reason)]),

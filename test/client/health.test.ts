@@ -81,6 +81,7 @@ const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exit
   ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
   ["a node that does not serve", { nodes: { 3: STOPPED } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
   ["a stalled disk", { nodes: { 3: having("DISK_STALLED") } }, "DISK_STALLED NO_SPARE_VOTER", 0, 1],
+  ["a reason without a problem", { size: 5, nodes: { 3: { unavailableReason: "no" } } }, "NOT_SERVING", 1, 1],
   ["three full disks", { nodes: FULL }, "DISK_FULL DISK_FULL DISK_FULL NO_SPARE_VOTER", 0, 1],
   ["a certificate that expires soon", { nodes: { 3: having("CERTIFICATE_EXPIRING") } }, "CERTIFICATE_EXPIRING", 1, 4],
   ["a failing archive", { nodes: { 3: having("ARCHIVE_FAILING") } }, "ARCHIVE_FAILING", 1, 1],

@@ -41,6 +41,12 @@ function fileWith(...statements: string[]): string {
 
 const digestOf = (path: string) => readFileContent(path).digest;
 
+test("the digest of known content stays the same, because archives store it: raise MACHINE to change it", () => {
+  expect(digestOf(fileWith(...ROWS))).toMatchInlineSnapshot(
+    `"433680ab21f32328f4033a6c46dd717a51b790ab3c9c75b68a7b1d498fdd5a3a"`,
+  );
+});
+
 test("the layout of pages and Balsa's own tables do not change the content digest", () => {
   const plain = fileWith(...ROWS);
   const churned = fileWith(

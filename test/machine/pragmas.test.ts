@@ -219,7 +219,7 @@ test("no table of Balsa's can be read or changed, however its name is quoted", (
   expect(JSON.stringify(leader.all("PRAGMA table_list"))).not.toContain("balsa_");
   // With an argument, it is SQLite's own list.
   const listed = leader
-    .all("SELECT * FROM pragma_table_list()")
+    .all("SELECT * FROM pragma_table_list(NULL)")
     .filter(({ type }) => type !== "view");
   const own = listed.map(({ name }) => `${name}`).filter((name) => !/^(f$|f_|sqlite_)/.test(name));
   expect(own).toEqual(expect.arrayContaining(["balsa_meta", "balsa_canary"]));

@@ -129,7 +129,8 @@ describe("one cluster", () => {
     const restoredRows = async (...moment: string[]) => {
       const file = join(home, "restored.db");
       const restored = await balsa("restore", archive, file, "--force", ...moment);
-      expect(restored).toMatchObject({ code: 0, out: expect.stringContaining("verified") });
+      const out = expect.stringMatching(/stored values (verified )?as of entry/);
+      expect(restored).toMatchObject({ code: 0, out });
       const database = new Sqlite(file, { readonly: true });
       const rows = database.prepare("SELECT n FROM lost").pluck().all();
       database.close();

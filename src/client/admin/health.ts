@@ -112,6 +112,10 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
     const found = ofMember(member, own, view);
     // A node that is silent or disabled is reported already.
     if (found !== null && !isSilent && !isOut) problems.push(found);
+    if (isOut && own.problems.length === 0) {
+      const message = `node ${own.id} does not serve: ${own.unavailableReason}`;
+      problems.push(problem("NOT_SERVING", message, "see the node's log"));
+    }
     if (member.role !== "voter") continue;
     voters += 1;
     if (found !== null || isOut) continue;

@@ -21,7 +21,7 @@ import {
 import { invariant } from "../../std/invariant.ts";
 import { MachineFault, toStatementFailure } from "../machine-fault.ts";
 
-/** Raise it if an older program would apply the same entry with another result, or could not decode it. */
+/** Raise it if an older program would apply the same entry with another result, could not decode it, or digests differently. */
 const MACHINE = 1;
 
 /**

@@ -21,7 +21,8 @@ const TIGHT_WAL_BYTES = 4 * MIB;
 const SMALL_COMMIT_BYTES = 256 * 1024;
 const DELETE_FIX = "DELETE and DROP still work, and make space";
 const DROP_FIX =
-  "This deletion adds more data than it removes, as triggers can: first DROP them, or make space in another table";
+  "This deletion adds more data than it removes, as triggers and full-text indexes can: " +
+  "first make space in another table, or DROP a table or a trigger that you do not need";
 
 export interface SpaceGuardOptions {
   readonly path: string;
