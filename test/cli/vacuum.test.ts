@@ -38,7 +38,8 @@ async function vacuum(node: FakeNode) {
 test("a node that lags behind is compacted only when it has applied all committed writes", async () => {
   follower.become({ appliedIndex: 6 });
   vi.spyOn(follower, "status").mockImplementation(() => {
-    follower.become({ appliedIndex: Math.min(11, follower.current.appliedIndex + 1) });
+    const appliedIndex = Math.min(11, follower.current.appliedIndex + 1);
+    follower.current = { ...follower.current, appliedIndex };
     return follower.current;
   });
   const compactedAt: number[] = [];
