@@ -1,6 +1,6 @@
 /** Old parts of an archive are removed, but nothing that a restore within the period needs. */
 
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import { baseFolder } from "../../src/archive/base-copy.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
@@ -29,6 +29,8 @@ async function days(count: number): Promise<void> {
 }
 
 const indexes = async () => (await cluster.archive.bases()).map(({ index }) => index);
+
+const keys = async () => [...(cluster.store as MemoryStore).objects.keys()].sort();
 
 async function firstLog(): Promise<number> {
   for await (const { first } of cluster.archive.logs(0)) return first;
@@ -111,3 +113,18 @@ test("nothing is removed from an archive that two clusters have used", async () 
   await removeExpired(cluster.archive, -10 * DAY_MS);
   expect(await indexes()).toHaveLength(3);
 });
+
+test.each([new Error("EIO"), null])(
+  "an oldest copy within the period stays if its manifest fails with %s, or is empty",
+  async (error) => {
+    await days(3);
+    const [key = ""] = (await keys()).filter((one) => one.endsWith("manifest.json"));
+    if (error === null) await cluster.store.put(key, Buffer.alloc(0));
+    else vi.spyOn(cluster.store, "get").mockRejectedValueOnce(error);
+    const before = await keys();
+    await removeExpired(cluster.archive, 30 * DAY_MS).catch((thrown) =>
+      expect(thrown.message).toContain("EIO"),
+    );
+    expect(await keys()).toEqual(before);
+  },
+);

@@ -7,7 +7,7 @@
 
 import type { Archive } from "../archive.ts";
 import type { BaseManifest } from "../base-copy.ts";
-import { listCopies } from "../coverage.ts";
+import { demandReadable, listCopies } from "../coverage.ts";
 
 /** Complete copies that always stay. */
 const BASES_MIN = 2;
@@ -20,7 +20,7 @@ function timeOf({ timeMs, madeAtMs }: BaseManifest): number {
   return timeMs || madeAtMs;
 }
 
-/** Returns the first copy that must stay, so that every moment of the last `keepMs` can be restored. */
+/** Returns the first copy that must stay, so that every moment of the last `keepMs` can be restored. Null: all must. */
 function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManifest | null {
   const newest = bases.at(-1);
   if (newest === undefined) return null;
@@ -32,12 +32,16 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
     if (next === undefined || timeOf(next) > oldestMs) break;
     first += 1;
   }
-  return bases[first] ?? null;
+  const kept = bases[first];
+  // Objects before a younger copy are within the period, even if they seem damaged now.
+  return kept !== undefined && timeOf(kept) <= oldestMs ? kept : null;
 }
 
 /** Damaged copies do not count as a start for restores. After an interruption the next call removes the rest. */
 export async function removeExpired(archive: Archive, keepMs: number): Promise<void> {
-  const { usable: bases, forks } = await listCopies(archive);
+  const copies = await listCopies(archive);
+  demandReadable(copies);
+  const { usable: bases, forks } = copies;
   // The newer copies may be those of the wrong cluster.
   if (forks.length > 0) return;
   const first = firstToKeep(bases, keepMs);
