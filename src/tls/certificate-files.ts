@@ -69,15 +69,20 @@ export function writeCertificates({
 /**
  * The nodes and clients that have a certificate in `dir`, by what the certificates say. Hosts are without the loopback.
  *
- * @throws BalsaError INVALID_ARGUMENT for a file whose name does not match its certificate
+ * @throws BalsaError INVALID_ARGUMENT for a file whose name does not match its certificate, or that another CA has issued
  */
 export function readCertificates(dir: string): Pick<CertificateOrder, "nodes" | "clients"> {
   const nodes = new Map<number, readonly string[]>();
   const clients: string[] = [];
   const names = existsSync(dir) ? readdirSync(dir).sort() : [];
+  const authority = names.includes("ca.pem") ? parseCertificate(join(dir, "ca.pem")) : null;
   for (const name of names.filter((one) => /^(node|client)-.*\.pem$/.test(one))) {
     const path = join(dir, name);
     const certificate = parseCertificate(path);
+    if (authority !== null && !certificate.verify(authority.publicKey)) {
+      const message = `${path} was not issued by the CA in ${dir}: move it out of that directory`;
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
     const role = roleOf(certificate.subjectAltName);
     if (role.kind === "node" && role.id !== null && name === `node-${role.id}.pem`) {
       nodes.set(

@@ -62,6 +62,12 @@ test("--renew refuses a renamed certificate", async () => {
   expect((await cert("--renew")).text).toMatch(/node-2.pem contains the certificate of another/);
 });
 
+test("--renew refuses the certificate of another CA", async () => {
+  await cert("--dir", join(dir, "staging"), "--nodes", "1=staging-1");
+  copyFileSync(join(dir, "staging", "node-1.pem"), join(dir, "node-1.pem"));
+  expect((await cert("--renew")).text).toMatch(/node-1.pem was not issued by the CA/);
+});
+
 test("--renew creates no CA in a directory without one", async () => {
   for (const name of ["ca.pem", "ca.key"]) rmSync(join(dir, name));
   expect((await cert("--renew")).text).toMatch(/has certificates, but not their CA/);
