@@ -46,17 +46,21 @@ test.each([0, 1, 2, 3])(
   },
 );
 
-test("a cluster notices the objects of its copy also between its own", async () => {
-  await write(staging, 1);
-  const foreign = [...store.objects].filter(([key]) => key.includes("/log/"));
-  for (const [key] of foreign) store.objects.delete(key);
-  staging.node(1).archiver.stop();
-  await write(production, 2);
-  await write(production, 2);
-  for (const [key, content] of foreign) store.objects.set(key, content);
-  await check(production);
-  expect(await production.archive.forks()).toMatchObject([{ index: 2 }]);
-});
+test.each([false, true])(
+  "a cluster notices the objects of its copy between its own (checked before: %s)",
+  async (isChecked) => {
+    await write(staging, 1);
+    const foreign = [...store.objects].filter(([key]) => key.includes("/log/"));
+    for (const [key] of foreign) store.objects.delete(key);
+    staging.node(1).archiver.stop();
+    await write(production, 2);
+    await write(production, 2);
+    if (isChecked) await check(production);
+    for (const [key, content] of foreign) store.objects.set(key, content);
+    await check(production);
+    expect(await production.archive.forks()).toMatchObject([{ index: 2 }]);
+  },
+);
 
 test("a copy that cannot compare its log does not take over an archive with a mark", async () => {
   await write(production, 1);

@@ -240,6 +240,16 @@ describe("engines", () => {
     expect((await cluster.archive.bases()).at(-1)?.index).toBe(index);
   });
 
+  test("an engine in entries that were uploaded before a restart starts a new copy", async () => {
+    const index = insertWith({ platform: "mips uclibc" });
+    const entries = new LogObjectWriter(CLUSTER, 1);
+    entries.add(cluster.writer.log.slice(index - 1));
+    await cluster.archive.putLog(entries.seal(), await entries.compress());
+    cluster.node(1).restart();
+    await cluster.pass(8_000);
+    expect((await cluster.archive.bases()).at(-1)?.index).toBe(index);
+  });
+
   test("the engine in the log counts, not those of the copies before and after the entry", async () => {
     const index = insertWith({});
     cluster.nowMs += 86_400_000;

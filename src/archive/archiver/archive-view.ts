@@ -52,6 +52,8 @@ export class ArchiveView {
   #compared: LogRange | null = null;
   /** Digests of the node's own uploads since the last read, which need no comparison. */
   readonly #own = new Set<string>();
+  /** Digests of overlapping objects that were compared out of order. */
+  readonly #overlapping = new Set<string>();
   /** First entry of the object that ends at `agreed`. A restarted node needs the log from there to compare it. */
   agreedFrom: LogIndex = 1;
 
@@ -117,6 +119,7 @@ export class ArchiveView {
     // The new copy may be that of another cluster, so everything after it is compared again.
     this.#ranges = new EntryRanges();
     this.#compared = null;
+    this.#overlapping.clear();
     this.agreed = 0;
     this.agreedFrom = this.copies.base?.index ?? 1;
   }
@@ -152,11 +155,17 @@ export class ArchiveView {
     const until = Math.max(applied(), this.last) + LOG_OBJECT_ENTRIES_MAX;
     const { last: comparedTo = 0, digest: comparedDigest } = this.#compared ?? {};
     let compared = this.#compared;
+    let previous: LogRange | null = null;
     let [objects, isSame] = [0, true];
     for await (const object of this.archive.logs(after, until)) {
       if (object.bytes === 0) continue;
       ranges.add(object);
       objects += 1;
+      if (isSame && previous !== null && object.first <= previous.last) {
+        isSame = await this.#compareLate([previous, object], comparedTo);
+        if (!isSame) compared = null;
+      }
+      previous = object;
       const isNew = object.last >= comparedTo && object.digest !== comparedDigest;
       if (!isSame || !isNew || object.last > applied()) continue;
       if (this.#own.has(object.digest)) this.#agree(object);
@@ -175,6 +184,21 @@ export class ArchiveView {
     this.#compared = isListed ? compared : null;
     if (after === base.index) this.objects = objects;
     return isSame;
+  }
+
+  /** An object can arrive after later ones were compared. It then overlaps another. @returns false if one differs */
+  async #compareLate(objects: readonly LogRange[], comparedTo: LogIndex): Promise<boolean> {
+    const { log, turn } = this.#parts;
+    for (const object of objects) {
+      const { first, last, digest } = object;
+      if (last >= comparedTo || first < log.firstIndex() || this.#overlapping.has(digest)) continue;
+      if (!(await hasSameEntries(log, this.archive.cluster, object, turn))) {
+        this.agreed = Math.min(this.agreed, first - 1);
+        return false;
+      }
+      this.#overlapping.add(digest);
+    }
+    return true;
   }
 
   #agree({ first, last }: LogRange): void {

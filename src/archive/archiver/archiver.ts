@@ -105,7 +105,7 @@ export class Archiver {
   readonly #bases: BaseUploader;
   readonly #calls: WaitingCalls;
   readonly #leaderEngines = new LeaderEngines();
-  /** The last uploaded entry that names another engine than the newest copy did. */
+  /** The last uploaded or compared entry that names another engine than the newest copy did. */
   #otherEngineIndex: LogIndex = 0;
   /** Null until the node knows its cluster. */
   #view: ArchiveView | null = null;
@@ -332,9 +332,9 @@ export class Archiver {
   #openView({ role, clusterId, appliedIndex }: NodeStatus): ArchiveView | null {
     const isFit = role === "leader" || role === "follower" || role === "candidate";
     if (!isFit || clusterId === "" || appliedIndex === 0) return null;
-    const { store, log, status } = this.#parts;
+    const { store, status } = this.#parts;
     this.#view ??= new ArchiveView(new Archive(store, clusterId), {
-      log,
+      log: this.#watchEngines(),
       applied: () => appliedOf(status()),
       turn: () => this.#turn(),
     });
@@ -504,7 +504,7 @@ export class Archiver {
       // The next read decides how the archive continues.
       if (view.agreed < end || log.firstIndex() > end + 1) return this.#read(view, "all");
       const wanted = { first: end + 1, last: Math.min(applied, view.holeAfter(end)) };
-      const watched = this.#watchEngines(view);
+      const watched = this.#watchEngines();
       const writer = await collectEntries(watched, view.archive.cluster, wanted, () =>
         this.#turn(),
       );
@@ -517,16 +517,18 @@ export class Archiver {
   }
 
   /** The log, whose reads note a change of the engine: it may have happened, and been undone, while no archiver ran. */
-  #watchEngines({ copies: { base } }: ArchiveView): ReadableLog {
+  #watchEngines(): ReadableLog {
     const { log } = this.#parts;
     return {
       firstIndex: () => log.firstIndex(),
       term: (index) => log.term(index),
       entries: (...range) => {
         const entries = log.entries(...range);
+        const base = this.#view?.copies.base ?? null;
+        if (base === null || (entries.at(-1)?.index ?? 0) <= base.index) return entries;
         for (const { index, engine } of this.#leaderEngines.read(entries)) {
-          const isOther = base !== null && engineDifferences(base, engine).length > 0;
-          if (isOther) this.#otherEngineIndex = Math.max(this.#otherEngineIndex, index);
+          if (engineDifferences(base, engine).length === 0) continue;
+          this.#otherEngineIndex = Math.max(this.#otherEngineIndex, index);
         }
         return entries;
       },
