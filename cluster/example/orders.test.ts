@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { after, before, type TestContext, test } from "node:test";
 import type { Database } from "balsa";
 import { migrate } from "balsa/migrate";
-import { checkLinearizable, record, TestCluster } from "balsa/testing";
+import { assertNoStaleReads, record, TestCluster } from "balsa/testing";
 import { placeOrder, stockOf } from "./orders.ts";
 import { createOrderServer } from "./server.ts";
 
@@ -94,7 +94,7 @@ test("every instance of the service sees an order at once", async (context) => {
     await fetch(`${second}/orders/seen-${number}`);
   }
   await cluster.heal();
-  checkLinearizable(...databases);
+  assertNoStaleReads(...databases);
 });
 
 test("an order takes its stock once, even if the function of its transaction runs twice", async () => {

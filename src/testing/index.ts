@@ -1,7 +1,6 @@
 /** The package's entry "balsa/testing": a real cluster for the tests of services. */
 
 export { NodeProcess, type NodeProcessOptions } from "../service/node-process.ts";
-export { checkLinearizable } from "./check-linearizable.ts";
 export {
   type LinkOptions,
   leaderOf,
@@ -11,3 +10,4 @@ export {
   type TestConnectOptions,
 } from "./cluster.ts";
 export { record } from "./recorded-database.ts";
+export { assertNoStaleReads } from "./stale-reads.ts";

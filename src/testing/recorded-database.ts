@@ -1,5 +1,5 @@
 /**
- * A `Database` that records its operations for `checkLinearizable`.
+ * A `Database` that records its operations for `assertNoStaleReads`.
  *
  * Each operation has its times, and the log index of the state that it saw or made, which nodes return with every result.
  */
@@ -50,7 +50,7 @@ export function recordingOf(db: Database): Recording | undefined {
 }
 
 /**
- * The same client, which also records what it does, for `checkLinearizable`. Give it to your service instead of `db`. It records
+ * The same client, which also records what it does, for `assertNoStaleReads`. Give it to your service instead of `db`. It records
  * at most 500 000 operations. Blobs are not recorded.
  */
 export function record(db: Database): Database {

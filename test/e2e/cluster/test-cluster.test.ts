@@ -9,7 +9,7 @@ import DatabaseFile from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { Transaction } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { checkLinearizable, record, TestCluster } from "../../../src/testing/index.ts";
+import { assertNoStaleReads, record, TestCluster } from "../../../src/testing/index.ts";
 
 test("a test cluster finds its leader when that node joined by add()", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });
@@ -180,7 +180,7 @@ test("assertIdentical() passes during writes, and names the table in which a nod
   await expect(cluster.assertIdentical()).rejects.toThrow(/the nodes differ\nt differs on node 2/);
 });
 
-test("checkLinearizable() explains a stale read on an isolated node, and accepts all other calls", async () => {
+test("assertNoStaleReads() explains a stale read on an isolated node, and accepts all other calls", async () => {
   const { cluster, leader } = await startWithRow();
   const follower = (leader % 3) + 1;
   const db = record(cluster.connect());
@@ -204,19 +204,19 @@ test("checkLinearizable() explains a stale read on an isolated node, and accepts
   await db.transaction((tx) => tx.prepare("SELECT a FROM t").all(), { readOnly: true });
   await expect(insert.all(1)).rejects.toThrow("use run() instead of all()");
   await cluster.caughtUp();
-  checkLinearizable(db, other, alone);
+  assertNoStaleReads(db, other, alone);
 
   await cluster.partition([[follower]]);
   await insert.run(6);
   const seen = await alone.prepare("SELECT count(*) AS rows FROM t").get();
   expect(seen).toEqual({ rows: 6 });
   // The isolated node is allowed to be late for its own client.
-  checkLinearizable(alone);
+  assertNoStaleReads(alone);
   const time = String.raw`\d\d:\d\d:\d\d\.\d{3}`;
-  expect(() => checkLinearizable(db, alone)).toThrow(
+  expect(() => assertNoStaleReads(db, alone)).toThrow(
     new RegExp(
       [
-        String.raw`^not linearizable: 1 of \d+ operations[^]*`,
+        String.raw`^stale reads: 1 of \d+ operations[^]*`,
         String.raw`${time} {2}SELECT count\(\*\) AS rows FROM t\n`,
         String.raw` +saw the state after log entry \d+ on node ${follower}, but[^]*\n`,
         String.raw`${time} {2}INSERT INTO t VALUES \(\?\) {2}\[ 6 \]\n`,

@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import { connect } from "../../src/client/index.ts";
-import { checkLinearizable, findViolations } from "../../src/testing/check-linearizable.ts";
 import { type Operation, record, recordingOf } from "../../src/testing/recorded-database.ts";
+import { assertNoStaleReads, findViolations } from "../../src/testing/stale-reads.ts";
 
 type Kind = Operation["kind"];
 
@@ -42,8 +42,8 @@ test("a history of 500,000 operations is checked, and the message shows a few of
   };
   add("write", 7);
   for (let at = 1; at < 500_000; at += 1) add("read", at < 100 ? 6 : 7);
-  const check = () => checkLinearizable(db);
-  expect(check).toThrow(/^not linearizable: 99 of 500000 operations[\s\S]*\n\n… and 94 more\n\n/);
+  const check = () => assertNoStaleReads(db);
+  expect(check).toThrow(/^stale reads: 99 of 500000 operations[\s\S]*\n\n… and 94 more\n\n/);
   add("read", 7);
   expect(check).toThrow("there were more than 500000 operations");
   await db.close();
@@ -51,13 +51,13 @@ test("a history of 500,000 operations is checked, and the message shows a few of
 
 test("a database that is not recorded is refused", async () => {
   const db = connect({ endpoints: ["127.0.0.1:1"] });
-  expect(() => checkLinearizable(db)).toThrow("databases that record() has returned");
+  expect(() => assertNoStaleReads(db)).toThrow("databases that record() has returned");
   await db.close();
 });
 
 test("a check without databases is refused, because it would always pass", () => {
-  const none = [] as unknown as Parameters<typeof checkLinearizable>;
-  expect(() => checkLinearizable(...none)).toThrow(
+  const none = [] as unknown as Parameters<typeof assertNoStaleReads>;
+  expect(() => assertNoStaleReads(...none)).toThrow(
     "needs the databases whose operations it checks",
   );
 });

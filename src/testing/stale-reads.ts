@@ -13,8 +13,8 @@ interface Violation {
 }
 
 /**
- * Checks that the operations of recorded databases were linearizable: each saw the effects of all that had finished before it
- * began, and everything that those had seen. Give it all clients of one cluster whose operations belong together.
+ * Checks that no recorded operation saw an older state of the database than one that had finished before it began. Give it all
+ * clients of one cluster whose operations belong together.
  *
  * It compares log indexes and not results, so it also reports a read that was lucky, because what it missed did not concern it.
  * A write that failed may have taken effect or not, and is never a violation.
@@ -22,15 +22,15 @@ interface Violation {
  * @throws Error that shows the operations with their times
  * @throws TypeError without a database, or for one that does not come from `record`
  */
-export function checkLinearizable(...databases: readonly [Database, ...Database[]]): void {
+export function assertNoStaleReads(...databases: readonly [Database, ...Database[]]): void {
   if (databases.length === 0) {
-    throw new TypeError("checkLinearizable() needs the databases whose operations it checks");
+    throw new TypeError("assertNoStaleReads() needs the databases whose operations it checks");
   }
   const recordings = new Set(
     databases.map((db) => {
       const recording = recordingOf(db);
       if (recording !== undefined) return recording;
-      throw new TypeError("checkLinearizable() takes databases that record() has returned");
+      throw new TypeError("assertNoStaleReads() takes databases that record() has returned");
     }),
   );
   const operations = [...recordings].flatMap((recording) => recording.operations);
@@ -79,7 +79,7 @@ function describe(violations: readonly Violation[], count: number): string {
   });
   const rest = violations.length - shown.length;
   return [
-    `not linearizable: ${violations.length} of ${count} operations may have missed what had finished before they began`,
+    `stale reads: ${violations.length} of ${count} operations may have missed what had finished before they began`,
     ...shown,
     ...(rest > 0 ? [`… and ${rest} more`] : []),
     'Reads with consistency "stale" or "session" can do this. Use "linearizable", the default, where it matters.',
