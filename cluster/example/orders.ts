@@ -27,7 +27,7 @@ export async function placeOrder(db: Database, order: Order): Promise<Order | nu
       return order;
     },
     // If another order changes the same rows, or the leader fails, the function runs again.
-    { retries: 10 },
+    { locking: "optimistic", retries: 10 },
   );
 }
 

@@ -108,7 +108,7 @@ export class Database {
    * Runs the function in a transaction on the leader. Reads and writes through its `tx` see each other and no other
    * client's changes. When the function has returned, all its writes take effect together. If it throws, nothing does,
    * and its error is thrown again. A nested `tx.transaction` can be rolled back alone. Other writes wait meanwhile, so
-   * keep it short, or allow the function to run more than once with `retries`.
+   * keep it short, or set `locking: "optimistic"`. With `retries` the function may run more than once.
    *
    * Fails with TRANSACTION_TIMEOUT if it is open or idle for too long; with TRANSACTION_ABORTED if the leader or the
    * connection was lost before the commit (nothing was applied); with outcome `unknown` only if the response to the

@@ -44,6 +44,7 @@ export type {
   CallOptions,
   ClientLimits,
   ConnectOptions,
+  Locking,
   SecurityOptions,
   TransactionOptions,
 } from "./options.ts";

@@ -10,6 +10,11 @@ import { isToken } from "../tls/token.ts";
 import type { WriteOptions } from "../wire/generated/messages.ts";
 import { ConnectionTracker, type TrackedCall } from "./connection-tracker.ts";
 
+const LOCKINGS = ["pessimistic", "optimistic"] as const;
+
+/** How a transaction is isolated from other writes; see `CallOptions.locking`. */
+export type Locking = (typeof LOCKINGS)[number];
+
 /** Options of a call. Given to `connect` or `with`, they apply to all calls of that object. */
 export interface CallOptions {
   /**
@@ -39,9 +44,16 @@ export interface CallOptions {
    */
   readonly raw?: boolean;
   /**
-   * For transactions: how often the function may run again if nothing of it took effect. Default 0, because it may have
-   * other side effects. Above 0 the transaction is optimistic: other writes do not wait for it, and it runs again if
-   * they have changed what it read. Its last attempt makes them wait. Range 0 to 100.
+   * For transactions. `pessimistic` (default): all other writes wait until the transaction ends. `optimistic`: they do
+   * not wait, and the transaction fails with TRANSACTION_ABORTED if they change what it has read. Both are serializable.
+   *
+   * @example
+   * await db.transaction(transfer, { locking: "optimistic", retries: 10 });
+   */
+  readonly locking?: Locking | undefined;
+  /**
+   * For transactions: how often the function runs again after TRANSACTION_ABORTED, when nothing of it took effect.
+   * Default 0, because it may have other side effects. The last retry is always pessimistic. Range 0 to 100.
    */
   readonly retries?: number;
 }
@@ -136,6 +148,8 @@ export interface ResolvedCallOptions {
   readonly atLeast: number;
   readonly integers: IntegerMode;
   readonly raw: boolean;
+  /** Undefined: not chosen, which means pessimistic. */
+  readonly locking: Locking | undefined;
   readonly retries: number;
   /** Sent with each write, and stored in its log entry; undefined if none is set. */
   readonly writeOptions: WriteOptions | undefined;
@@ -189,6 +203,7 @@ const CALL_DEFAULTS: ResolvedCallOptions = {
   atLeast: 0,
   integers: "auto",
   raw: false,
+  locking: undefined,
   retries: 0,
   writeOptions: undefined,
 };
@@ -326,6 +341,8 @@ export function mergeCallOptions(
         : integerIn("atLeast", atLeast, 0, Number.MAX_SAFE_INTEGER),
     integers: integers === undefined ? base.integers : oneOf("integers", integers, INTEGER_MODES),
     raw: raw ?? base.raw,
+    locking:
+      options.locking === undefined ? base.locking : oneOf("locking", options.locking, LOCKINGS),
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     writeOptions: base.writeOptions,

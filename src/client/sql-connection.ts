@@ -267,6 +267,7 @@ export class SqlConnection {
     // The statements cannot be repeated, so the transaction must not run again.
     const options = { ...this.#options, retries: 0 };
     if (isReadOnly) options.readOnly = true;
+    if (isImmediate) options.locking = "pessimistic";
     // In a later turn, so that a read beside the connection does not wait for the transaction whose function awaits it.
     const begun = HeldTransaction.begin(this.#db, options).then((open) => nextTurn(open));
     this.#waitFor(begun);

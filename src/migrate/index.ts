@@ -102,9 +102,11 @@ export async function tryMigrations(
   const totalMs = deadlineMs * pending.length;
   // The pragma has no effect in a transaction.
   const foreignKeys = !pending.some(turnsKeysOff);
-  await db.transaction(run, { foreignKeys, deadlineMs, totalMs }).catch((error) => {
-    if (error !== undo) throw error;
-  });
+  await db
+    .transaction(run, { locking: "pessimistic", foreignKeys, deadlineMs, totalMs })
+    .catch((error) => {
+      if (error !== undo) throw error;
+    });
   return pending.map(({ name }) => name);
 }
 

@@ -15,8 +15,7 @@ const SCHEMA = `
   WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${ACCOUNTS})
     INSERT INTO account SELECT i, 1000 FROM n;
 `;
-/** In the last attempt a transaction holds the writer; before that it is optimistic. */
-const OPTIMISTIC: TransactionOptions = { retries: 20 };
+const OPTIMISTIC: TransactionOptions = { locking: "optimistic", retries: 20 };
 
 /** Chosen uniformly, or by a Zipf distribution with this exponent. */
 const VARIANTS: readonly [accounts: string, exponent: number, options: TransactionOptions][] = [
@@ -33,8 +32,8 @@ export async function transaction(bed: Bed): Promise<void> {
     const meter = await bed.meter();
     for (const callers of [1, 16, 64]) {
       const figure = await windows(bed.settings, callers, call, meter);
-      const { retries = 0 } = options;
-      bed.print({ metric: "transaction", clients: callers, accounts, retries, ...figure });
+      const { locking = "pessimistic" } = options;
+      bed.print({ metric: "transaction", clients: callers, accounts, locking, ...figure });
     }
   }
   await besideIdle(bed);

@@ -49,7 +49,7 @@ test("a session read sees what an optimistic transaction that threw has read", a
       await tx.prepare("SELECT 1").query();
       throw new Error("own");
     },
-    { retries: 3 },
+    { locking: "optimistic", retries: 3 },
   );
   await expect(failing).rejects.toThrow("own");
   expect(db.seenIndex).toBe(40);
@@ -72,7 +72,7 @@ test("a query builder's connection ends after a conflict, if the client has retr
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
   };
-  const client = connect({ endpoints: cluster.endpoints, retries: 3 });
+  const client = connect({ endpoints: cluster.endpoints, locking: "pessimistic", retries: 3 });
   const connection = new SqlConnection(client);
   await connection.query("BEGIN");
   await expect(connection.query("INSERT INTO t VALUES (1)")).rejects.toThrow();
@@ -128,7 +128,7 @@ test("a conflict leaves no unhandled rejection of a promise that the function ma
         const both = [add(), add()] as const;
         return (await both[0]) + (await both[1]);
       },
-      { retries: 3 },
+      { locking: "optimistic", retries: 3 },
     ),
   );
   expect(unhandled).toEqual([]);
@@ -150,11 +150,11 @@ test("a read-only transaction that loses its node runs again", async () => {
 });
 
 test("util.inspect prints the result of a statement in a transaction", async () => {
-  const result = await db.transaction(insert, { retries: 3 });
+  const result = await db.transaction(insert, { locking: "optimistic", retries: 3 });
   expect(inspect(result)).toContain("lastInsertRowid: 6");
 });
 
-test("more steps than the limit of statements per batch are possible, as without retries", () => {
+test("more steps than the limit of statements per batch are possible, as in a pessimistic transaction", () => {
   const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, statements: 5 } });
   const batch = encodeBatch([{ sql: "SELECT 1" }]);
   leader.transact("begin");
@@ -178,7 +178,7 @@ test("without a majority a transaction fails at its first deadline", async () =>
       return true;
     };
   }
-  const failing = db.transaction(insert, { retries: 3, deadlineMs: 1_500 });
+  const failing = db.transaction(insert, { locking: "optimistic", retries: 3, deadlineMs: 1_500 });
   await expect(failing).rejects.toMatchObject({ facts: { last: "NO_LEADER" } });
   expect(cluster.nodes.flatMap((node) => node.of("begin"))).toEqual([]);
 });
@@ -215,7 +215,7 @@ test("a statement of an earlier attempt is reported as such, not as a conflict",
         statement ??= tx.prepare("INSERT INTO t VALUES (?)");
         await statement.run(1);
       },
-      { retries: 10 },
+      { locking: "optimistic", retries: 10 },
     )
     .catch((error) => error);
   expect([runs, error.code]).toEqual([2, "INVALID_ARGUMENT"]);
@@ -238,7 +238,7 @@ test("an aborted signal ends the transaction, also between two attempts", async 
           controller.abort();
         }
       },
-      { retries: 10, signal: controller.signal },
+      { locking: "optimistic", retries: 10, signal: controller.signal },
     )
     .catch((error) => error);
   expect([runs, error.code]).toEqual([1, "CANCELLED"]);

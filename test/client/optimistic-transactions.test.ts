@@ -1,7 +1,8 @@
-/** Transactions with `retries`: what the client sends, and when it runs the function again. */
+/** Optimistic transactions: what the client sends, and when it runs the function again. */
 
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
+import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { gate } from "../support/gate.ts";
 import { writeSeed } from "../support/random.ts";
@@ -73,6 +74,36 @@ test("after a conflict the function runs again, and in its last attempt it holds
     "run",
     "commit",
   ]);
+});
+
+test("retries do not make a transaction optimistic, and a warning says so once", async () => {
+  const warn = vi.spyOn(process, "emitWarning").mockReturnValue();
+  onTestFinished(() => warn.mockRestore());
+  await db.transaction(insert, { locking: "pessimistic", retries: 3 });
+  expect(warn).not.toHaveBeenCalled();
+  for (const retries of [0, 1, 3]) await db.transaction(insert, { retries });
+  expect([cluster.replays.length, cluster.begins]).toEqual([0, 4]);
+  expect(warn.mock.calls).toMatchObject([[expect.any(String), { code: "BALSA_DEFAULT_LOCKING" }]]);
+});
+
+test.each([
+  ["conflict", "TRANSACTION_ABORTED"],
+  ["needsWriter", "REFUSED"],
+])("an optimistic transaction without retries fails after %s with %s", async (reason, code) => {
+  cluster.answer = (_replay, id, stream) => {
+    stream.fail(id, "TRANSACTION_ABORTED", { facts: { reason } });
+    return true;
+  };
+  await expect(db.transaction(insert, { locking: "optimistic" })).rejects.toMatchObject({ code });
+  expect([cluster.replays.length, cluster.begins]).toEqual([1, 0]);
+});
+
+test("a query builder's transaction has the locking of its client, unless it is IMMEDIATE", async () => {
+  const connection = new SqlConnection(db.with(RETRIES));
+  for (const begin of ["BEGIN", "BEGIN IMMEDIATE"]) {
+    for (const sql of [begin, "INSERT INTO t VALUES (1)", "COMMIT"]) await connection.query(sql);
+  }
+  expect([ends(), cluster.begins]).toEqual([["open", "commit"], 1]);
 });
 
 test("an error of the function is thrown only if what it has read is still true", async () => {

@@ -1,4 +1,4 @@
-/** A fake cluster that serves transactions with and without `retries`, as nodes without conflicts do. */
+/** A fake cluster that serves optimistic and pessimistic transactions, as nodes without conflicts do. */
 
 import type { Transaction } from "../../src/client/index.ts";
 import type { Replay, Request } from "../../src/wire/generated/messages.ts";
@@ -8,7 +8,7 @@ import { writeSeed } from "../support/random.ts";
 import { FakeCluster, type FakeStream, type Script } from "./fake-cluster.ts";
 
 export const CONFLICT = { facts: { reason: "conflict" } };
-export const RETRIES = { retries: 3 };
+export const RETRIES = { locking: "optimistic", retries: 3 } as const;
 
 export const insert = (tx: Transaction) => tx.prepare("INSERT INTO t VALUES (?)").run(1);
 

@@ -330,7 +330,11 @@ test("without a leader writes and transactions fail with one code, and nothing w
     outcome: "not-applied",
     facts: { last: "NO_LEADER" },
   };
-  const calls = [insert(1, late), late.transaction(run), late.transaction(run, { retries: 3 })];
+  const calls = [
+    insert(1, late),
+    late.transaction(run),
+    late.transaction(run, { locking: "optimistic", retries: 3 }),
+  ];
   await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(answer)));
   expect(insertsSeen()).toEqual([]);
 });

@@ -168,8 +168,7 @@ test("a transaction is aborted when its connection is lost before the commit", a
   });
   expect([runs, settles().length, steps()]).toEqual([1, 0, ["run"]]);
   broken = 0;
-  // With foreign keys off it holds the writer, also with retries.
-  await db.transaction(body, { retries: 1, foreignKeys: false });
+  await db.transaction(body, { locking: "pessimistic", retries: 1 });
   expect(runs).toBe(3);
 });
 
@@ -190,7 +189,7 @@ test("a transaction that one of its statements has ended is not run again", asyn
     });
     return true;
   });
-  const failed = db.transaction(insert, { retries: 3 });
+  const failed = db.transaction(insert, { locking: "pessimistic", retries: 3 });
   await expect(failed).rejects.toMatchObject(error);
   expect(steps()).toEqual(["run"]);
 });
@@ -392,6 +391,7 @@ test("invalid options and arguments of a transaction are named", async () => {
   await expect(of({ idleMS: 1 })).rejects.toThrow('did you mean "idleMs"');
   await expect(of({ totalMs: 0 })).rejects.toThrow("totalMs");
   await expect(of({ readOnly: 1 })).rejects.toThrow("readOnly");
+  await expect(of({ locking: "none" })).rejects.toThrow('one of "pessimistic", "optimistic"');
   await expect(of({ retries: 101 })).rejects.toThrow("retries");
   await expect(db.transaction(null as never)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(db.batch([], { onError: "ignore" as never })).rejects.toThrow("onError");

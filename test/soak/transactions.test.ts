@@ -1,5 +1,5 @@
 /**
- * Transactions on few accounts, with and without `retries`, while processes are killed and paused and the network is cut. They
+ * Transactions on few accounts, optimistic and pessimistic, while processes are killed and paused and the network is cut. They
  * must be strictly serializable, and each take effect once or as reported.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Clients that transfer money between a few accounts, in transactions with and without `retries`. See serializability.ts for the
+ * Clients that transfer money between a few accounts, in optimistic and pessimistic transactions. See serializability.ts for the
  * check of their results.
  */
 
@@ -92,7 +92,7 @@ export class Bank {
       client % 3 === 2 ? { only: ids[Math.floor(client / 3) % ids.length] as number } : {};
     const times = { deadlineMs: 2_500, connectTimeoutMs: 500, silenceMs: 500 };
     const db = this.#cluster.connect({ ...times, ...only });
-    const options = { retries: client % 3 === 0 ? 0 : 10 };
+    const options = client % 3 === 0 ? {} : ({ locking: "optimistic", retries: 10 } as const);
     for (let count = 0; !this.#isOver; count += 1) {
       await this.#run(`${client}.${count}`, (operation) => {
         const choice = this.#random();

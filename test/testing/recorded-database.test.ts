@@ -61,7 +61,7 @@ test("a recorded transaction shows only its last run, and counts what is too muc
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
   };
-  await db.transaction(insertMany, { retries: 1 });
+  await db.transaction(insertMany, { locking: "optimistic", retries: 1 });
   expect(texts()).toHaveLength(1);
   expect(texts()?.[0]).toMatch(/^transaction: INSERT INTO t VALUES \(\?\) {2}\[ 201 \]; /);
   expect(texts()?.[0]).toMatch(/\[ 210 \]; … and 2 more$/);

@@ -26,7 +26,7 @@ test("with repeatTransactions a function with retries runs twice, and only its s
     runs += 1;
     return runs;
   };
-  expect(await db.transaction(count, { retries: 1 })).toBe(2);
+  expect(await db.transaction(count, { locking: "optimistic", retries: 1 })).toBe(2);
   expect(ends()).toEqual(["open", "rollback", "open", "commit"]);
   // Options of `with` apply too.
   expect(await db.with(RETRIES).transaction(count)).toBe(4);

@@ -101,7 +101,7 @@ async function openAtOnce(db: Database, nodes: readonly NamedDigest[]): Promise<
     await tx.prepare("SELECT 1").get();
     return indexes;
   };
-  return db.transaction(hold, { idleMs: HOLD_MS_MAX });
+  return db.transaction(hold, { locking: "pessimistic", idleMs: HOLD_MS_MAX });
 }
 
 function contentsOf(

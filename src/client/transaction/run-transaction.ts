@@ -1,8 +1,8 @@
 /**
  * `db.transaction`: runs the function, commits, and reports the outcome once: committed, not applied, or unknown.
  *
- * With `retries`, the function may run again, so the transaction is optimistic: no node has it open, and other writes do not wait
- * (optimistic-steps.ts). Without them, or in the last attempt, it holds the leader's writer. See docs/decisions/transactions.md.
+ * A pessimistic transaction holds the leader's writer. No node has an optimistic one open, so other writes do not wait
+ * (optimistic-steps.ts). See docs/decisions/transactions.md.
  */
 
 import { BalsaError, SqlError } from "../../sql/errors.ts";
@@ -48,9 +48,13 @@ async function runAttempts<T>(
   run: Run<T>,
   options: ResolvedTransactionOptions,
 ): Promise<T> {
-  let conflicts = options.readOnly || !options.foreignKeys ? CONFLICTS_MAX : 0;
-  for (let left = options.call.retries; ; left -= 1) {
-    const isOptimistic = left > 0 && conflicts < CONFLICTS_MAX;
+  const { locking, retries } = options.call;
+  const canChoose = !options.readOnly && options.foreignKeys;
+  if (canChoose && locking === undefined && retries > 0) warnOfDefaultLocking();
+  let conflicts = canChoose && locking === "optimistic" ? 0 : CONFLICTS_MAX;
+  for (let left = retries; ; left -= 1) {
+    const isLastRetry = left === 0 && retries > 0;
+    const isOptimistic = !isLastRetry && conflicts < CONFLICTS_MAX;
     options.tracked?.restart();
     try {
       return await (isOptimistic ? runOptimistic : runHeld)(client, run, options);
@@ -74,6 +78,25 @@ async function runAttempts<T>(
 
 /** A statement that ended the transaction would do so again; the others do not pass by themselves. */
 const FINAL_REASONS: ReadonlySet<string> = new Set(["statement", "CLOSED", "OVERLOADED"]);
+
+/** Not TRANSACTION_ABORTED, after which callers would repeat it without end. */
+function needsPessimistic(cause: BalsaError): BalsaError {
+  const message =
+    "this transaction cannot be optimistic, because it is too long or too slow, or changes the schema: " +
+    'set locking: "pessimistic"';
+  return new BalsaError("REFUSED", message, { cause });
+}
+
+let hasWarned = false;
+
+function warnOfDefaultLocking(): void {
+  if (hasWarned) return;
+  hasWarned = true;
+  const message =
+    "retries does not make a transaction optimistic, so other writes wait for it: " +
+    'set locking: "optimistic", or locking: "pessimistic" if that is intended';
+  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_DEFAULT_LOCKING" });
+}
 
 async function runHeld<T>(
   client: Client,
@@ -189,8 +212,9 @@ function share<S extends TransactionSteps>(
   makeSteps: (ends: Pick<HeldParts, "onEnd" | "onRefusal">) => S,
 ): Shared<S> {
   const end = (error: BalsaError): void => {
+    const isHopeless = options.call.retries === 0 && error.facts["reason"] === "needsWriter";
     // The first reason counts.
-    shared.ended ??= error;
+    shared.ended ??= isHopeless ? needsPessimistic(error) : error;
     shared.calls.end();
   };
   const steps = makeSteps({

@@ -84,8 +84,7 @@ const takeRows = () => db.prepare("DELETE FROM t RETURNING a").all();
 test("a transaction that blocks writes is shown, and cancelled without harm to them", async () => {
   const resume = gate();
   let runs = 0;
-  // Without foreign keys it holds the writer although it has retries.
-  const options = { ...HELD, retries: 3, foreignKeys: false };
+  const options = { ...HELD, locking: "pessimistic", retries: 3 } as const;
   const held = errorOf(
     db.transaction(async (tx) => {
       runs += 1;
@@ -188,7 +187,7 @@ test("an optimistic transaction that is cancelled does not run again", async () 
       await tx.exec("INSERT INTO t VALUES (1)");
       await tx.exec(`INSERT INTO t ${ENDLESS} max(i) FROM n`);
     },
-    { retries: 3 },
+    { locking: "optimistic", retries: 3 },
   );
   const ended = errorOf(transaction);
   await cancel(({ sql }) => sql.includes("RECURSIVE"));

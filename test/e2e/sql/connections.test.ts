@@ -355,9 +355,9 @@ it("Kysely refuses a BEGIN whose transaction would end with its query", async ()
   await expect(sql`BEGIN`.execute(newKysely())).rejects.toThrow(/use db.transaction\(\)/);
 });
 
-it.each([0, 3])(
-  "Drizzle reports the last rowid after a batch, and after a transaction with %i retries",
-  async (retries) => {
+it.each(["pessimistic", "optimistic"] as const)(
+  "Drizzle reports the last rowid after a batch, and after a transaction that is %s",
+  async (locking) => {
     const orm = drizzle(db);
     const update = drizzleSql`UPDATE item SET post = 1`;
     await orm.batch([orm.run(drizzleSql`INSERT INTO post(id) VALUES (7)`)]);
@@ -367,7 +367,7 @@ it.each([0, 3])(
         expect((await tx.run(update)).lastInsertRowid).toBe(7);
         await tx.run(drizzleSql`INSERT INTO post(id) VALUES (last_insert_rowid() + 1)`);
       },
-      { retries },
+      { locking },
     );
     expect((await orm.run(update)).lastInsertRowid).toBe(8);
   },

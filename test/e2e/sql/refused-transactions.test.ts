@@ -123,7 +123,7 @@ test("a transaction that a failed statement has ended reports that error, and is
       await tx.exec("INSERT INTO u VALUES (1)");
       await tx.exec("INSERT OR ROLLBACK INTO u VALUES (1)");
     },
-    { retries: 3 },
+    { locking: "optimistic", retries: 3 },
   );
   await expect(ended).rejects.toMatchObject({
     code: "SQLITE_CONSTRAINT_UNIQUE",

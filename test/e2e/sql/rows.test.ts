@@ -79,7 +79,9 @@ test("results have declared types, and statements their columns, in every way of
   await db.transaction((tx) => check(tx, read), { readOnly: true });
   for (const sql of [read, "INSERT INTO typed VALUES (2) RETURNING at AS day, 1"]) {
     await check(db, sql);
-    for (const retries of [0, 3]) await db.transaction((tx) => check(tx, sql), { retries });
+    for (const locking of ["pessimistic", "optimistic"] as const) {
+      await db.transaction((tx) => check(tx, sql), { locking, retries: 3 });
+    }
   }
   await db.transaction(async (tx) => {
     await tx.exec("CREATE TABLE uncommitted (a BLOB)");

@@ -39,13 +39,13 @@ test("results of statements without an effect are not shared between calls", asy
   }
 });
 
-test("a transaction with retries commits and reports its rowids although its function froze the results", async () => {
+test("an optimistic transaction commits and reports its rowids although its function froze the results", async () => {
   const results = await db.transaction(
     async (tx) => [
       Object.freeze(await tx.prepare("INSERT INTO parent VALUES (NULL)").run()),
       Object.freeze(await tx.prepare("INSERT INTO parent VALUES (NULL)").query()),
     ],
-    { retries: 3 },
+    { locking: "optimistic", retries: 3 },
   );
   expect(results.map(({ lastInsertRowid }) => [lastInsertRowid])).toEqual(await parents());
 });
