@@ -1,18 +1,32 @@
 /** What commands share that call a running cluster: options, and connections that are closed at the end. */
 
 import { type Command, Option } from "commander";
-import { ClusterAdmin, connect, type Database, type SecurityOptions } from "../client/index.ts";
+import {
+  ClusterAdmin,
+  type ConnectOptions,
+  connect,
+  type Database,
+  type SecurityOptions,
+} from "../client/index.ts";
+import { resolveConnectOptions } from "../client/options.ts";
+import { toConnectOptions } from "../client/url.ts";
 import { DAY_MS, parseEndpoints, parseWhole, type TlsFlags, tlsOf, tlsOptions } from "./options.ts";
+import { CliError, EXIT } from "./result.ts";
 
 export interface ConnectionOptions extends TlsFlags {
   readonly endpoints: readonly string[];
   readonly deadlineMs: number;
+  /** The parts of the URL that have no flag. */
+  readonly fromUrl?: ConnectOptions;
 }
 
 const DEFAULT_ENDPOINTS = ["127.0.0.1:4001", "127.0.0.1:4002", "127.0.0.1:4003"];
 
-/** Adds `--endpoints`, `--tls-…` and `--deadline-ms`. `limits`: what must end within the deadline. */
+/** Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits`: what must end within the deadline. */
 export function connectionOptions(command: Command, limits: string, deadlineMs: number): Command {
+  command.addOption(
+    new Option("--url <url>", "cluster to connect to: balsa://HOST:PORT,…?tls.ca=FILE").env("BALSA_URL"),
+  );
   command.addOption(
     new Option("--endpoints <list>", "nodes to connect to: HOST:PORT,HOST:PORT,…")
       .env("BALSA_ENDPOINTS")
@@ -20,7 +34,7 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
       .default(DEFAULT_ENDPOINTS, DEFAULT_ENDPOINTS.join(",")),
   );
   for (const option of tlsOptions()) command.addOption(option);
-  return command.addOption(
+  return command.hook("preAction", applyUrl).addOption(
     new Option("--deadline-ms <ms>", `time limit ${limits}`)
       .env("BALSA_DEADLINE_MS")
       .argParser(parseWhole(1, DAY_MS))
@@ -28,22 +42,54 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
   );
 }
 
-/** The options of a client. */
-export function clientOptions(options: ConnectionOptions): SecurityOptions & {
-  readonly endpoints: readonly string[];
-  readonly deadlineMs: number;
-} {
-  const { endpoints, deadlineMs } = options;
-  return { endpoints, deadlineMs, ...securityOf(options) };
+/**
+ * Sets the options that the URL stands for. `--url` counts as flags and `BALSA_URL` as variables: a flag wins over a variable, and
+ * two flags or two variables must agree.
+ */
+function applyUrl(command: Command): void {
+  const url: string | undefined = command.getOptionValue("url");
+  if (url === undefined) return;
+  const source = command.getOptionValueSource("url") === "env" ? "env" : "cli";
+  const name = source === "env" ? "BALSA_URL" : "--url";
+  const conflict = (other: string | undefined) => {
+    return new CliError(EXIT.usage, `${name} and ${other} differ: remove one of them`);
+  };
+  const { tls, token, ...options } = toConnectOptions(url);
+  // Checks the values. The URL's TLS may be incomplete without flags.
+  resolveConnectOptions(options);
+  const { discover, connectTimeoutMs, silenceMs, limits } = options;
+  const parts: { readonly [option: string]: unknown } = {
+    ...options,
+    tlsCa: tls?.ca,
+    tlsCert: tls?.cert,
+    tlsKey: tls?.key,
+  };
+  for (const option of command.options) {
+    const key = option.attributeName();
+    const [value, other] = [parts[key], command.getOptionValueSource(key)];
+    if (value === undefined || (other === "cli" && source === "env")) continue;
+    if (other === source && String(value) !== String(command.getOptionValue(key))) {
+      throw conflict(source === "env" ? option.envVar : option.long);
+    }
+    command.setOptionValueWithSource(key, value, source);
+  }
+  const isOtherToken = token !== undefined && (process.env["BALSA_TOKEN"] || token) !== token;
+  if (isOtherToken && source === "env") throw conflict("BALSA_TOKEN");
+  command.setOptionValue("fromUrl", { token, discover, connectTimeoutMs, silenceMs, limits });
 }
 
-/** The token comes only from the environment: other users of the machine can read command lines. */
-export function securityOf(options: TlsFlags): SecurityOptions {
+/** The options of a client. */
+export function clientOptions(options: ConnectionOptions): ConnectOptions {
+  const { endpoints, deadlineMs, fromUrl } = options;
+  return { ...fromUrl, endpoints, deadlineMs, ...securityOf(options) };
+}
+
+/** The token has no flag of its own: other users of the machine can read command lines. */
+export function securityOf(options: ConnectionOptions): SecurityOptions {
   const { tls } = tlsOf(options);
-  const { BALSA_TOKEN: token = "" } = process.env;
   // A cluster without TLS needs no credentials.
-  if (tls === undefined || token === "") return tls === undefined ? {} : { tls };
-  return { tls, token };
+  const variable = tls === undefined ? undefined : process.env["BALSA_TOKEN"];
+  return { tls, token: options.fromUrl?.token ?? variable };
 }
 
 export async function withAdmin<T>(

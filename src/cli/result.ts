@@ -3,6 +3,7 @@
 import type { Command } from "commander";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { messageOf } from "../std/error-message.ts";
+import { hideSecrets } from "../std/secrets.ts";
 
 /** Data go to `out`, everything else to `err`. */
 export interface Output {
@@ -55,9 +56,9 @@ export function failLocally(error: unknown): never {
 export function errorText(error: unknown): string {
   if (error instanceof BalsaError || error instanceof SqlError) {
     const at = error.statementIndex;
-    return `${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${error.message}`;
+    return hideSecrets(`${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${error.message}`);
   }
-  return messageOf(error);
+  return hideSecrets(messageOf(error));
 }
 
 /** Whether no node could be reached until the deadline. */

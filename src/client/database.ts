@@ -22,6 +22,7 @@ import {
 import { decodeResults, Statement, toExecResult } from "./statement.ts";
 import { runTransaction } from "./transaction/run-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
+import { type ConnectTarget, toConnectOptions } from "./url.ts";
 
 /** One statement's part of a batch. */
 export interface BatchStatementResult<R extends object = Row> extends StatementResult<R> {
@@ -35,10 +36,16 @@ export interface BatchStatementResult<R extends object = Row> extends StatementR
  * A client of a cluster. Returns at once: connections are opened when they are needed, and a cluster that cannot be
  * reached fails the first call, not this one. Once connected, it keeps the process alive until `close`.
  *
- * @throws BalsaError INVALID_ARGUMENT naming a bad or misspelt option.
+ * @param target options, or a URL: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE&…]`. The default port is 4001.
+ * Parameters have the names of the options, such as `consistency`, `tls.ca` (which turns TLS on) and `limits.resultBytes`.
+ * @param options win over the parameters of the URL
+ * @throws BalsaError INVALID_ARGUMENT for an undefined or malformed URL, and naming a bad or misspelt option.
+ * @example
+ * const db = connect("balsa://db-1:4001,db-2:4001?consistency=session");
+ * const secure = connect(process.env.DATABASE_URL, { tls: { ca: "ca.pem" } });
  */
-export function connect(options: ConnectOptions): Database {
-  const { client, call } = resolveConnectOptions(options);
+export function connect(target: ConnectTarget, options?: ConnectOptions): Database {
+  const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
   return new Database(new Client(client), call);
 }
 

@@ -51,3 +51,5 @@ export type {
 export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
 export { Transaction } from "./transaction/transaction.ts";
 export { TransactionStatement } from "./transaction/transaction-statement.ts";
+export type { DatabaseOrUrl } from "./to-database.ts";
+export type { ConnectTarget } from "./url.ts";

@@ -5,6 +5,7 @@ import { DEFAULT_LIMITS, LIMITS_MAX } from "../sql/limits.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { CONSISTENCIES, type Consistency, ON_ERROR, type OnError } from "../sql/statement.ts";
 import type { IntegerMode } from "../sql/value.ts";
+import { showValue } from "../std/secrets.ts";
 import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { isToken } from "../tls/token.ts";
 import type { WriteOptions } from "../wire/generated/messages.ts";
@@ -21,28 +22,28 @@ export interface CallOptions {
    * Deadline of a call including all retries, in milliseconds; of `iterate`, for each next row. Default 10 000, range
    * 1 to 86 400 000.
    */
-  readonly deadlineMs?: number;
+  readonly deadlineMs?: number | undefined;
   /** Cancels the call when it aborts; the call fails with CANCELLED. */
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
   /** How fresh reads are. Default `linearizable`. Writes always go through the leader. */
-  readonly consistency?: Consistency;
+  readonly consistency?: Consistency | undefined;
   /** With `stale`: how far behind the leader a node may be, in milliseconds, 0 to 86 400 000. Default 0: no limit. */
-  readonly maxStalenessMs?: number;
+  readonly maxStalenessMs?: number | undefined;
   /**
    * With `session`: reads also see this log index, such as the `RunResult.index` of another client's write. Default 0:
    * only what this client has written and read.
    */
-  readonly atLeast?: number;
+  readonly atLeast?: number | undefined;
   /**
    * Type of INTEGER values in results: `auto` (a number if it is a safe integer, else a bigint; default), `number` or
    * `bigint`.
    */
-  readonly integers?: IntegerMode;
+  readonly integers?: IntegerMode | undefined;
   /**
    * Returns rows as arrays of values in column order instead of objects, as `statement.raw()` does. Needed when two
    * columns of a join have the same name. Default false.
    */
-  readonly raw?: boolean;
+  readonly raw?: boolean | undefined;
   /**
    * For transactions. `pessimistic` (default): all other writes wait until the transaction ends. `optimistic`: they do
    * not wait, and the transaction fails with TRANSACTION_ABORTED if they change what it has read. Both are serializable.
@@ -55,7 +56,7 @@ export interface CallOptions {
    * For transactions: how often the function runs again after TRANSACTION_ABORTED, when nothing of it took effect.
    * Default 0, because it may have other side effects. The last retry is always pessimistic. Range 0 to 100.
    */
-  readonly retries?: number;
+  readonly retries?: number | undefined;
 }
 
 /** Options of `batch`. */
@@ -64,7 +65,7 @@ export interface BatchOptions extends CallOptions {
    * What happens when a statement fails. `stop` (default): the batch fails, and nothing of it takes effect.
    * `continue`: the failed statement is undone, the following ones run, and all that succeeded take effect together.
    */
-  readonly onError?: OnError;
+  readonly onError?: OnError | undefined;
 }
 
 /** Options of a transaction. `deadlineMs` applies to its start, each step and its commit, not to the whole. */
@@ -73,19 +74,19 @@ export interface TransactionOptions extends CallOptions {
    * Idle time after which it is rolled back, in milliseconds, because other writes wait for it. Default 5 000, from 1;
    * the nodes have a limit too.
    */
-  readonly idleMs?: number;
+  readonly idleMs?: number | undefined;
   /** Longest time that it may be open, in milliseconds. Default 30 000, from 1; the nodes have a limit too. */
-  readonly totalMs?: number;
+  readonly totalMs?: number | undefined;
   /**
    * A transaction that only reads. It blocks no writes, and all its reads see one snapshot, on any node that is as
    * fresh as `consistency` demands. Default false.
    */
-  readonly readOnly?: boolean;
+  readonly readOnly?: boolean | undefined;
   /**
    * False disables foreign keys during the transaction and checks them before the commit. For rebuilding tables: `DROP
    * TABLE` then deletes no child rows. Default: the cluster's setting.
    */
-  readonly foreignKeys?: boolean;
+  readonly foreignKeys?: boolean | undefined;
 }
 
 /** How a client and the nodes identify themselves to each other. */
@@ -94,31 +95,36 @@ export interface SecurityOptions {
    * Encrypts the connections, if the nodes have certificates. `ca`, and `cert` with `key` for a client that has a certificate:
    * each the path of a file, or PEM text. Files that change are used for new connections.
    */
-  readonly tls?: TlsOptions;
-  /** API token of a user, from `balsa user token`, instead of a certificate. Requires `tls`, which keeps it secret. */
-  readonly token?: string;
+  readonly tls?: { readonly [name in keyof TlsOptions]?: string | undefined } | undefined;
+  /** API token of a user, from `balsa user token`, instead of a certificate. Requires `tls`, which keeps it secret. Empty: none. */
+  readonly token?: string | undefined;
 }
 
 /** Options of a client. */
 export interface ConnectOptions extends CallOptions, SecurityOptions {
-  /** Addresses of nodes, `host:port`. At least one; better all. Other nodes of the cluster are discovered. */
-  readonly endpoints: readonly string[];
+  /** A connection URL instead of `endpoints`; see `connect`. The other options win over its parameters. */
+  readonly url?: string | URL | undefined;
+  /**
+   * Addresses of nodes, `HOST:PORT`, as a list or separated by commas. The default port is 4001. At least one; better all.
+   * Other nodes of the cluster are discovered.
+   */
+  readonly endpoints?: readonly string[] | string | undefined;
   /**
    * Whether to use nodes besides `endpoints` that the cluster names. Default true. Set it to false to query one node
    * alone, or if the addresses that nodes use among themselves cannot be reached from here; a follower then forwards
    * writes.
    */
-  readonly discover?: boolean;
+  readonly discover?: boolean | undefined;
   /** Timeout of one connection attempt, in milliseconds. Default 2 000, range 10 to 60 000. */
-  readonly connectTimeoutMs?: number;
+  readonly connectTimeoutMs?: number | undefined;
   /**
    * A node with pending requests that sends nothing for this long is treated as failed, in milliseconds. After half of
    * this time the client probes the node (for at least 500 ms), and the others for a new leader. Default 1 000, range
    * 50 to 600 000.
    */
-  readonly silenceMs?: number;
+  readonly silenceMs?: number | undefined;
   /** Limits of a request and of pending requests. */
-  readonly limits?: Partial<ClientLimits>;
+  readonly limits?: { readonly [name in keyof ClientLimits]?: number | undefined } | undefined;
 }
 
 /** Limits, each an integer from 1. The nodes have limits for a request too: a larger one here has no effect there. */
@@ -192,6 +198,7 @@ export interface ClientOptions {
   readonly limits: ClientLimits;
 }
 
+const DEFAULT_PORT = 4001;
 const DAY_MS = 86_400_000;
 const INTEGER_MODES: readonly IntegerMode[] = ["auto", "number", "bigint"];
 
@@ -218,12 +225,14 @@ const LIMIT_DEFAULTS: ClientLimits = {
   pendingBytes: 64 * 1024 * 1024,
 };
 
-const LIMIT_NAMES = Object.keys(LIMIT_DEFAULTS) as (keyof ClientLimits)[];
+export const TLS_NAMES = ["ca", "cert", "key"];
+export const LIMIT_NAMES = Object.keys(LIMIT_DEFAULTS) as (keyof ClientLimits)[];
 export const CALL_NAMES: readonly string[] = Object.keys(CALL_DEFAULTS).filter(
   (name) => name !== "writeOptions",
 );
 const TRANSACTION_NAMES = ["idleMs", "totalMs", "readOnly", "foreignKeys", ...CALL_NAMES];
-const CONNECT_NAMES = [
+export const CONNECT_NAMES = [
+  "url",
   "endpoints",
   "tls",
   "token",
@@ -234,7 +243,7 @@ const CONNECT_NAMES = [
   ...CALL_NAMES,
 ];
 
-/** Validates the options of `connect`. @throws BalsaError INVALID_ARGUMENT that names the option */
+/** Validates the result of `toConnectOptions`. @throws BalsaError INVALID_ARGUMENT that names the option */
 export function resolveConnectOptions(options: ConnectOptions): {
   readonly client: ClientOptions;
   readonly call: ResolvedCallOptions;
@@ -254,20 +263,24 @@ export function resolveConnectOptions(options: ConnectOptions): {
 }
 
 /** Null without TLS. @throws BalsaError INVALID_ARGUMENT that names the option or the file */
-export function openCredentials({ tls, token }: SecurityOptions): TlsCredentials | null {
+export function openCredentials({ tls, token: given }: SecurityOptions): TlsCredentials | null {
+  const token = given === "" ? undefined : given;
   if (token !== undefined && !isToken(token)) {
     throw invalid("token", "must be a token that balsa user token has printed");
   }
   if (tls === undefined) {
     if (token === undefined) return null;
-    throw invalid("token", "needs the option tls: without it, others could read the token");
+    throw invalid("token", "needs the option tls (in a URL: tls.ca=FILE): without it, others could read the token");
   }
-  checkNames("tls", tls, ["ca", "cert", "key"]);
-  if (tls.ca === undefined) throw invalid("tls", "needs the certificate of the CA: { ca }");
-  return new TlsCredentials(tls, { token });
+  checkNames("tls", tls, TLS_NAMES);
+  const { ca, cert, key } = tls;
+  if (ca === undefined) {
+    throw invalid("tls", "needs the certificate of the CA: { ca }, or tls.ca=FILE in a URL");
+  }
+  return new TlsCredentials({ ca, cert, key }, { token });
 }
 
-function checkLimits(given: Partial<ClientLimits>): ClientLimits {
+function checkLimits(given: NonNullable<ConnectOptions["limits"]>): ClientLimits {
   checkNames("limits", given, LIMIT_NAMES);
   const limits = { ...LIMIT_DEFAULTS };
   for (const name of LIMIT_NAMES) {
@@ -362,17 +375,27 @@ export function mergeCallOptions(
 }
 
 function checkEndpoints(endpoints: unknown): readonly string[] {
-  if (!Array.isArray(endpoints) || endpoints.length === 0) {
-    throw invalid("endpoints", 'must be a list of at least one address, as in ["127.0.0.1:4001"]');
+  const list: unknown = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+  if (!Array.isArray(list) || list.length === 0) {
+    throw invalid("endpoints", 'must name at least one node, as in ["127.0.0.1:4001"]');
   }
-  const addresses: string[] = [];
-  for (const endpoint of endpoints) {
-    if (!isAddress(endpoint)) {
-      throw invalid("endpoints", `must be addresses like "127.0.0.1:4001", not ${show(endpoint)}`);
-    }
-    if (!addresses.includes(endpoint)) addresses.push(endpoint);
-  }
-  return addresses;
+  const addresses = list.map((endpoint: unknown) => {
+    const address = typeof endpoint === "string" ? toAddress(endpoint) : null;
+    if (address !== null) return address;
+    const wrong = String(endpoint).includes("://")
+      ? 'a URL: pass that as in connect("balsa://db-1:4001")'
+      : showValue(endpoint);
+    throw invalid("endpoints", `must be addresses like "127.0.0.1:4001", not ${wrong}`);
+  });
+  return [...new Set(addresses)];
+}
+
+/** `HOST` or `HOST:PORT` as `HOST:PORT`; null for anything else. */
+export function toAddress(text: string): string | null {
+  const given = text.trim();
+  const address = /:\d+$/.test(given) ? given : `${given}:${DEFAULT_PORT}`;
+  // A port alone would resolve as an IPv4 address, and a token would be sent to the name server.
+  return isAddress(address) && !/^\d+:|balsa_[\w-]{43}/.test(address) ? address : null;
 }
 
 /** `host:port` with a name, an IPv4 address or an IPv6 address in brackets. */
@@ -393,20 +416,16 @@ export function integerIn(name: string, value: unknown, min: number, max: number
     return value;
   }
   const range = max === Number.MAX_SAFE_INTEGER ? `from ${min}` : `from ${min} to ${max}`;
-  throw invalid(name, `must be an integer ${range}, not ${show(value)}`);
+  throw invalid(name, `must be an integer ${range}, not ${showValue(value)}`);
 }
 
 function oneOf<T extends string>(name: string, value: unknown, allowed: readonly T[]): T {
   const found = allowed.find((word) => word === value);
   if (found !== undefined) return found;
   const words = allowed.map((word) => `"${word}"`).join(", ");
-  throw invalid(name, `must be one of ${words}, not ${show(value)}`);
+  throw invalid(name, `must be one of ${words}, not ${showValue(value)}`);
 }
 
 export function invalid(option: string, message: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", `option "${option}" ${message}`, { facts: { option } });
-}
-
-function show(value: unknown): string {
-  return typeof value === "string" ? `"${value}"` : String(value);
 }

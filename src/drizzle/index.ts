@@ -28,7 +28,7 @@ import {
 } from "drizzle-orm/sqlite-core";
 import { type RemoteCallback, RemotePreparedQuery } from "drizzle-orm/sqlite-proxy";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
-import { checkDatabase } from "../client/check-database.ts";
+import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type {
   BatchStatementResult,
@@ -100,15 +100,17 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
 }
 
 /**
- * Drizzle on a client from `connect`. Closing the client ends it.
+ * Drizzle on a connection URL or a client from `connect`. Closing the client, which is also its `$client`, ends it.
  *
- * @throws BalsaError INVALID_ARGUMENT without a client, or for an unknown option
+ * @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option
+ * @example
+ * const orm = drizzle(process.env.DATABASE_URL, { schema });
  */
 export function drizzle<T extends Tables = Record<string, never>>(
-  db: Database,
+  database: DatabaseOrUrl,
   options: DrizzleOptions<T> = {},
 ): DrizzleDatabase<T> {
-  checkDatabase(db, 'drizzle(connect({ endpoints: ["127.0.0.1:4001"] }), { schema })');
+  const db = toDatabase(database, 'drizzle("balsa://127.0.0.1:4001", { schema })');
   checkNames("drizzle", options, ["schema", "logger", "casing"]);
   const { schema, logger = false, casing } = options;
   const { tables, tableNamesMap } = extractTablesRelationalConfig<ExtractTablesWithRelations<T>>(

@@ -7,7 +7,7 @@ import type { Knex } from "knex";
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { type IssuePlace, IssueQueue } from "../client/call-order.ts";
-import { checkDatabase } from "../client/check-database.ts";
+import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
 import { SqlConnection, type SqlConnectionOptions } from "../client/sql-connection.ts";
@@ -62,10 +62,11 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
  * Each query and each transaction has a connection of its own, and all share those of `db` to the nodes. So there is no pool.
  * Knex also makes clients without the constructor, from the prototype: they have no fields.
  *
- * @param db from `connect`. Knex's `destroy` closes it. @throws BalsaError INVALID_ARGUMENT without a client
+ * @param database a connection URL, or a client from `connect`. Knex's `destroy` closes it.
+ * @throws BalsaError INVALID_ARGUMENT without a valid URL or a client
  */
-export function knexClient(db: Database): typeof Knex.Client {
-  checkDatabase(db, 'knexClient(connect({ endpoints: ["127.0.0.1:4001"] }))');
+export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
+  const db = toDatabase(database, 'knexClient("balsa://127.0.0.1:4001")');
   // On SQLite, the pool of Knex has one connection.
   const tracker = new ConnectionTracker();
   // Any query may ask for exact integers.
@@ -186,7 +187,7 @@ async function* rowsOf(
 function refuseOptions(config: Knex.Config): void {
   for (const name of ["connection", "connectionPool", "pool"] as const) {
     if (config[name] === undefined) continue;
-    const message = `Knex's option "${name}" has no effect with knexClient(db): remove it, and pass options to connect()`;
+    const message = `Knex's option "${name}" has no effect with knexClient(db): remove it, and pass a URL or a client to knexClient()`;
     throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: name } });
   }
 }

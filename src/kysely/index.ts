@@ -13,7 +13,7 @@ import {
 } from "kysely";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { IssueQueue } from "../client/call-order.ts";
-import { checkDatabase } from "../client/check-database.ts";
+import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database, Row } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
@@ -23,27 +23,26 @@ import { quoteName } from "../sql/tokenizer.ts";
 import { MigrationLock } from "./migration-lock.ts";
 
 export interface BalsaDialectConfig {
-  /** From `connect`. Kysely's `destroy` closes it. */
-  readonly database: Database;
+  /** A connection URL, or a client from `connect`. Kysely's `destroy` closes it. */
+  readonly database: DatabaseOrUrl;
 }
 
 export class BalsaDialect implements Dialect {
-  readonly #config: BalsaDialectConfig;
+  readonly #database: Database;
 
-  /** @throws BalsaError INVALID_ARGUMENT without a client, or for an unknown option */
+  /** @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option */
   constructor(config: BalsaDialectConfig) {
-    const example = 'new BalsaDialect({ database: connect({ endpoints: ["127.0.0.1:4001"] }) })';
-    checkDatabase((config as Partial<BalsaDialectConfig> | undefined)?.database, example);
-    checkNames("BalsaDialect", config, ["database"]);
-    this.#config = config;
+    const example = 'new BalsaDialect({ database: "balsa://127.0.0.1:4001" })';
+    checkNames(example, config, ["database"]);
+    this.#database = toDatabase(config.database, example);
   }
 
   createAdapter(): SqliteAdapter {
-    return new BalsaAdapter(this.#config.database);
+    return new BalsaAdapter(this.#database);
   }
 
   createDriver(): Driver {
-    return new BalsaDriver(this.#config.database);
+    return new BalsaDriver(this.#database);
   }
 
   createIntrospector(db: ConstructorParameters<typeof SqliteIntrospector>[0]): SqliteIntrospector {

@@ -6,6 +6,7 @@
  */
 
 import type { Database, Transaction } from "../client/index.ts";
+import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { placedStatements, splitStatements } from "../sql/tokenizer.ts";
@@ -13,9 +14,9 @@ import { type Migration, readMigrations } from "./migration-files.ts";
 
 export interface MigrateOptions {
   /** Time limit for each migration, in milliseconds. Default 60,000. The nodes have a limit too (`--write-deadline-ms`). */
-  readonly deadlineMs?: number;
+  readonly deadlineMs?: number | undefined;
   /** Called after each migration that this call has applied. */
-  readonly onApplied?: (name: string) => void;
+  readonly onApplied?: ((name: string) => void) | undefined;
 }
 
 export interface MigrationStatus {
@@ -32,6 +33,7 @@ interface Applied {
   readonly appliedAt: string;
 }
 
+const EXAMPLE = 'migrate("balsa://127.0.0.1:4001", "migrations")';
 const TABLE = "db_migration";
 const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE}(
      name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`;
@@ -50,14 +52,19 @@ const FOREIGN = [
  *
  * `PRAGMA foreign_keys` in a file applies as in `db.exec`. A migration that leaves new rows without a parent fails.
  *
+ * @param database a client, or a connection URL for a client that is closed at the end; the same in the other functions
  * @returns the names of those that this call has applied
  * @throws SqlError with the file and line of a statement that failed: nothing of its migration took effect. BalsaError
  * INVALID_ARGUMENT if the folder cannot be read, a file has changed since it was applied, or a new one has no statement.
  */
-export async function migrate(
+export function migrate(database: DatabaseOrUrl, folder: string, options: MigrateOptions = {}): Promise<string[]> {
+  return withClient(database, EXAMPLE, (db) => applyPending(db, folder, options));
+}
+
+async function applyPending(
   db: Database,
   folder: string,
-  { deadlineMs = DEADLINE_MS, onApplied = () => {} }: MigrateOptions = {},
+  { deadlineMs = DEADLINE_MS, onApplied = () => {} }: MigrateOptions,
 ): Promise<string[]> {
   const migrations = await readMigrations(folder);
   const foreign = await readForeign(db, migrations, await readApplied(db));
@@ -79,11 +86,15 @@ export async function migrate(
  *
  * @returns their names @throws as `migrate`
  */
-export async function tryMigrations(
-  db: Database,
+export function tryMigrations(
+  database: DatabaseOrUrl,
   folder: string,
   { deadlineMs = DEADLINE_MS }: Pick<MigrateOptions, "deadlineMs"> = {},
 ): Promise<string[]> {
+  return withClient(database, EXAMPLE, (db) => tryPending(db, folder, deadlineMs));
+}
+
+async function tryPending(db: Database, folder: string, deadlineMs: number): Promise<string[]> {
   const migrations = await readMigrations(folder);
   const pending = pendingOf(migrations, await readAll(db, migrations));
   if (pending.length === 0) return [];
@@ -134,7 +145,11 @@ function leavesOrphans({ path }: Migration): SqlError {
 }
 
 /** Records all pending migrations as applied without running them. @returns their names @throws as `migrate` */
-export async function recordMigrations(db: Database, folder: string): Promise<string[]> {
+export function recordMigrations(database: DatabaseOrUrl, folder: string): Promise<string[]> {
+  return withClient(database, EXAMPLE, (db) => recordPending(db, folder));
+}
+
+async function recordPending(db: Database, folder: string): Promise<string[]> {
   const pending = pendingOf(await readMigrations(folder), await readApplied(db));
   const records = pending.map((migration) => terminated(recordOf(migration)));
   if (records.length > 0) await db.exec([terminated(CREATE), ...records].join(""));
@@ -142,7 +157,11 @@ export async function recordMigrations(db: Database, folder: string): Promise<st
 }
 
 /** Those that were applied, and then the others of the folder, each in their order. @throws BalsaError INVALID_ARGUMENT */
-export async function migrationStatus(db: Database, folder: string): Promise<MigrationStatus[]> {
+export function migrationStatus(database: DatabaseOrUrl, folder: string): Promise<MigrationStatus[]> {
+  return withClient(database, EXAMPLE, (db) => readStatus(db, folder));
+}
+
+async function readStatus(db: Database, folder: string): Promise<MigrationStatus[]> {
   const migrations = new Map((await readMigrations(folder)).map((each) => [each.name, each]));
   const applied = await readAll(db, [...migrations.values()]);
   const names = [...new Set([...applied.keys(), ...migrations.keys()])];

@@ -3,6 +3,7 @@
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
+import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
 import { checkNames } from "../sql/option-names.ts";
@@ -29,9 +30,9 @@ export interface PrismaBalsaOptions {
    * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds (`unixepoch-ms`). It must match
    * the existing data: without an adapter, Prisma 6 and earlier stored milliseconds.
    */
-  readonly timestampFormat?: TimestampFormat;
+  readonly timestampFormat?: TimestampFormat | undefined;
   /** Not used, because `prisma migrate` does not run through an adapter. */
-  readonly shadowDatabaseUrl?: string;
+  readonly shadowDatabaseUrl?: string | undefined;
 }
 
 type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
@@ -40,7 +41,7 @@ type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementRes
  * The `adapter` for Prisma's options. Prisma's `$disconnect` closes its connections.
  *
  * @example
- * new PrismaClient({ adapter: new PrismaBalsa({ endpoints }, { timestampFormat: "unixepoch-ms" }) });
+ * new PrismaClient({ adapter: new PrismaBalsa(process.env.DATABASE_URL, { timestampFormat: "unixepoch-ms" }) });
  */
 export class PrismaBalsa {
   readonly provider = "sqlite";
@@ -48,15 +49,15 @@ export class PrismaBalsa {
   readonly #cluster: ConnectOptions;
   readonly #format: TimestampFormat;
 
-  /** @param cluster as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad or unknown one of `options` */
-  constructor(cluster: ConnectOptions, options: PrismaBalsaOptions = {}) {
+  /** @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or option */
+  constructor(cluster: ConnectTarget, options: PrismaBalsaOptions = {}) {
     checkNames("PrismaBalsa", options, ["timestampFormat", "shadowDatabaseUrl"]);
     const { timestampFormat = "iso8601" } = options;
     if (!TIMESTAMP_FORMATS.includes(timestampFormat)) {
       const message = `timestampFormat must be ${TIMESTAMP_FORMATS.join(" or ")}`;
       throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "timestampFormat" } });
     }
-    this.#cluster = cluster;
+    this.#cluster = toConnectOptions(cluster);
     this.#format = timestampFormat;
   }
 

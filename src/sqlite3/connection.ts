@@ -8,10 +8,12 @@ import { type ConnectOptions, connect, type Database } from "../client/index.ts"
 import { resolveConnectOptions } from "../client/options.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { routeOf } from "../client/sql-text.ts";
+import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { splitStatements } from "../sql/tokenizer.ts";
 import type { Row } from "../sql/value.ts";
+import { hideSecrets } from "../std/secrets.ts";
 import { driverError } from "./errors.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { guarded } from "./scheduler.ts";
@@ -34,12 +36,13 @@ const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
  * Makes a file name stand for a cluster: `new Database(filename)` then connects to it. No file is created.
  * Any other name fails with SQLITE_CANTOPEN, so that two files never become one database by accident.
  *
- * @param options as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad or unknown option
+ * @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or option
  * @example
- * useCluster("app.db", { endpoints: ["127.0.0.1:4001"] });
+ * useCluster("app.db", "balsa://127.0.0.1:4001");
  * new Database("app.db").get("SELECT 1 AS n", (error, row) => console.log(error ?? row));
  */
-export function useCluster(filename: string, options: ConnectOptions): void {
+export function useCluster(filename: string, cluster: ConnectTarget): void {
+  const options = toConnectOptions(cluster);
   resolveConnectOptions(options);
   clusters.set(resolve(filename), { options, client: null, connections: 0 });
 }
@@ -58,7 +61,7 @@ export class Connection {
   constructor(filename: string, isReadOnly: boolean, events: EventEmitter) {
     const cluster = clusters.get(resolve(filename));
     if (cluster === undefined) {
-      const call = `useCluster(${JSON.stringify(filename)}, { endpoints })`;
+      const call = `useCluster(${JSON.stringify(hideSecrets(filename))}, url)`;
       throw driverError(
         "CANTOPEN",
         `no cluster has this name: call ${call} of balsa/sqlite3 first`,

@@ -18,6 +18,7 @@ import {
   type NodeStatus,
   type TlsOptions,
 } from "../client/index.ts";
+import { formatUrl } from "../client/url.ts";
 import { integerIn, invalid } from "../client/options.ts";
 import type { NodeProcess } from "../service/node-process.ts";
 import { checkNames } from "../sql/option-names.ts";
@@ -181,6 +182,11 @@ export class TestCluster {
 
   get endpoints(): string[] {
     return this.nodes.map((node) => node.endpoint);
+  }
+
+  /** The connection URL of all nodes, with the admin's certificate if the cluster has TLS. */
+  get url(): string {
+    return formatUrl(this.endpoints, this.#tls().tls);
   }
 
   /** @throws RangeError if there is no such node */

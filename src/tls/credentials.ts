@@ -17,9 +17,9 @@ export interface TlsOptions {
   /** Certificates of the CAs whose certificates are accepted. */
   readonly ca: string;
   /** The own certificate. Nodes need one. */
-  readonly cert?: string;
+  readonly cert?: string | undefined;
   /** Its private key. */
-  readonly key?: string;
+  readonly key?: string | undefined;
 }
 
 interface Pem {
@@ -29,6 +29,8 @@ interface Pem {
 }
 
 const IS_PEM = /-----BEGIN /;
+/** Not like a path: a damaged or encoded key, a token, or the rest of a URL. */
+const MAYBE_SECRET = /BEGIN|[\n=]|:.*@|[A-Za-z0-9+/]{60}|balsa_[\w-]{20}/;
 const CERTIFICATES = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /** What a channel to a node needs. */
@@ -40,9 +42,7 @@ export class TlsCredentials {
   readonly #host: string | null;
   #pem: Pem;
   #context: SecureContext;
-
-  /** Sent with each call of a client; null: none. */
-  readonly token: string | null;
+  readonly #token: string | null;
 
   /**
    * @param owner `node`: id of the node that they belong to, whose certificate other nodes must accept; `host`: the
@@ -60,9 +60,14 @@ export class TlsCredentials {
     this.#options = options;
     this.#node = owner.node ?? null;
     this.#host = owner.host ?? null;
-    this.token = owner.token ?? null;
+    this.#token = owner.token ?? null;
     this.#pem = readPem(options);
     this.#context = this.#contextOf(this.#pem);
+  }
+
+  /** Sent with each call of a client; null: none. Not a field, which `console.log` would show. */
+  get token(): string | null {
+    return this.#token;
   }
 
   #contextOf(pem: Pem): SecureContext {
@@ -182,7 +187,11 @@ function read(source: string): string {
   try {
     return readFileSync(source, "utf8");
   } catch (error) {
-    throw invalid(`cannot read the TLS file ${source}: ${messageOf(error)}`, error);
+    if (!MAYBE_SECRET.test(source)) {
+      throw invalid(`cannot read the TLS file ${source}: ${messageOf(error)}`, error);
+    }
+    const what = 'is neither a readable file nor PEM text, which begins with "-----BEGIN "';
+    throw invalid(`a TLS option ${what}; it is not shown, because it may be a secret`);
   }
 }
 

@@ -16,6 +16,7 @@ import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-s
 import { type ConnectOptions, connect, type Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
+import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { checkNames } from "../sql/option-names.ts";
@@ -40,7 +41,7 @@ export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_
  * A failed query is a `QueryFailedError`, with the `code` of SQLite or of Balsa.
  *
  * @example
- * const dataSource = new BalsaDataSource({ endpoints: ["127.0.0.1:4001"] }, { entities: [City], synchronize: true });
+ * const dataSource = new BalsaDataSource(process.env.DATABASE_URL, { entities: [City], synchronize: true });
  * await dataSource.initialize();
  */
 export class BalsaDataSource extends DataSource {
@@ -49,12 +50,12 @@ export class BalsaDataSource extends DataSource {
     Object.defineProperty(BalsaDataSource, "name", { value: DataSource.name });
   }
 
-  /** @param cluster as for `connect`. @throws BalsaError INVALID_ARGUMENT for an unknown option */
-  constructor(cluster: ConnectOptions, options: BalsaDataSourceOptions = {}) {
+  /** @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or an unknown option */
+  constructor(cluster: ConnectTarget, options: BalsaDataSourceOptions = {}) {
     checkNames("BalsaDataSource", options, OPTION_NAMES);
     // With `driver`, TypeORM does not load better-sqlite3.
     super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
-    this.driver = new BalsaDriver(this, cluster);
+    this.driver = new BalsaDriver(this, toConnectOptions(cluster));
     // A separate scope: only the transaction's function joins the transaction, not a caller that does not await it.
     const { manager } = this;
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;

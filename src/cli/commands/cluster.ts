@@ -16,7 +16,7 @@ import { NodeProcess, serveCommand } from "../../service/node-process.ts";
 import type { ExtensionOptions } from "../../sql/extension.ts";
 import { FIRST_ADMIN } from "../../sql/users.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
-import type { TlsOptions } from "../../tls/credentials.ts";
+import { formatUrl } from "../../client/url.ts";
 import {
   acceptOption,
   autoVacuumOption,
@@ -241,18 +241,16 @@ class Cluster {
     const rows = this.#nodes.map(({ id, endpoint, pid, dir }) => {
       return [`${id}`, endpoint, `${pid}`, relative(".", dir) || "."];
     });
-    const list = this.#endpoints.map((endpoint) => `"${endpoint}"`).join(", ");
     const dir = this.#certificates;
-    const client = `client-${FIRST_ADMIN}`;
-    const tls = dir === null ? [] : tlsFlags(dir, client);
-    const flag = ["--endpoints", this.#endpoints.join(","), ...tls].join(" ");
-    const option = dir === null ? "" : `, tls: ${optionText(certificateOf(dir, client))}`;
+    const tls = dir === null ? undefined : certificateOf(resolve(dir), `client-${FIRST_ADMIN}`);
+    const url = formatUrl(this.#endpoints, tls);
     return [
       "",
       formatTable(columns, rows),
-      `connect   connect({ endpoints: [${list}]${option} })`,
-      `query     ${PROGRAM} sql "SELECT sqlite_version()" ${flag}`,
-      `status    ${PROGRAM} status ${flag}`,
+      `url       ${url}`,
+      `connect   connect("${url}")`,
+      `query     ${commandLine(["sql", "SELECT sqlite_version()", "--url", url])}`,
+      `status    ${commandLine(["status", "--url", url])}`,
       "stop      Ctrl-C",
       "\n",
     ].join("\n");
@@ -270,11 +268,6 @@ function commandLine(words: readonly string[]): string {
     return /^[\w./:=,@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
   });
   return [PROGRAM, ...quoted].join(" ");
-}
-
-/** The option `tls` as JavaScript. */
-function optionText({ ca, cert, key }: Required<TlsOptions>): string {
-  return `{ ca: "${ca}", cert: "${cert}", key: "${key}" }`;
 }
 
 /** Removes facts that the line's prefix already shows. */

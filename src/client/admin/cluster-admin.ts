@@ -4,7 +4,7 @@ import { type Client, Metadata, type ServiceError } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
 import type { Setting } from "../../sql/settings.ts";
 import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../sql/users.ts";
-import type { TlsCredentials } from "../../tls/credentials.ts";
+import type { ChannelTls } from "../../tls/credentials.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
 import type {
@@ -18,7 +18,8 @@ import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
 import { fromGrpc, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { HOPELESS } from "../connection/retry.ts";
-import { openCredentials, type SecurityOptions } from "../options.ts";
+import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
+import { type ConnectTarget, toConnectOptions } from "../url.ts";
 import {
   type ClusterStatus,
   type EndpointStatus,
@@ -27,12 +28,8 @@ import {
   twoClusters,
 } from "./status.ts";
 
-export interface ClusterAdminOptions extends SecurityOptions {
-  /** HOST:PORT of some nodes, at least one. Others are discovered. */
-  readonly endpoints: readonly string[];
-  /** Time limit for each call, including the search for the leader. Milliseconds, default 10,000. */
-  readonly deadlineMs?: number;
-}
+/** As for `connect`; options of SQL calls have no effect. `deadlineMs` includes the search for the leader. */
+export type ClusterAdminOptions = ConnectOptions;
 
 /** A change of the members; several steps take effect together. */
 export interface MemberChange {
@@ -79,19 +76,17 @@ export interface ClusterActivity {
 export class ClusterAdmin {
   readonly #endpoints: readonly string[];
   readonly #deadlineMs: number;
-  readonly #tls: TlsCredentials | null;
+  readonly #tls: ChannelTls | null;
   readonly #clients = new Map<string, Client>();
   /** Members that some node named, because the given endpoints may leave the cluster. */
   readonly #learnt = new Set<string>();
 
-  /** Connects on the first call. @throws BalsaError INVALID_ARGUMENT without endpoints */
-  constructor({ endpoints, deadlineMs = 10_000, ...security }: ClusterAdminOptions) {
-    if (endpoints.length === 0) {
-      throw new BalsaError("INVALID_ARGUMENT", "endpoints must name at least one node");
-    }
-    this.#endpoints = endpoints;
-    this.#deadlineMs = deadlineMs;
-    this.#tls = openCredentials(security);
+  /** Connects on the first call. Takes the arguments of `connect`. @throws BalsaError INVALID_ARGUMENT as `connect` */
+  constructor(target: ConnectTarget, options?: ClusterAdminOptions) {
+    const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
+    this.#endpoints = client.endpoints;
+    this.#deadlineMs = call.deadlineMs;
+    this.#tls = client.tls;
   }
 
   /** The status of every known node. Never fails: a node that does not respond is listed with the error. */

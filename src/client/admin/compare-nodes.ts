@@ -31,7 +31,7 @@ const ATTEMPTS_MAX = 3;
 /** Reads digests of all members at one log index. @throws BalsaError that names the node if one cannot be read */
 export async function readContents(options: ReadContentsOptions): Promise<NodeContent[]> {
   const { endpoints, signal, deep = false, silenceMs, onProgress, tls, token } = options;
-  const security = { ...(tls && { tls }), ...(token !== undefined && { token }) };
+  const security = { tls, token };
   const leader = { endpoints, ...security, deadlineMs: LEADER_MS_MAX };
   const admin = new ClusterAdmin(leader);
   const db = connect(leader);

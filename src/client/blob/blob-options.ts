@@ -11,24 +11,24 @@ import {
 
 export interface BlobWriteOptions extends CallOptions {
   /** Media type such as `image/png`, up to 255 bytes. Default: none. */
-  readonly type?: string;
+  readonly type?: string | undefined;
 }
 
 export interface BlobReadOptions extends CallOptions {
   /** Bytes of the largest blob that is collected. Default `limits.resultBytes`, 64 MiB. From 0. */
-  readonly maxBytes?: number;
+  readonly maxBytes?: number | undefined;
 }
 
 export interface BlobStreamOptions extends CallOptions {
   /** The first byte, from 0. Default 0. */
-  readonly start?: number;
+  readonly start?: number | undefined;
   /** The last byte, included. Default: the last one there is. */
-  readonly end?: number;
+  readonly end?: number | undefined;
 }
 
 export interface BlobListOptions extends CallOptions {
   /** Only blobs whose name begins with it. Default: all. */
-  readonly prefix?: string;
+  readonly prefix?: string | undefined;
 }
 
 type BlobOptions = BlobWriteOptions & BlobReadOptions & BlobStreamOptions & BlobListOptions;

@@ -11,6 +11,13 @@ import {
 } from "@grpc/grpc-js";
 import type { ChannelTls } from "../../tls/credentials.ts";
 
+const COMMON_OPTIONS = {
+  // Channels that share connections do not report why an earlier one failed.
+  "grpc.use_local_subchannel_pool": 1,
+  // As other database drivers do, ignore http_proxy, https_proxy and grpc_proxy.
+  "grpc.enable_http_proxy": 0,
+};
+
 /**
  * @param address HOST:PORT
  * @param tls null: without TLS. Its files are read again for each channel, so that renewed certificates are used.
@@ -20,8 +27,7 @@ export function openChannel(
   tls: ChannelTls | null,
   options: ChannelOptions,
 ): Client {
-  // Channels that share connections do not report why an earlier one failed.
-  const own = { "grpc.use_local_subchannel_pool": 1, ...options };
+  const own = { ...COMMON_OPTIONS, ...options };
   if (tls === null) return new Client(address, ChannelCredentials.createInsecure(), own);
   try {
     tls.reload();

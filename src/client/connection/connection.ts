@@ -43,7 +43,6 @@ const READS_MIN = 32;
 const WRITES_MIN = 128;
 
 const CHANNEL_OPTIONS = {
-  "grpc.enable_http_proxy": 0,
   "grpc.enable_retries": 0,
   "grpc.enable_channelz": 0,
   "grpc.service_config_disable_resolution": 1,

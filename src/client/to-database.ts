@@ -1,0 +1,30 @@
+/** The client of an adapter: one that it was given, or a new one for a URL. */
+
+import { BalsaError } from "../sql/errors.ts";
+import { connect, type Database } from "./database.ts";
+import { isUrl } from "./url.ts";
+
+/** A client from `connect`, or a connection URL. `undefined` compiles and is refused, as in `connect`. */
+export type DatabaseOrUrl = Database | string | URL | undefined;
+
+/** @param example the right call. @throws BalsaError INVALID_ARGUMENT for anything but a client or a valid URL */
+export function toDatabase(given: DatabaseOrUrl, example: string): Database {
+  if (isUrl(given)) return connect(given);
+  if (typeof given?.with === "function") return given;
+  const message = `a URL or a client from connect() is needed, as in ${example}`;
+  throw new BalsaError("INVALID_ARGUMENT", message);
+}
+
+/** Calls the function with the client, and closes it afterwards if it was opened for a URL. */
+export async function withClient<T>(
+  given: DatabaseOrUrl,
+  example: string,
+  use: (db: Database) => Promise<T>,
+): Promise<T> {
+  const db = toDatabase(given, example);
+  try {
+    return await use(db);
+  } finally {
+    if (db !== given) await db.close();
+  }
+}

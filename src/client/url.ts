@@ -1,0 +1,152 @@
+/**
+ * Connection URLs: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE[&…]]`.
+ *
+ * `URL` cannot parse several hosts, and its errors contain their input. No error here quotes the URL, because in a malformed one
+ * any part may be the secret.
+ */
+
+import { BalsaError } from "../sql/errors.ts";
+import { checkNames } from "../sql/option-names.ts";
+import { showValue } from "../std/secrets.ts";
+import { isToken } from "../tls/token.ts";
+import {
+  CONNECT_NAMES,
+  type ConnectOptions,
+  invalid,
+  LIMIT_NAMES,
+  TLS_NAMES,
+  toAddress,
+} from "./options.ts";
+
+/**
+ * A cluster to connect to: its URL, or options. `undefined` is in the type so that `process.env.DATABASE_URL` compiles;
+ * it is refused with INVALID_ARGUMENT.
+ */
+export type ConnectTarget = string | URL | ConnectOptions | undefined;
+
+const EXAMPLE = "balsa://db-1:4001,db-2:4001";
+const FORM = /^balsa:\/\/(?:([^/?]*)@)?([^/?]*)([^?]*)(?:\?(.*))?$/is;
+const GROUPS = { tls: TLS_NAMES, limits: LIMIT_NAMES };
+const NOT_PARAMETERS = ["url", "endpoints", "token", "signal", ...Object.keys(GROUPS)];
+/** Named as the options are. */
+const PARAMETERS = [
+  ...Object.entries(GROUPS).flatMap(([group, names]) => names.map((name) => `${group}.${name}`)),
+  ...CONNECT_NAMES.filter((name) => !NOT_PARAMETERS.includes(name)),
+];
+const HOW_TLS = "for TLS, add the parameter tls.ca=FILE with the certificate of the CA";
+
+type Options = { [name: string]: unknown };
+
+/** Whether it is meant as a URL: text, a `URL` of any realm, or a variable that is not set. */
+export function isUrl(given: unknown): given is string | URL | undefined {
+  if (given === undefined || typeof given === "string") return true;
+  return Object.prototype.toString.call(given) === "[object URL]";
+}
+
+/**
+ * Replaces the URL by the options that it stands for. Other options win over those of the URL; `resolveConnectOptions` checks
+ * their values.
+ *
+ * @throws BalsaError INVALID_ARGUMENT
+ */
+export function toConnectOptions(target: ConnectTarget, more: ConnectOptions = {}): ConnectOptions {
+  const first = isUrl(target) ? { url: target } : target;
+  for (const options of [first, more]) checkNames("connect", options, CONNECT_NAMES);
+  const { url, ...options } = merge(first, more);
+  const hasEndpoints = options["endpoints"] !== undefined;
+  if (url === undefined && (hasEndpoints || !("url" in first))) return options;
+  if (hasEndpoints) throw invalid("endpoints", "cannot be combined with a URL, which has the hosts");
+  return merge(parseUrl(url), options);
+}
+
+/** An option without a value removes nothing, so that a variable that is not set cannot turn TLS off. */
+function merge(base: object, more: object): Options {
+  const merged: Options = { ...base };
+  for (const [name, value] of Object.entries(more)) {
+    const before = merged[name];
+    if (before !== undefined && (value === undefined || (name === "token" && value === ""))) continue;
+    const isGroup = name in GROUPS && isObject(before) && isObject(value);
+    merged[name] = isGroup ? merge(before, value) : value;
+  }
+  return merged;
+}
+
+function isObject(value: unknown): value is object {
+  return typeof value === "object" && value !== null;
+}
+
+function parseUrl(url: unknown): Options {
+  if (!isUrl(url)) throw badUrl(`must be text, such as "${EXAMPLE}"`);
+  const text = String(url ?? "").trim();
+  if (text === "") {
+    const what = url === undefined ? "undefined" : "empty";
+    throw badUrl(`is ${what}: is its environment variable set? A URL looks like ${EXAMPLE}`);
+  }
+  const match = FORM.exec(text);
+  if (match === null) throw badUrl(`must begin with balsa://, as in ${EXAMPLE}; ${HOW_TLS}`);
+  if (text.includes("#")) throw badUrl('cannot contain "#"; in a value, write %23');
+  const [, userInfo, hosts = "", path = "", query = ""] = match;
+  const token = userInfo === undefined ? undefined : tokenOf(userInfo);
+  const endpoints = hosts.split(",").map((host, at) => {
+    const address = toAddress(host);
+    if (address !== null) return address;
+    const forms = "HOST or HOST:PORT, with an IPv6 address in brackets, and a token as in balsa://:TOKEN@HOST";
+    throw badUrl(`has an invalid host at position ${at + 1}: write ${forms}`);
+  });
+  if (path !== "" && path !== "/") {
+    throw badUrl('cannot have a path, because a cluster has one database; parameters follow a "?"');
+  }
+  return { endpoints, token, ...parseQuery(query) };
+}
+
+/** A name is refused, not ignored: the token might belong to another user. */
+function tokenOf(userInfo: string): string {
+  const token = userInfo.replace(/^:/, "");
+  if (isToken(token)) return token;
+  const problem = /^[^:]+:/.test(userInfo)
+    ? "has a user name, but the token alone identifies the user"
+    : 'has no valid token before the "@"';
+  throw badUrl(`${problem}: write balsa://:TOKEN@HOST, with a token from balsa user token`);
+}
+
+function parseQuery(query: string): Options {
+  const options: Options = {};
+  const seen = new Set<string>();
+  for (const [name, text] of new URLSearchParams(query)) {
+    checkParameter(name);
+    if (seen.has(name)) throw badUrl(`has the parameter "${name}" twice`);
+    if (text === "") throw badUrl(`has no value for the parameter "${name}"`);
+    seen.add(name);
+    const [option = "", member] = name.split(".");
+    const value = option === "tls" ? text : typed(text);
+    options[option] = member === undefined ? value : merge(options[option] ?? {}, { [member]: value });
+  }
+  return options;
+}
+
+function checkParameter(name: string): void {
+  if (PARAMETERS.includes(name)) return;
+  const unknown = `has the unknown parameter ${showValue(/^[\w.-]*$/.test(name) ? name : "?")}`;
+  if (/^(token|auth|pass|user)/i.test(name)) throw badUrl(`${unknown}: write balsa://:TOKEN@HOST`);
+  const hint = /^(tls|ssl|ca$)/i.test(name) ? `${HOW_TLS}; ` : "";
+  throw badUrl(`${unknown}: ${hint}the parameters are ${PARAMETERS.join(", ")}`);
+}
+
+function typed(text: string): string | number | boolean {
+  if (text === "true" || text === "false") return text === "true";
+  return /^\d+$/.test(text) ? Number(text) : text;
+}
+
+function badUrl(problem: string): BalsaError {
+  const facts = { option: "url" };
+  return new BalsaError("INVALID_ARGUMENT", `the connection URL ${problem}`, { facts });
+}
+
+/** The URL of these nodes. @param tls paths of files */
+export function formatUrl(endpoints: readonly string[], tls?: ConnectOptions["tls"]): string {
+  const parameters = Object.entries(tls ?? {}).flatMap(([name, path]) => {
+    if (path === undefined) return [];
+    return [`tls.${name}=${encodeURIComponent(path).replaceAll("%2F", "/")}`];
+  });
+  return `balsa://${endpoints.join(",")}${parameters.length > 0 ? "?" : ""}${parameters.join("&")}`;
+}
