@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../raft/entry.ts";
 import { BalsaError } from "../sql/errors.ts";
+import { isError } from "../std/error-message.ts";
 import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
 import { type BaseManifest, baseFolder, pieceName } from "./base-copy.ts";
 import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
@@ -77,7 +78,7 @@ export async function listCopies(
     if (manifest === null) continue;
     const index = archive.baseIndexOf(key);
     indexes.push(index);
-    if (manifest instanceof Error) {
+    if (isError(manifest)) {
       if (!(manifest instanceof ArchiveDamaged)) unreadable.push({ index, error: manifest });
       // Retention may have removed it since the listing.
       if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import type { Readable } from "node:stream";
 import type * as Sdk from "@aws-sdk/client-s3";
 import { BalsaError } from "../sql/errors.ts";
-import { messageOf } from "../std/error-message.ts";
+import { isError, messageOf } from "../std/error-message.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
 /** Time limit of a request with its credentials and its retries. Objects are at most some MiB. */
@@ -312,7 +312,7 @@ async function callProvider(provider: ArchiveCredentials): Promise<ProvidedCrede
   try {
     return checkCredentials(await provider());
   } catch (error) {
-    const name = error instanceof Error ? error.name : typeof error;
+    const name = isError(error) ? error.name : typeof error;
     throw new ExplainedError(
       `the function that returns the credentials of the archive failed with ${name}`,
     );

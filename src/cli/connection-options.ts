@@ -25,7 +25,9 @@ const DEFAULT_ENDPOINTS = ["127.0.0.1:4001", "127.0.0.1:4002", "127.0.0.1:4003"]
 /** Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits`: what must end within the deadline. */
 export function connectionOptions(command: Command, limits: string, deadlineMs: number): Command {
   command.addOption(
-    new Option("--url <url>", "cluster to connect to: balsa://HOST:PORT,…?tls.ca=FILE").env("BALSA_URL"),
+    new Option("--url <url>", "cluster to connect to: balsa://HOST:PORT,…?tls.ca=FILE").env(
+      "BALSA_URL",
+    ),
   );
   command.addOption(
     new Option("--endpoints <list>", "nodes to connect to: HOST:PORT,HOST:PORT,…")
@@ -34,12 +36,14 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
       .default(DEFAULT_ENDPOINTS, DEFAULT_ENDPOINTS.join(",")),
   );
   for (const option of tlsOptions()) command.addOption(option);
-  return command.hook("preAction", applyUrl).addOption(
-    new Option("--deadline-ms <ms>", `time limit ${limits}`)
-      .env("BALSA_DEADLINE_MS")
-      .argParser(parseWhole(1, DAY_MS))
-      .default(deadlineMs),
-  );
+  return command
+    .hook("preAction", applyUrl)
+    .addOption(
+      new Option("--deadline-ms <ms>", `time limit ${limits}`)
+        .env("BALSA_DEADLINE_MS")
+        .argParser(parseWhole(1, DAY_MS))
+        .default(deadlineMs),
+    );
 }
 
 /**
@@ -112,6 +116,6 @@ export async function withDatabase<T>(
   try {
     return await run(db);
   } finally {
-    await db.close();
+    await db.close({ deadlineMs: 0 });
   }
 }

@@ -6,6 +6,7 @@
 import { createRequire } from "node:module";
 import { Command, CommanderError } from "commander";
 import { bindingFailure } from "../machine/native-binding.ts";
+import { hideSecrets } from "../std/secrets.ts";
 import {
   EXIT,
   type ExitCode,
@@ -98,7 +99,7 @@ export async function runProgram(
     .helpCommand("help [command]", "show the help of a command")
     .exitOverride()
     .configureHelp({ subcommandTerm: (command) => command.name() })
-    .configureOutput({ writeOut: output.out, writeErr: output.err })
+    .configureOutput({ writeOut: output.out, writeErr: (text) => output.err(hideSecrets(text)) })
     .showHelpAfterError("Run balsa --help for the commands, balsa COMMAND --help for its options.")
     .addHelpText("after", HELP_END)
     .hook("preAction", (_program, command) => {

@@ -1,6 +1,6 @@
 /** Orders the concurrent calls of one SQLite connection. docs/decisions/connections.md has the guarantees. */
 
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.ts";
 import { isInTransaction } from "./transaction/transaction-scope.ts";
 
 /** A snapshot is a read-only transaction. */
@@ -129,7 +129,7 @@ export class CallOrder {
     this.#turn = { reads: new Pending(), writes: new Pending() };
     // A tick that a microtask requests runs after all microtasks.
     queueMicrotask(() => {
-      process.nextTick(() => {
+      nextTick(() => {
         this.#turn = null;
       });
     });

@@ -10,6 +10,7 @@ import { overloaded } from "../sql/overload.ts";
 import type { Row } from "../sql/value.ts";
 import { withoutForeignKeys } from "../sql/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
+import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
 import type { ExecuteResponse, StepKind } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
@@ -32,11 +33,14 @@ import {
   ResolveTransactionCall,
   StepCall,
 } from "./transaction/transaction-call.ts";
-import { refuseInside, warnInside } from "./transaction/transaction-scope.ts";
+import { isInTransaction, refuseInside, warnInside } from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
 
 /** Attempts without a pause: enough to follow an outdated leader and a hint. */
 const HASTY_ATTEMPTS_MAX = 3;
+
+/** How often `close` checks whether all work has ended. Polling costs the calls nothing. */
+const CLOSE_POLL_MS = 2;
 
 const NOTHING = new Uint8Array(0);
 /** Estimated memory of a request, without its bytes. */
@@ -63,6 +67,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   #pendingRequests = 0;
   #pendingBytes = 0;
   #seenIndex = 0;
+  /** Work of several calls that is in progress, such as transactions. */
+  #operations = 0;
+  /** `close` waits, or has ended. */
+  #isClosing = false;
   #closed = false;
 
   constructor(options: ClientOptions) {
@@ -93,11 +101,15 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
    */
   write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
     refuseInside(this, "a write");
-    if (options.tracker === undefined) return this.#write(batch, options);
-    return options.tracker.track("write", async (call) => {
-      const { result, index } = await call.send(batch, (bytes) => this.#write(bytes, options));
-      return { result, index, rowidBefore: call.rowidBefore };
-    });
+    this.checkOpen(options);
+    const { tracker } = options;
+    if (tracker === undefined) return this.#write(batch, options);
+    return this.operation(options, () =>
+      tracker.track("write", async (call) => {
+        const { result, index } = await call.send(batch, (bytes) => this.#write(bytes, options));
+        return { result, index, rowidBefore: call.rowidBefore };
+      }),
+    );
   }
 
   #write(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
@@ -186,7 +198,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   stream(statement: Uint8Array, options: ResolvedCallOptions): RowStream {
-    const start = (stream: RowStream): void => this.#submit(stream);
+    const refusal = this.#isRefused(options) ? closedError(null) : null;
+    const start = (stream: RowStream): void => this.#submit(stream, refusal ?? this.#admit(stream));
     return new RowStream(this, this.#readTerms(statement, options), start);
   }
 
@@ -257,8 +270,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   // --- dispatch ------------------------------------------------------------------------------------------------
 
-  #submit(call: Call): void {
-    const refusal = this.#admit(call);
+  #submit(call: Call, refusal = this.#admit(call)): void {
     if (refusal !== null) {
       call.settled = true;
       call.fail(refusal);
@@ -533,8 +545,46 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return this.#router.checkSilence(now);
   }
 
-  /** Fails pending calls with CLOSED, and ends all connections. */
-  async close(): Promise<void> {
+  // --- closing -------------------------------------------------------------------------------------------------
+
+  /** @throws BalsaError CLOSED after `close`, unless the call belongs to work that began before */
+  checkOpen(options: ResolvedCallOptions): void {
+    if (this.#isRefused(options)) throw closedError(null);
+  }
+
+  #isRefused({ operation }: ResolvedCallOptions): boolean {
+    return this.#isClosing && operation?.isOpen !== true && !isInTransaction();
+  }
+
+  /** Begins work of several calls. `close` waits for `end`, and until then accepts calls with the options `steps`. */
+  beginOperation(options: ResolvedCallOptions) {
+    this.checkOpen(options);
+    this.#operations += 1;
+    const operation = { isOpen: true };
+    const end = (): void => {
+      operation.isOpen = false;
+      this.#operations -= 1;
+    };
+    return { steps: { ...options, operation }, end };
+  }
+
+  /** The same for a function, which must be async. */
+  operation<T>(
+    options: ResolvedCallOptions,
+    run: (steps: ResolvedCallOptions) => Promise<T>,
+  ): Promise<T> {
+    const { steps, end } = this.beginOperation(options);
+    const result = run(steps);
+    result.then(end, end);
+    return result;
+  }
+
+  /** Refuses new calls, and waits for the others. Then fails those that are left with CLOSED, and ends all connections. */
+  async close(waitMs = 0): Promise<void> {
+    this.#isClosing = true;
+    const deadline = performance.now() + waitMs;
+    const isBusy = () => !this.#closed && this.#pendingRequests + this.#operations > 0;
+    while (isBusy() && performance.now() < deadline) await sleep(CLOSE_POLL_MS);
     if (this.#closed) return;
     this.#closed = true;
     if (this.#pauseTimer !== null) clearTimeout(this.#pauseTimer);

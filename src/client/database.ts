@@ -2,10 +2,11 @@
 
 import { BalsaError, type SqlError, toError } from "../sql/errors.ts";
 import type { ExecResult, StatementResult } from "../sql/result.ts";
-import type { Statement as StatementInput } from "../sql/statement.ts";
+import type { StatementInput } from "../sql/statement.ts";
 import type { IntegerMode, Row } from "../sql/value.ts";
 import { encodeBatch, encodeScript } from "../wire/statement-codec.ts";
 import type { ClusterStatus } from "./admin/status.ts";
+import { refuseParameters } from "./args.ts";
 import { BlobStore } from "./blob/blob.ts";
 import { Client } from "./client.ts";
 import {
@@ -15,10 +16,12 @@ import {
   type ResolvedCallOptions,
   resolveBatchOptions,
   resolveCallOptions,
+  resolveCloseMs,
   resolveConnectOptions,
   resolveTransactionOptions,
   type TransactionOptions,
 } from "./options.ts";
+import { type SqlTag, tagOf } from "./query.ts";
 import { decodeResults, Statement, toExecResult } from "./statement.ts";
 import { runTransaction } from "./transaction/run-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
@@ -74,10 +77,25 @@ export class Database {
   }
 
   /**
+   * The tag for a statement with its values, which are always bound as parameters. An array after `IN` becomes a list, and
+   * another template becomes a part of the statement. Nothing is sent until a method of the `Query` is called, or it is awaited.
+   *
+   * @throws BalsaError INVALID_ARGUMENT for a value that is undefined or inside quotes or a comment, for an array elsewhere,
+   * and if it is called as a function
+   * @example
+   * const cities = await db.sql<City>`SELECT * FROM city WHERE country IN (${codes})`.all();
+   * await db.sql`UPDATE city SET name = ${name} WHERE id = ${id}`.run();
+   */
+  get sql(): SqlTag {
+    return tagOf(this);
+  }
+
+  /**
    * Executes a script, statements separated by semicolons and without parameters, as one atomic write: all of it takes
    * effect, or nothing. Returns the changes of all statements together, the rowid of the last insert, and each one's result.
    */
   async exec(sql: string, options: CallOptions = {}): Promise<ExecResult> {
+    refuseParameters(sql, options);
     const resolved = resolveCallOptions(this.#options, options);
     const response = await this.#client.write(
       encodeScript(sql, this.#client.requestLimits),
@@ -128,7 +146,8 @@ export class Database {
     run: (tx: Transaction) => Promise<T>,
     options: TransactionOptions = {},
   ): Promise<T> {
-    return runTransaction(this.#client, run, resolveTransactionOptions(this.#options, options));
+    const resolved = resolveTransactionOptions(this.#options, options);
+    return this.#client.operation(resolved.call, () => runTransaction(this.#client, run, resolved));
   }
 
   /**
@@ -162,7 +181,8 @@ export class Database {
       if (!Number.isSafeInteger(index) || index < 0) {
         throw new BalsaError("INVALID_ARGUMENT", "archived() takes the index of a write's result");
       }
-      await this.#client.archived(index, resolveCallOptions(this.#options, options));
+      const call = resolveCallOptions(this.#options, options);
+      await this.#client.operation(call, () => this.#client.archived(index, call));
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       const { code, message, facts, cause } = error;
@@ -178,7 +198,8 @@ export class Database {
    * for (const { severity, code, message, fix } of problems) console.log(severity, code, message, fix);
    */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
-    return this.#client.status(resolveCallOptions(this.#options, options));
+    const call = resolveCallOptions(this.#options, options);
+    return this.#client.operation(call, () => this.#client.status(call));
   }
 
   /**
@@ -194,9 +215,16 @@ export class Database {
     return this.#options.integers;
   }
 
-  /** Closes all connections. Pending and later calls fail with CLOSED. */
-  async close(): Promise<void> {
-    await this.#client.close();
+  /**
+   * Waits for the calls, transactions, iterators and transfers of blobs that have begun, and then closes all connections.
+   * New calls fail with CLOSED at once, and so do those that are unfinished at the deadline. `await using` calls it.
+   *
+   * @param options `deadlineMs`: the longest wait, 0 to 86 400 000. Default: the `deadlineMs` of this object's calls.
+   * @example
+   * process.once("SIGTERM", () => db.close({ deadlineMs: 5_000 }));
+   */
+  async close(options: Pick<CallOptions, "deadlineMs"> = {}): Promise<void> {
+    await this.#client.close(resolveCloseMs(this.#options, options));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

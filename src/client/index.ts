@@ -2,7 +2,8 @@
 
 export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../sql/errors.ts";
 export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../sql/result.ts";
-export type { Consistency, OnError, Statement as StatementInput } from "../sql/statement.ts";
+export type { Consistency, OnError, StatementInput } from "../sql/statement.ts";
+export type { TemplateValue } from "../sql/template.ts";
 export type { Role } from "../sql/users.ts";
 export {
   type Args,
@@ -48,8 +49,9 @@ export type {
   SecurityOptions,
   TransactionOptions,
 } from "./options.ts";
+export { Query, type SqlTag } from "./query.ts";
 export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
+export type { DatabaseOrUrl } from "./to-database.ts";
 export { Transaction } from "./transaction/transaction.ts";
 export { TransactionStatement } from "./transaction/transaction-statement.ts";
-export type { DatabaseOrUrl } from "./to-database.ts";
 export type { ConnectTarget } from "./url.ts";

@@ -161,6 +161,8 @@ export interface ResolvedCallOptions {
   readonly writeOptions: WriteOptions | undefined;
   /** HOST:PORT of the libSQL client for which a node makes the call. */
   readonly clientAddress?: string | undefined;
+  /** Set for the steps of an operation that `close` waits for. */
+  readonly operation?: { readonly isOpen: boolean } | undefined;
   /** Undefined: the caller has no SQLite connection. */
   readonly tracker?: ConnectionTracker | undefined;
 }
@@ -232,8 +234,8 @@ export const CALL_NAMES: readonly string[] = Object.keys(CALL_DEFAULTS).filter(
 );
 const TRANSACTION_NAMES = ["idleMs", "totalMs", "readOnly", "foreignKeys", ...CALL_NAMES];
 export const CONNECT_NAMES = [
-  "url",
   "endpoints",
+  "url",
   "tls",
   "token",
   "discover",
@@ -270,7 +272,10 @@ export function openCredentials({ tls, token: given }: SecurityOptions): TlsCred
   }
   if (tls === undefined) {
     if (token === undefined) return null;
-    throw invalid("token", "needs the option tls (in a URL: tls.ca=FILE): without it, others could read the token");
+    throw invalid(
+      "token",
+      "needs the option tls (in a URL: tls.ca=FILE): without it, others could read the token",
+    );
   }
   checkNames("tls", tls, TLS_NAMES);
   const { ca, cert, key } = tls;
@@ -299,6 +304,12 @@ export function resolveCallOptions(
 ): ResolvedCallOptions {
   checkNames("with", options, CALL_NAMES);
   return mergeCallOptions(base, options);
+}
+
+/** How long `close` waits. */
+export function resolveCloseMs(base: ResolvedCallOptions, options: CallOptions): number {
+  checkNames("close", options, ["deadlineMs"]);
+  return integerIn("deadlineMs", options.deadlineMs ?? base.deadlineMs, 0, DAY_MS);
 }
 
 /** The same for a batch. */

@@ -5,13 +5,13 @@
  * changes() from one statement to the next. It uses `db.transaction`, one transaction at a time.
  */
 
-import { setImmediate as nextTurn } from "node:timers/promises";
 import type { ConnectionState } from "../sql/connection.ts";
 import { type Control, controlOf } from "../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { emptyResult, type StatementResult } from "../sql/result.ts";
-import type { Statement as StatementInput } from "../sql/statement.ts";
+import type { StatementInput } from "../sql/statement.ts";
 import type { Args, Row, Value } from "../sql/value.ts";
+import { nextTurn } from "../std/timers.ts";
 import { ConnectionTracker } from "./connection-tracker.ts";
 import type { Database } from "./database.ts";
 import { type TransactionOptions, trackedBy } from "./options.ts";
@@ -269,7 +269,10 @@ export class SqlConnection {
     if (isReadOnly) options.readOnly = true;
     if (isImmediate) options.locking = "pessimistic";
     // In a later turn, so that a read beside the connection does not wait for the transaction whose function awaits it.
-    const begun = HeldTransaction.begin(this.#db, options).then((open) => nextTurn(open));
+    const begun = HeldTransaction.begin(this.#db, options).then(async (open) => {
+      await nextTurn();
+      return open;
+    });
     this.#waitFor(begun);
     this.#isBeginning = true;
     try {

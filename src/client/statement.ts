@@ -71,14 +71,14 @@ export class Statement<R extends object = Row> {
   }
 
   /** Executes it exactly once on the leader and returns its changes. Rows are dropped. */
-  async run(...args: Given): Promise<RunResult> {
+  async run<N>(...args: Given<N>): Promise<RunResult> {
     const response = await this.#client.write(this.#encodeWrite(args), this.#options);
     const { changes, lastInsertRowid } = decodeOnly(response, this.#options);
     return { changes, lastInsertRowid, index: response.index };
   }
 
   /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
-  get(...args: Given): Promise<R | undefined> {
+  get<N>(...args: Given<N>): Promise<R | undefined> {
     // Not async: most reads take this path, and another promise would add a tenth to its cost.
     try {
       if (this.#isWrite("get")) return this.#firstWrittenRow(args);
@@ -94,7 +94,7 @@ export class Statement<R extends object = Row> {
    * All rows. A write must have a RETURNING clause. Fails with LIMIT_EXCEEDED beyond `limits.resultBytes`; use
    * `iterate` for larger results.
    */
-  async all(...args: Given): Promise<R[]> {
+  async all<N>(...args: Given<N>): Promise<R[]> {
     if (this.#isWrite("all")) return await this.#writtenRows(args);
     const rows = await this.#read(args, (bytes) => this.#client.read(bytes, this.#options).promise);
     return rows as R[];
@@ -104,7 +104,7 @@ export class Statement<R extends object = Row> {
    * Executes a read or a write, and returns columns, rows and changes; for a read also the node that served it and how
    * fresh it is. The limits of `all` apply.
    */
-  async query(...args: Given): Promise<QueryResult<R>> {
+  async query<N>(...args: Given<N>): Promise<QueryResult<R>> {
     if (routeOf(this.source) !== "read") {
       const response = await this.#client.write(this.#encodeWrite(args), this.#options);
       const { index } = response;
@@ -125,7 +125,7 @@ export class Statement<R extends object = Row> {
    * of one snapshot; a consumer that holds it for too long fails with SNAPSHOT_TOO_OLD. A connection that breaks after
    * the first row fails with UNAVAILABLE. Can be iterated once.
    */
-  iterate(...args: Given): RowIterator<R> {
+  iterate<N>(...args: Given<N>): RowIterator<R> {
     if (this.#isWrite("iterate")) return iterateResult(() => this.query(...args));
     const bytes = this.#encode(args);
     const state = this.#options.tracker?.state;
@@ -148,29 +148,32 @@ export class Statement<R extends object = Row> {
     return new Statement<ColumnDefinition>(this.#client, `DESCRIBE ${this.source}`, options).all();
   }
 
-  #read<T>(args: Given, send: (statement: Uint8Array) => Promise<T>): Promise<T> {
+  #read<T>(args: readonly unknown[], send: (statement: Uint8Array) => Promise<T>): Promise<T> {
     const bytes = this.#encode(args);
     const { tracker } = this.#options;
+    this.#client.checkOpen(this.#options);
     if (tracker === undefined) return send(bytes);
-    return tracker.track("read", (call) => send(call.encode(bytes, "statement")));
+    return this.#client.operation(this.#options, () => {
+      return tracker.track("read", (call) => send(call.encode(bytes, "statement")));
+    });
   }
 
-  #encode(args: Given): Uint8Array {
+  #encode(args: readonly unknown[]): Uint8Array {
     const statement = { sql: this.source, args: toArgs(args) };
     return encodeStatement(statement, this.#client.requestLimits);
   }
 
-  #encodeWrite(args: Given): Uint8Array {
+  #encodeWrite(args: readonly unknown[]): Uint8Array {
     const statement = { sql: this.source, args: toArgs(args) };
     return encodeBatch([statement], this.#client.requestLimits);
   }
 
-  async #firstWrittenRow(args: Given): Promise<R | undefined> {
+  async #firstWrittenRow(args: readonly unknown[]): Promise<R | undefined> {
     const [row] = await this.#writtenRows(args);
     return row;
   }
 
-  async #writtenRows(args: Given): Promise<R[]> {
+  async #writtenRows(args: readonly unknown[]): Promise<R[]> {
     const response = await this.#client.write(this.#encodeWrite(args), this.#options);
     // The caller declares the type of the rows; it is not checked.
     return decodeOnly(response, this.#options).rows as unknown as R[];

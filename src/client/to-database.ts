@@ -8,7 +8,7 @@ import { isUrl } from "./url.ts";
 export type DatabaseOrUrl = Database | string | URL | undefined;
 
 /** @param example the right call. @throws BalsaError INVALID_ARGUMENT for anything but a client or a valid URL */
-export function toDatabase(given: DatabaseOrUrl, example: string): Database {
+export function toDatabase(given: DatabaseOrUrl | null, example: string): Database {
   if (isUrl(given)) return connect(given);
   if (typeof given?.with === "function") return given;
   const message = `a URL or a client from connect() is needed, as in ${example}`;

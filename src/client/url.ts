@@ -55,7 +55,8 @@ export function toConnectOptions(target: ConnectTarget, more: ConnectOptions = {
   const { url, ...options } = merge(first, more);
   const hasEndpoints = options["endpoints"] !== undefined;
   if (url === undefined && (hasEndpoints || !("url" in first))) return options;
-  if (hasEndpoints) throw invalid("endpoints", "cannot be combined with a URL, which has the hosts");
+  if (hasEndpoints)
+    throw invalid("endpoints", "cannot be combined with a URL, which has the hosts");
   return merge(parseUrl(url), options);
 }
 
@@ -64,7 +65,8 @@ function merge(base: object, more: object): Options {
   const merged: Options = { ...base };
   for (const [name, value] of Object.entries(more)) {
     const before = merged[name];
-    if (before !== undefined && (value === undefined || (name === "token" && value === ""))) continue;
+    if (before !== undefined && (value === undefined || (name === "token" && value === "")))
+      continue;
     const isGroup = name in GROUPS && isObject(before) && isObject(value);
     merged[name] = isGroup ? merge(before, value) : value;
   }
@@ -90,7 +92,8 @@ function parseUrl(url: unknown): Options {
   const endpoints = hosts.split(",").map((host, at) => {
     const address = toAddress(host);
     if (address !== null) return address;
-    const forms = "HOST or HOST:PORT, with an IPv6 address in brackets, and a token as in balsa://:TOKEN@HOST";
+    const forms =
+      "HOST or HOST:PORT, with an IPv6 address in brackets, and a token as in balsa://:TOKEN@HOST";
     throw badUrl(`has an invalid host at position ${at + 1}: write ${forms}`);
   });
   if (path !== "" && path !== "/") {
@@ -119,7 +122,8 @@ function parseQuery(query: string): Options {
     seen.add(name);
     const [option = "", member] = name.split(".");
     const value = option === "tls" ? text : typed(text);
-    options[option] = member === undefined ? value : merge(options[option] ?? {}, { [member]: value });
+    options[option] =
+      member === undefined ? value : merge(options[option] ?? {}, { [member]: value });
   }
   return options;
 }

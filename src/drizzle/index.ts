@@ -28,7 +28,6 @@ import {
 } from "drizzle-orm/sqlite-core";
 import { type RemoteCallback, RemotePreparedQuery } from "drizzle-orm/sqlite-proxy";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
-import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type {
   BatchStatementResult,
@@ -41,6 +40,7 @@ import type {
 } from "../client/index.ts";
 import { trackedBy } from "../client/options.ts";
 import { inTransaction, setForeignKeys } from "../client/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { checkNames } from "../sql/option-names.ts";
 

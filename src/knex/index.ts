@@ -2,15 +2,16 @@
 
 import type { Duplex } from "node:stream";
 import { pipeline } from "node:stream/promises";
+import { types } from "node:util";
 import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { type IssuePlace, IssueQueue } from "../client/call-order.ts";
-import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
 import { SqlConnection, type SqlConnectionOptions } from "../client/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import { controlOf } from "../sql/control-statement.ts";
 import { BalsaError } from "../sql/errors.ts";
@@ -213,6 +214,6 @@ function refuseLost(sql: string): void {
 /** As Knex does for better-sqlite3: a Date becomes its milliseconds, and a boolean 0 or 1. */
 function toValues(bindings: readonly unknown[] = []): unknown[] {
   return bindings.map((value) => {
-    return toParameter(value instanceof Date || typeof value === "boolean" ? Number(value) : value);
+    return toParameter(types.isDate(value) || typeof value === "boolean" ? Number(value) : value);
   });
 }

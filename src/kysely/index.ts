@@ -13,10 +13,10 @@ import {
 } from "kysely";
 import { throwAsSqliteError, toParameter, withNumbers } from "../client/better-sqlite3.ts";
 import { IssueQueue } from "../client/call-order.ts";
-import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database, Row } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { quoteName } from "../sql/tokenizer.ts";
@@ -33,8 +33,9 @@ export class BalsaDialect implements Dialect {
   /** @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option */
   constructor(config: BalsaDialectConfig) {
     const example = 'new BalsaDialect({ database: "balsa://127.0.0.1:4001" })';
-    checkNames(example, config, ["database"]);
-    this.#database = toDatabase(config.database, example);
+    const given: Partial<BalsaDialectConfig> = config ?? {};
+    this.#database = toDatabase("database" in Object(given) ? given.database : null, example);
+    checkNames("BalsaDialect", config, ["database"]);
   }
 
   createAdapter(): SqliteAdapter {

@@ -1,10 +1,10 @@
 /** Makes instances of an app migrate one after the other. The row of Kysely's lock table holds the end of a lease. */
 
-import { setTimeout as delay } from "node:timers/promises";
 import type { MigrationLockOptions } from "kysely";
 import type { Database } from "../client/index.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { quoteName } from "../sql/tokenizer.ts";
+import { clearTimeout, setInterval, sleep } from "../std/timers.ts";
 
 /** The lock of a process that has crashed ends after this. Above the longest time for which a write delays the renewal. */
 const LEASE_SECONDS = 60;
@@ -31,7 +31,7 @@ export class MigrationLock {
         this.#renewal = setInterval(renew, RENEW_MS).unref();
         return;
       }
-      await delay(POLL_MS);
+      await sleep(POLL_MS);
     }
     const message =
       "another instance has been migrating for ten minutes: try again when it has finished";
@@ -41,7 +41,7 @@ export class MigrationLock {
   /** Kysely also calls it after `acquire` has failed. */
   async release(lock: MigrationLockOptions): Promise<void> {
     if (this.#renewal === null) return;
-    clearInterval(this.#renewal);
+    clearTimeout(this.#renewal);
     this.#renewal = null;
     await this.#set(lock, "0", "true");
   }

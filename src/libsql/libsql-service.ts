@@ -12,6 +12,7 @@ import type { Caller } from "../rpc/access/access.ts";
 import type { HttpRequest } from "../rpc/http/http-handler.ts";
 import { BalsaError, SqlError, toFailure } from "../sql/errors.ts";
 import { includesRole } from "../sql/users.ts";
+import { setTimeout } from "../std/timers.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
 import { OpenStreams, stateOf } from "./open-streams.ts";
 import { type Keep, PendingResults } from "./pending-results.ts";

@@ -4,6 +4,7 @@ import { randomBytes } from "node:crypto";
 import type { Caller } from "../rpc/access/access.ts";
 import { CONNECTION_KEYS, type ConnectionState } from "../sql/connection.ts";
 import { BalsaError, SqlError } from "../sql/errors.ts";
+import { clearTimeout, setTimeout } from "../std/timers.ts";
 import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
 

@@ -1,5 +1,7 @@
 /** Errors of opening and writing the log. After each the node must halt. */
 
+import { isError } from "../std/error-message.ts";
+
 /**
  * The log may lack entries that were acknowledged: voting with it could lose committed data (traps F2, F3). The next
  * start sets the log aside, and the cluster readmits the node.
@@ -122,5 +124,5 @@ export function classifyFailure(error: Error, directory: string): Error {
 }
 
 function codeOf(error: unknown): string {
-  return error instanceof Error ? ((error as NodeJS.ErrnoException).code ?? "") : "";
+  return isError(error) ? ((error as NodeJS.ErrnoException).code ?? "") : "";
 }

@@ -57,7 +57,11 @@ const FOREIGN = [
  * @throws SqlError with the file and line of a statement that failed: nothing of its migration took effect. BalsaError
  * INVALID_ARGUMENT if the folder cannot be read, a file has changed since it was applied, or a new one has no statement.
  */
-export function migrate(database: DatabaseOrUrl, folder: string, options: MigrateOptions = {}): Promise<string[]> {
+export function migrate(
+  database: DatabaseOrUrl,
+  folder: string,
+  options: MigrateOptions = {},
+): Promise<string[]> {
   return withClient(database, EXAMPLE, (db) => applyPending(db, folder, options));
 }
 
@@ -157,7 +161,10 @@ async function recordPending(db: Database, folder: string): Promise<string[]> {
 }
 
 /** Those that were applied, and then the others of the folder, each in their order. @throws BalsaError INVALID_ARGUMENT */
-export function migrationStatus(database: DatabaseOrUrl, folder: string): Promise<MigrationStatus[]> {
+export function migrationStatus(
+  database: DatabaseOrUrl,
+  folder: string,
+): Promise<MigrationStatus[]> {
   return withClient(database, EXAMPLE, (db) => readStatus(db, folder));
 }
 

@@ -1,5 +1,6 @@
 /** Converts parameters and results as Prisma's adapter for better-sqlite3 does, so that a database can be moved. */
 
+import { types } from "node:util";
 import { toParameter } from "../client/better-sqlite3.ts";
 import type { StatementResult } from "../sql/result.ts";
 import type { BindValue, Value } from "../sql/value.ts";
@@ -43,8 +44,7 @@ export function toValue(
   format: TimestampFormat,
 ): BindValue {
   const value = typeof given === "string" ? parse(given, type) : given;
-  if (!(value instanceof Date))
-    return toParameter(typeof value === "boolean" ? Number(value) : value);
+  if (!types.isDate(value)) return toParameter(typeof value === "boolean" ? Number(value) : value);
   if (format === "unixepoch-ms") return toParameter(value.getTime());
   return value.toISOString().replace("Z", "+00:00");
 }

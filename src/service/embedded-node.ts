@@ -5,6 +5,7 @@
  */
 
 import { join } from "node:path";
+import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
 import { type CallOptions, connect, type Database } from "../client/index.ts";
@@ -180,8 +181,9 @@ export class EmbeddedNode {
 
 function peersOf(given: EmbeddedNodeOptions["peers"]): ReadonlyMap<number, string> {
   if (given === undefined) return new Map();
-  const entries =
-    given instanceof Map ? [...given] : Object.entries(given as { [id: string]: string });
+  const entries = types.isMap(given)
+    ? [...given]
+    : Object.entries(given as { [id: string]: string });
   return new Map(
     entries.map(([id, address]: [number | string, string]) => {
       return [Number(id), formatAddress(parseAddress(address))];

@@ -1,9 +1,10 @@
 /** Options of `openNode`, with checks of their names and types. The node checks the ranges of numbers. */
 
+import { types } from "node:util";
 import { BalsaError } from "../sql/errors.ts";
 import type { ExtensionOptions } from "../sql/extension.ts";
 import { checkNames } from "../sql/option-names.ts";
-import type { TlsOptions } from "../tls/credentials.ts";
+import type { OwnTlsOptions } from "../tls/credentials.ts";
 import { LOG_LEVELS } from "./log-line.ts";
 import type { LogLevel } from "./logger.ts";
 import type { ArchivingNodeOptions } from "./open-node.ts";
@@ -15,7 +16,7 @@ export interface EmbeddedNodeOptions
   /** HOST:PORT at which other nodes and clients reach it. Default `listen`. */
   readonly advertise?: string;
   /** This node's certificate, its key and the CA, from `balsa cert`: each the path of a file, or PEM text. */
-  readonly tls?: Required<TlsOptions>;
+  readonly tls?: OwnTlsOptions;
   /** Allows connections without encryption, also from other machines. Default false, but without `tls` on the loopback. */
   readonly insecure?: boolean;
   /** More names by which HTTP clients without TLS may address it; `.example.com` allows subdomains. Default none. */
@@ -88,7 +89,7 @@ export function checkEmbeddedOptions(options: EmbeddedNodeOptions): void {
     throw wrong("logLevel", `must be one of ${LOG_LEVELS.join(", ")}`, logLevel);
   }
   const addresses: readonly unknown[] = [
-    ...(peers instanceof Map ? peers.values() : Object.values(peers)),
+    ...(types.isMap(peers) ? peers.values() : Object.values(peers)),
   ];
   const bad = addresses.find((address) => typeof address !== "string");
   if (bad !== undefined) throw wrong("peers", "must give HOST:PORT for each id", bad);

@@ -1,15 +1,15 @@
 /** Synchronous reads of the node's database file in the app's own process, as fast as better-sqlite3 itself. */
 
+import { types } from "node:util";
+import type { Given } from "../client/args.ts";
 import { BalsaError } from "../sql/errors.ts";
 import type { ColumnDefinition } from "../sql/result.ts";
+import { refuseArguments, SqlFragment, type TemplateValue } from "../sql/template.ts";
 import { type Args, type BindValue, Real, type Row } from "../sql/value.ts";
 import { type Form, type LocalFile, localFailure, type Prepared } from "./local-file.ts";
 
 const PREPARED_MAX = 500;
 const ROWS: Form = { pluck: false, raw: false, safeIntegers: false };
-
-/** Parameters by position, or a single argument with all of them, as a list or by name. */
-type Given = readonly (BindValue | Args)[];
 
 /** A read-only view of the node's own file; see `EmbeddedNode.local`. */
 export class LocalDatabase {
@@ -40,6 +40,16 @@ export class LocalDatabase {
   }
 
   /**
+   * A read with its values, as `db.sql`. @throws as `db.sql`; its methods throw as `prepare`.
+   * @example
+   * const city = node.local.sql<City>`SELECT * FROM city WHERE id = ${id}`.get();
+   */
+  readonly sql = <R extends object = Row>(
+    strings: TemplateStringsArray,
+    ...values: readonly TemplateValue[]
+  ): LocalQuery<R> => new LocalQuery<R>(strings, values, this);
+
+  /**
    * The log index of the data that is read here: now, or of the transaction. It includes each write whose `RunResult.index` is
    * not higher. As `atLeast` of a session read, it makes sure that the read sees no older data.
    *
@@ -57,10 +67,42 @@ export class LocalDatabase {
   transaction<T>(read: () => T): T {
     return this.#file.transaction(() => {
       const result = read();
-      if (!(result instanceof Promise)) return result;
+      if (!types.isPromise(result)) return result;
       result.catch(() => undefined);
       throw new BalsaError("INVALID_ARGUMENT", "the function of node.local.transaction is async");
     });
+  }
+}
+
+/** What `node.local.sql` returns: a statement with its values, and methods of `LocalStatement` without arguments. */
+export class LocalQuery<R extends object = Row> extends SqlFragment {
+  readonly #local: LocalDatabase;
+
+  /** Made by `LocalDatabase.sql`. */
+  constructor(
+    strings: TemplateStringsArray,
+    values: readonly TemplateValue[],
+    local: LocalDatabase,
+  ) {
+    super(strings, values);
+    this.#local = local;
+  }
+
+  get(...none: readonly never[]): R | undefined {
+    return this.#statement(none).get(this.args);
+  }
+
+  all(...none: readonly never[]): R[] {
+    return this.#statement(none).all(this.args);
+  }
+
+  iterate(...none: readonly never[]): IterableIterator<R> {
+    return this.#statement(none).iterate(this.args);
+  }
+
+  #statement(given: readonly unknown[]): LocalStatement<R> {
+    refuseArguments(given);
+    return this.#local.prepare<R>(this.sql);
   }
 }
 
@@ -89,7 +131,7 @@ export class LocalStatement<R extends object = Row> {
    *
    * @throws BalsaError INVALID_ARGUMENT if the parameters do not fit; SqlError.
    */
-  get(...args: Given): R | undefined {
+  get<N>(...args: Given<N>): R | undefined {
     try {
       return this.#file.query(() => this.#current().get(...ready(args))) as R | undefined;
     } catch (error) {
@@ -98,7 +140,7 @@ export class LocalStatement<R extends object = Row> {
   }
 
   /** All rows. @throws as `get`. */
-  all(...args: Given): R[] {
+  all<N>(...args: Given<N>): R[] {
     try {
       return this.#file.query(() => this.#current().all(...ready(args))) as R[];
     } catch (error) {
@@ -110,7 +152,7 @@ export class LocalStatement<R extends object = Row> {
    * Iterates over the rows. An open iterator keeps its snapshot, so the node's WAL grows: do not leave one open.
    * @throws as `get`, also during the iteration.
    */
-  iterate(...args: Given): IterableIterator<R> {
+  iterate<N>(...args: Given<N>): IterableIterator<R> {
     // A separate statement, so that this one can be executed while the iterator is open.
     this.#file.connect();
     const prepared = this.#file.prepare(this.source, this.#form);
@@ -178,7 +220,7 @@ class LocalRows<R> implements IterableIterator<R> {
 }
 
 /** Converts the arguments in place. */
-function ready(given: Given): readonly unknown[] {
+function ready(given: readonly unknown[]): readonly unknown[] {
   const args = given as unknown[];
   for (let at = 0; at < args.length; at += 1) args[at] = bound(args[at] as BindValue | Args);
   return args;
@@ -190,7 +232,7 @@ function bound(given: BindValue | Args): unknown {
   if (typeof given === "boolean") return given ? 1n : 0n;
   if (typeof given !== "object" || given === null || ArrayBuffer.isView(given)) return given;
   if (given instanceof Real) return given.value;
-  if (given instanceof Date) return given.toISOString();
+  if (types.isDate(given)) return given.toISOString();
   if (Array.isArray(given)) return given.map(bound);
   return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, bound(value)]));
 }

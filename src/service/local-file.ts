@@ -13,6 +13,7 @@ import {
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import type { Extension } from "../sql/extension.ts";
 import type { ColumnDefinition } from "../sql/result.ts";
+import { isError } from "../std/error-message.ts";
 
 /** The form of the rows; see better-sqlite3's methods with these names. */
 export interface Form {
@@ -124,7 +125,7 @@ export class LocalFile {
     try {
       connection.begin.run();
     } catch (error) {
-      if (!(error instanceof TypeError)) throw localFailure(error);
+      if (!isNamed(error, "TypeError")) throw localFailure(error);
       if (!mayShare) throw openIterator(error);
       this.#renewSchema(connection);
       return read();
@@ -155,7 +156,7 @@ export class LocalFile {
       if (!database.open || !database.inTransaction) return;
       // An open iterator keeps this snapshot; later reads use a new connection.
       if (connection === this.#connection) this.#drop();
-      throw error instanceof TypeError ? openIterator(error) : localFailure(error);
+      throw isNamed(error, "TypeError") ? openIterator(error) : localFailure(error);
     }
   }
 
@@ -222,7 +223,7 @@ function refused(why: string): BalsaError {
 /** Converts an error of better-sqlite3 to one of the two classes that Balsa throws. */
 export function localFailure(error: unknown): unknown {
   if (error instanceof Database.SqliteError) return new SqlError(error.code, error.message);
-  if (!(error instanceof TypeError || error instanceof RangeError)) return error;
+  if (!isNamed(error, "TypeError") && !isNamed(error, "RangeError")) return error;
   const { message } = error;
   if (message.includes("busy executing a query")) return openIterator(error);
   return new BalsaError("INVALID_ARGUMENT", message, { cause: error });
@@ -234,4 +235,9 @@ function openIterator(cause: unknown): BalsaError {
     "an iterator of node.local is open: a transaction can neither begin nor end before it has ended. Read it to " +
     "its end, leave its loop, or take all()";
   return new BalsaError("INVALID_ARGUMENT", message, { cause });
+}
+
+/** In jest, the errors of a native module are of another realm. */
+function isNamed(error: unknown, name: string): error is Error {
+  return isError(error) && error.name === name;
 }

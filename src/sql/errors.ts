@@ -3,6 +3,8 @@
  * other error reaches a caller.
  */
 
+import { messageOf } from "../std/error-message.ts";
+
 /** Outcome of a failed write. `unknown`: it may still take effect; a retry in the same session is safe. */
 export type Outcome = "applied" | "not-applied" | "unknown";
 
@@ -144,6 +146,6 @@ export function toFailure(reason: unknown): Failure {
     const code = reason.code as `SQLITE_${string}`;
     return { code, message, outcome: "not-applied", statementIndex, facts };
   }
-  const message = reason instanceof Error ? reason.message : String(reason);
+  const message = messageOf(reason);
   return failure("INTERNAL", message, "unknown");
 }

@@ -9,6 +9,13 @@ export interface Statement {
   readonly args?: Args;
 }
 
+/** A statement of a batch. */
+export interface StatementInput {
+  readonly sql: string;
+  /** By name, any object compiles: an interface has no index signature, and so is no `Args`. */
+  readonly args?: Args | (object & { readonly [Symbol.iterator]?: never }) | undefined;
+}
+
 /**
  * Consistency of a read.
  * - `linearizable` (default): sees every write acknowledged before the read began, by any client (Raft thesis §6.4).

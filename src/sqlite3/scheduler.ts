@@ -8,6 +8,7 @@
  */
 
 import type { EventEmitter } from "node:events";
+import { nextTick } from "../std/timers.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: each method passes other results to its callback.
 export type Callback = (this: any, error: Error | null, ...results: any[]) => void;
@@ -60,7 +61,7 @@ export function guarded(call: () => void): void {
   try {
     call();
   } catch (error) {
-    process.nextTick(() => {
+    nextTick(() => {
       throw error;
     });
   }

@@ -18,8 +18,8 @@ import {
   type NodeStatus,
   type TlsOptions,
 } from "../client/index.ts";
-import { formatUrl } from "../client/url.ts";
 import { integerIn, invalid } from "../client/options.ts";
+import { formatUrl } from "../client/url.ts";
 import type { NodeProcess } from "../service/node-process.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { FIRST_ADMIN } from "../sql/users.ts";
@@ -435,7 +435,7 @@ export class TestCluster {
   /** Stops everything and removes the temporary directory. */
   async stop(): Promise<void> {
     this.admin.close();
-    await Promise.all([...this.#clients].map((db) => db.close()));
+    await Promise.all([...this.#clients].map((db) => db.close({ deadlineMs: 0 })));
     for (const node of this.nodes) node.signal("SIGKILL");
     await Promise.all(this.nodes.map((node) => node.kill()));
     await this.#setup.network?.close();

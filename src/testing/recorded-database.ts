@@ -7,6 +7,7 @@
 import { inspect } from "node:util";
 import { type Given, toArgs } from "../client/args.ts";
 import type { Database, RowIterator, Statement, Transaction } from "../client/index.ts";
+import { type SqlTag, tagOf } from "../client/query.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
@@ -58,7 +59,10 @@ export function record(db: Database): Database {
 }
 
 function recordedDatabase(db: Database, recording: Recording): Database {
-  const recorded = override(db, {
+  const recorded: Database = override(db, {
+    get sql(): SqlTag {
+      return tagOf(recorded);
+    },
     prepare: (sql: string) => recordedStatement(db.prepare(sql), recording),
     with: (...options: Parameters<Database["with"]>) =>
       recordedDatabase(db.with(...options), recording),
@@ -128,7 +132,10 @@ class Steps {
 }
 
 function recordedTransaction(tx: Transaction, steps: Steps): Transaction {
-  return override(tx, {
+  const recorded: Transaction = override(tx, {
+    get sql(): SqlTag {
+      return tagOf(recorded);
+    },
     prepare: (sql: string) => recordedStep(tx.prepare(sql), steps),
     exec: (...given: Parameters<Transaction["exec"]>) =>
       steps.add(tx.exec(...given), () => textOf(given[0])),
@@ -139,6 +146,7 @@ function recordedTransaction(tx: Transaction, steps: Steps): Transaction {
       return tx.transaction((inner) => run(recordedTransaction(inner, steps)), ...beside);
     },
   });
+  return recorded;
 }
 
 function recordedStep<R extends object>(

@@ -13,7 +13,7 @@ import {
 import { join } from "node:path";
 import { BalsaError } from "../sql/errors.ts";
 import { createAuthority, issueCertificate, type KeyPair } from "./certificate.ts";
-import type { TlsOptions } from "./credentials.ts";
+import type { OwnTlsOptions } from "./credentials.ts";
 import { clientRole, hostsOf, nodeRole, roleOf } from "./identity.ts";
 
 export interface CertificateOrder {
@@ -26,9 +26,9 @@ export interface CertificateOrder {
 }
 
 /** The files in `dir` that a node or client uses: `node-1`, `client-app`. */
-export function certificateOf(dir: string, name: string): Required<TlsOptions> {
+export function certificateOf(dir: string, name: string): OwnTlsOptions {
   const [ca, cert, key] = ["ca.pem", `${name}.pem`, `${name}.key`].map((file) => join(dir, file));
-  return { ca, cert, key } as Required<TlsOptions>;
+  return { ca, cert, key } as OwnTlsOptions;
 }
 
 export interface CertificateFile {

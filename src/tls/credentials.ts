@@ -22,6 +22,9 @@ export interface TlsOptions {
   readonly key?: string | undefined;
 }
 
+/** With a certificate of its own. */
+export type OwnTlsOptions = { readonly [name in keyof TlsOptions]-?: string };
+
 interface Pem {
   readonly ca: string;
   readonly cert?: string;

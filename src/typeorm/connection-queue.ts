@@ -8,6 +8,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { SqlConnection } from "../client/sql-connection.ts";
 import { BalsaError } from "../sql/errors.ts";
+import { clearTimeout, setTimeout } from "../std/timers.ts";
 
 /** The default of `idleMs`: after this time the leader has rolled the transaction back. */
 const IDLE_MS = 5_000;

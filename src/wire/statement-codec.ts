@@ -6,7 +6,7 @@
 import { CONNECTION_KEYS, type ConnectionState } from "../sql/connection.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { checkStatementText, DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
-import type { OnError, Statement } from "../sql/statement.ts";
+import type { OnError, Statement, StatementInput } from "../sql/statement.ts";
 import type { Args, BindValue } from "../sql/value.ts";
 import { unknownValue } from "./codec.ts";
 import {
@@ -53,7 +53,7 @@ export function encodeStatement(statement: Statement, limits: Limits = DEFAULT_L
 
 /** @throws as encodeStatement. */
 export function encodeBatch(
-  statements: readonly Statement[],
+  statements: readonly StatementInput[],
   limits: Limits = DEFAULT_LIMITS,
   onError: OnError = "stop",
 ): Buffer {

@@ -5,6 +5,7 @@
 
 import { status as Code, Metadata } from "@grpc/grpc-js";
 import { type BalsaCode, type Failure, failure, type Outcome } from "../sql/errors.ts";
+import { isError } from "../std/error-message.ts";
 import { explainConnection } from "../tls/explain.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 
@@ -145,7 +146,7 @@ export function tlsError(error: {
 
 /** An error of grpc-js. */
 export function isServiceError(error: unknown): error is { code: number; details: string } {
-  return error instanceof Error && "details" in error && "code" in error;
+  return isError(error) && "details" in error && "code" in error;
 }
 
 /** Serializer of messages that are encoded already. */

@@ -4,6 +4,7 @@
  */
 
 import { Buffer } from "node:buffer";
+import { types } from "node:util";
 import { BalsaError } from "../sql/errors.ts";
 import { type BindValue, type IntegerMode, Real, type Value } from "../sql/value.ts";
 import { VALUE } from "./generated/tags.ts";
@@ -78,7 +79,7 @@ function writeObject(writer: MessageWriter, value: object, name: string | number
     writer.uint32(BLOB).bytes(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
   } else if (value instanceof Real) {
     if (!Number.isNaN(value.value)) writer.uint32(REAL).double(value.value);
-  } else if (value instanceof Date) {
+  } else if (types.isDate(value)) {
     if (Number.isNaN(value.getTime())) throw invalid(name, "is an invalid Date");
     writer.uint32(TEXT).string(value.toISOString());
   } else {

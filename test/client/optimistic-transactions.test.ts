@@ -18,7 +18,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  await db.close();
+  await db.close({ deadlineMs: 0 });
   cluster.stop();
 });
 
@@ -199,7 +199,7 @@ test("a closed client does not run the function again", async () => {
   const closed = db.transaction(async (tx) => {
     runs += 1;
     await insert(tx);
-    void db.close();
+    void db.close({ deadlineMs: 0 });
     await insert(tx);
   }, RETRIES);
   await expect(closed).rejects.toMatchObject({ facts: { reason: "CLOSED" } });
@@ -210,7 +210,7 @@ test("the function's own error is the cause if its results cannot be compared", 
   const own = new Error("not enough money");
   const failing = db.transaction(async (tx) => {
     await insert(tx);
-    void db.close();
+    void db.close({ deadlineMs: 0 });
     throw own;
   }, RETRIES);
   await expect(failing).rejects.toMatchObject({ code: "TRANSACTION_ABORTED", cause: own });

@@ -50,14 +50,14 @@ test("a long statement is classified in linear time", () => {
 
 const endpoints = ["127.0.0.1:4001"];
 const BAD: [string, unknown][] = [
-  ["an object of options", undefined],
+  ["URL is undefined", undefined],
   ["an object of options", endpoints],
   ['"endpoints"', {}],
   ['"endpoints"', { endpoints: [] }],
-  ['"endpoints"', { endpoints: "127.0.0.1:4001" }],
-  ["127.0.0.1", { endpoints: ["127.0.0.1"] }],
+  ['"endpoints"', { endpoints: "127.0.0.1:4001," }],
+  ["4001", { endpoints: ["4001"] }],
   ["70000", { endpoints: ["127.0.0.1:70000"] }],
-  ["http://a:1", { endpoints: ["http://a:1"] }],
+  ["not a URL", { endpoints: ["http://a:1"] }],
   ['did you mean "deadlineMs"', { endpoints, deadline: 5 }],
   ['did you mean "endpoints"', { endpoint: endpoints }],
   ['did you mean "consistency"', { endpoints, consistancy: "stale" }],

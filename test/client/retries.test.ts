@@ -398,7 +398,7 @@ test("requests above the limit of pending ones are refused at once", async () =>
   await settled;
 });
 
-test("closing the client rejects pending and later calls", async () => {
+test("closing the client rejects the calls that are pending at its deadline, and later ones", async () => {
   await insert(0);
   leader.script = (request) => request.body.kind !== "openSession";
   const write = insert(1);
@@ -407,7 +407,7 @@ test("closing the client rejects pending and later calls", async () => {
   const row = rows.next();
   const pending = Promise.allSettled([write, read, row]);
   await until(() => leader.of("execute").length === 2);
-  await db.close();
+  await db.close({ deadlineMs: 20 });
   const reasons = (await pending).map((result) => result.status === "rejected" && result.reason);
   expect(reasons).toMatchObject([
     { code: "CLOSED", outcome: "unknown" },

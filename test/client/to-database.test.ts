@@ -1,4 +1,4 @@
-/** The adapters for ORMs and query builders refuse anything but a client. */
+/** The adapters for ORMs and query builders refuse anything but a client or a URL. */
 
 import { expect, test } from "vitest";
 import { connect } from "../../src/client/index.ts";
@@ -9,12 +9,12 @@ import { BalsaDialect } from "../../src/kysely/index.ts";
 const db = connect({ endpoints: ["127.0.0.1:1"] });
 
 test.each<[string, (given: never) => unknown, unknown, RegExp]>([
-  ["drizzle(address)", drizzle, "127.0.0.1:4001", /drizzle\(connect\(/],
-  ["drizzle({ client })", drizzle, { client: db }, /drizzle\(connect\(/],
-  ["drizzle()", drizzle, undefined, /drizzle\(connect\(/],
-  ["new BalsaDialect(db)", (given) => new BalsaDialect(given), db, /\{ database: connect\(/],
-  ["new BalsaDialect()", (given) => new BalsaDialect(given), undefined, /\{ database: connect\(/],
-  ["knexClient(options)", knexClient, { endpoints: [] }, /knexClient\(connect\(/],
+  ["drizzle(address)", drizzle, "127.0.0.1:4001", /must begin with balsa:/],
+  ["drizzle({ client })", drizzle, { client: db }, /drizzle\("balsa:/],
+  ["drizzle()", drizzle, undefined, /URL is undefined/],
+  ["new BalsaDialect(db)", (given) => new BalsaDialect(given), db, /\{ database: "balsa:/],
+  ["new BalsaDialect()", (given) => new BalsaDialect(given), undefined, /\{ database: "balsa:/],
+  ["knexClient(options)", knexClient, { endpoints: [] }, /knexClient\("balsa:/],
 ])("%s fails at once, and the error shows the right call", (_call, make, given, message) => {
   expect(() => make(given as never)).toThrow(
     expect.objectContaining({

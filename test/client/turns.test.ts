@@ -4,6 +4,13 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Turns } from "../../src/client/transaction/turns.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 
+// The client's own timers ignore fake ones.
+vi.mock("../../src/std/timers.ts", () => ({
+  setTimeout: (run: () => void, delayMs: number) => setTimeout(run, delayMs),
+  clearTimeout: (timer: NodeJS.Timeout) => clearTimeout(timer),
+  performance: { now: () => performance.now() },
+}));
+
 const read = (id: number) =>
   encodeBatch([{ sql: "SELECT balance FROM account WHERE id = ?", args: [id] }]);
 const insert = (note: string) =>

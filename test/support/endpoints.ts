@@ -124,7 +124,10 @@ function askPath(
     const sent =
       tls === undefined
         ? request(target, receive)
-        : requestSecure({ ...target, ...new TlsCredentials(tls).contextOptions }, receive);
+        : requestSecure(
+            { ...target, ...new TlsCredentials(tls as TlsOptions).contextOptions },
+            receive,
+          );
     sent.on("error", reject);
     sent.end(body);
   });
@@ -160,7 +163,10 @@ export async function askPeer(
 ): Promise<string> {
   const platform = { machine: "", engine: "", extensions: [] };
   const hello = { ...helloOf(id), ...platform, version: PEER_VERSION, to: 1, run: "test" };
-  const bytes = await firstFrame(address, tls, [PEER_MAGIC, encodePeerFrame("hello", hello)]);
+  const bytes = await firstFrame(address, tls as TlsOptions | undefined, [
+    PEER_MAGIC,
+    encodePeerFrame("hello", hello),
+  ]);
   const frame = decodePeerFrame(bytes);
   if (frame.kind === "refused") return frame.refused.reason;
   return frame.kind === "hello" ? SERVED : `${frame.kind}`;
@@ -176,7 +182,9 @@ export const askSnapshot: Ask = async (address, { tls } = {}) => {
     begun: "",
   };
   const frame = encodeSnapshotFrame({ kind: "request", request });
-  const answer = decodeSnapshotFrame(await firstFrame(address, tls, [SNAPSHOT_MAGIC, frame]));
+  const answer = decodeSnapshotFrame(
+    await firstFrame(address, tls as TlsOptions | undefined, [SNAPSHOT_MAGIC, frame]),
+  );
   const reason = answer.kind === "refusal" ? answer.refusal.reason : "";
   // A request that names no cluster is refused for that reason: the endpoint has read it.
   return reason === "" || /cluster/.test(reason) ? SERVED : reason;

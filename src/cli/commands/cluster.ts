@@ -5,6 +5,7 @@
 
 import { join, relative, resolve } from "node:path";
 import { type Command, Option } from "commander";
+import { formatUrl } from "../../client/url.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import {
   formatLogRecord,
@@ -16,7 +17,6 @@ import { NodeProcess, serveCommand } from "../../service/node-process.ts";
 import type { ExtensionOptions } from "../../sql/extension.ts";
 import { FIRST_ADMIN } from "../../sql/users.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
-import { formatUrl } from "../../client/url.ts";
 import {
   acceptOption,
   autoVacuumOption,

@@ -54,7 +54,7 @@ async function loadFile(file: string, options: LoadOptions, output: Output): Pro
   const load = new Load(db, file);
   const forget = onStopSignals(
     () => load.stop(source),
-    () => void db.close(),
+    () => void db.close({ deadlineMs: 0 }),
   );
   try {
     await load.run(readStatements(withProgress(source, size, output)), options.from);
@@ -69,7 +69,7 @@ async function loadFile(file: string, options: LoadOptions, output: Output): Pro
     throw load.explain(error);
   } finally {
     forget();
-    await db.close();
+    await db.close({ deadlineMs: 0 });
   }
 }
 

@@ -70,7 +70,7 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
     else await showRows(db, sql, options, output);
     return EXIT.ok;
   } finally {
-    await db.close();
+    await db.close({ deadlineMs: 0 });
   }
 }
 

@@ -1,9 +1,10 @@
 /** Administers a cluster: status, members, leadership. Finds the leader automatically. */
 
-import { type Client, Metadata, type ServiceError } from "@grpc/grpc-js";
+import type { Client, ServiceError } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
 import type { Setting } from "../../sql/settings.ts";
 import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../sql/users.ts";
+import { performance, sleep } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
@@ -16,7 +17,8 @@ import type {
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
 import { fromGrpc, same } from "../../wire/status.ts";
-import { openChannel } from "../connection/channel.ts";
+import { callUnary, openChannel } from "../connection/channel.ts";
+import { isDisconnectedUnderFakeTimers } from "../connection/grpc-with-real-timers.ts";
 import { HOPELESS } from "../connection/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
 import { type ConnectTarget, toConnectOptions } from "../url.ts";
@@ -112,7 +114,7 @@ export class ClusterAdmin {
 
   /** The leader's own view of the cluster. @throws BalsaError NO_LEADER, UNAVAILABLE */
   async leader(): Promise<NodeStatus> {
-    const deadline = Date.now() + this.#deadlineMs;
+    const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
       const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
       const { leader } = summarize(nodes, this.#endpoints);
@@ -125,8 +127,8 @@ export class ClusterAdmin {
       if (first?.error != null && isHopeless) {
         throw new BalsaError(first.error.code, `${first.endpoint}: ${first.error.message}`);
       }
-      if (Date.now() + PAUSE_MS >= deadline) throw noLeader(nodes);
-      await pause();
+      if (performance.now() + PAUSE_MS >= deadline) throw noLeader(nodes);
+      await sleep(PAUSE_MS);
     }
   }
 
@@ -312,10 +314,10 @@ export class ClusterAdmin {
 
   /** Calls a method of the leader, and searches for it again if it has changed. */
   async #ask<R, T>(method: Method<R, T>, requestOf: (timeoutMs: number) => R): Promise<T> {
-    const deadline = Date.now() + this.#deadlineMs;
+    const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
       const { address } = await this.leader();
-      const leftMs = deadline - Date.now();
+      const leftMs = deadline - performance.now();
       try {
         const request = requestOf(Math.max(1, leftMs));
         return await this.#call(address, method, request, leftMs + ANSWER_MS);
@@ -323,8 +325,8 @@ export class ClusterAdmin {
         const isElsewhere =
           error instanceof BalsaError &&
           (error.code === "NOT_LEADER" || error.code === "NO_LEADER");
-        if (!isElsewhere || Date.now() + PAUSE_MS >= deadline) throw error;
-        await pause();
+        if (!isElsewhere || performance.now() + PAUSE_MS >= deadline) throw error;
+        await sleep(PAUSE_MS);
       }
     }
   }
@@ -346,11 +348,14 @@ export class ClusterAdmin {
     timeoutMs: number,
   ): Promise<T> {
     let client = this.#clients.get(endpoint);
+    if (client !== undefined && isDisconnectedUnderFakeTimers(client)) {
+      client.close();
+      client = undefined;
+    }
     if (client === undefined) {
       client = openChannel(endpoint, this.#tls, {});
       this.#clients.set(endpoint, client);
     }
-    const deadline = Date.now() + Math.max(1, timeoutMs);
     const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
     const encoded = method.request.encode(request);
     const response = await new Promise<Buffer>((resolve, reject) => {
@@ -358,7 +363,7 @@ export class ClusterAdmin {
         if (error === null && bytes !== undefined) resolve(bytes);
         else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
       };
-      client.makeUnaryRequest(method.path, same, same, encoded, new Metadata(), { deadline }, done);
+      callUnary(client, { path: method.path, request: encoded, timeoutMs }, same, done);
     });
     return method.response.decode(response);
   }
@@ -368,10 +373,6 @@ const NOTHING = { code: 13, details: "no answer" };
 
 function silentNode(id: number): BalsaError {
   return new BalsaError("UNAVAILABLE", `node ${id} does not answer; see balsa status`);
-}
-
-function pause(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
 }
 
 /**

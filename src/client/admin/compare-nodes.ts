@@ -62,7 +62,7 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
     }
   } finally {
     admin.close();
-    await db.close();
+    await db.close({ deadlineMs: 0 });
   }
 }
 

@@ -2,6 +2,7 @@
 
 import type { Client, ClientDuplexStream } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
+import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { fromGrpc, isServiceError, same } from "../../wire/status.ts";

@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { type ClientReadableStream, Metadata } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
+import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";

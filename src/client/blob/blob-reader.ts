@@ -4,6 +4,7 @@
  */
 
 import { createHash } from "node:crypto";
+import { types } from "node:util";
 import { BalsaError } from "../../sql/errors.ts";
 import type { Client } from "../client.ts";
 import type { ResolvedCallOptions } from "../options.ts";
@@ -105,7 +106,7 @@ function isWhole(
   if (chunks.length !== to - from + 1) return false;
   return chunks.every(({ part, data }, at) => {
     const length = Math.min(chunkBytes, size - part * chunkBytes);
-    return part === from + at && data instanceof Uint8Array && data.length === length;
+    return part === from + at && types.isUint8Array(data) && data.length === length;
   });
 }
 

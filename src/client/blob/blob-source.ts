@@ -2,6 +2,7 @@
 
 import { EventEmitter } from "node:events";
 import { Readable } from "node:stream";
+import { types } from "node:util";
 import { BalsaError } from "../../sql/errors.ts";
 
 /** Bytes, or something that yields them: a Node stream, a web stream, a file, a generator, an array of pieces. */
@@ -22,8 +23,8 @@ export async function* cut(
   bytes: number,
   stop: AbortSignal,
 ): AsyncGenerator<Uint8Array, void> {
-  if (source instanceof Uint8Array || source instanceof ArrayBuffer) {
-    const all = source instanceof ArrayBuffer ? new Uint8Array(source) : source;
+  if (types.isUint8Array(source) || types.isArrayBuffer(source)) {
+    const all = types.isArrayBuffer(source) ? new Uint8Array(source) : source;
     for (let at = 0; at < all.length; at += bytes) yield all.subarray(at, at + bytes);
     return;
   }
@@ -83,7 +84,7 @@ async function* stoppable(pieces: Pieces, stop: AbortSignal): AsyncGenerator<Uin
         isOver = true;
         return;
       }
-      if (!(value instanceof Uint8Array)) throw notBytes("a piece of the source", value);
+      if (!types.isUint8Array(value)) throw notBytes("a piece of the source", value);
       yield value;
     }
   } finally {

@@ -6,7 +6,7 @@
 import { createHash, type Hash } from "node:crypto";
 import { BalsaError, SqlError } from "../../sql/errors.ts";
 import type { StatementResult } from "../../sql/result.ts";
-import type { Statement as StatementInput } from "../../sql/statement.ts";
+import type { StatementInput } from "../../sql/statement.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import type { Client } from "../client.ts";
 import { onAbort } from "../on-abort.ts";

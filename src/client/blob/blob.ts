@@ -67,8 +67,7 @@ export class BlobStore {
     source: BlobSource,
     options: BlobWriteOptions = {},
   ): Promise<WrittenBlob> {
-    const staged = await this.stage(name, source, options);
-    const written = await staged.publish();
+    const written = await this.#upload(name, source, options, (staged) => staged.publish());
     this.#sweepSoon();
     return written;
   }
@@ -79,13 +78,24 @@ export class BlobStore {
     source: BlobSource,
     options: BlobWriteOptions = {},
   ): Promise<StagedBlob> {
+    return this.#upload(name, source, options, async (staged) => staged);
+  }
+
+  async #upload<T>(
+    name: string,
+    source: BlobSource,
+    options: BlobWriteOptions,
+    finish: (staged: StagedBlob) => Promise<T>,
+  ): Promise<T> {
     keepErrors(source);
     try {
       const given = resolveBlobOptions("blob.write", this.#options, options, ["type"]);
       const { type = null, call } = given;
       checkText("name", name, 1, NAME_BYTES_MAX);
       if (type !== null) checkText("type", type, 0, TYPE_BYTES_MAX);
-      return await stage(this.#client, { terms: { name, type }, source }, call);
+      return await this.#client.operation(call, async (steps) => {
+        return finish(await stage(this.#client, { terms: { name, type }, source }, steps));
+      });
     } catch (error) {
       closeSource(source);
       throw error;
@@ -109,13 +119,15 @@ export class BlobStore {
       options,
       ["maxBytes"],
     );
-    const found = await this.#find(blob, call);
-    if (found === undefined) return undefined;
-    if (found.size > maxBytes) throw tooLarge(found, maxBytes);
-    const pieces: Buffer[] = [];
-    const range = { stored: found, start: 0, end: found.size };
-    for await (const piece of readContent(this.#client, range, call)) pieces.push(piece);
-    return Buffer.concat(pieces);
+    return this.#client.operation(call, async (steps) => {
+      const found = await this.#find(blob, steps);
+      if (found === undefined) return undefined;
+      if (found.size > maxBytes) throw tooLarge(found, maxBytes);
+      const pieces: Buffer[] = [];
+      const range = { stored: found, start: 0, end: found.size };
+      for await (const piece of readContent(this.#client, range, steps)) pieces.push(piece);
+      return Buffer.concat(pieces);
+    });
   }
 
   /**
@@ -136,8 +148,9 @@ export class BlobStore {
       throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "end" } });
     }
     checkRef(blob);
-    const bytes = this.#bytes(blob, { start, end }, call);
-    const stream = Readable.from(bytes, { objectMode: false });
+    const operation = this.#client.beginOperation(call);
+    const bytes = this.#bytes(blob, { start, end }, operation.steps);
+    const stream = Readable.from(bytes, { objectMode: false }).once("close", operation.end);
     const { signal } = call;
     if (signal !== undefined) {
       const abort = (): unknown => stream.destroy(cancelled(signal.reason));
@@ -185,7 +198,8 @@ export class BlobStore {
    * returns how many contents it removed. Every `write` and `delete` also does so in the background.
    */
   async sweep(options: CallOptions = {}): Promise<number> {
-    return sweep(this.#client, resolveCallOptions(this.#options, options));
+    const call = resolveCallOptions(this.#options, options);
+    return this.#client.operation(call, (steps) => sweep(this.#client, steps));
   }
 
   /** One at a time, in the background. The next one continues its work. */

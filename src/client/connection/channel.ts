@@ -3,13 +3,16 @@
 import { isIP } from "node:net";
 import { checkServerIdentity } from "node:tls";
 import {
-  CallCredentials,
-  ChannelCredentials,
   type ChannelOptions,
-  Client,
+  type Client,
   Metadata,
+  type ServiceError,
+  status,
 } from "@grpc/grpc-js";
+import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
+import { same } from "../../wire/status.ts";
+import { grpcClasses } from "./grpc-with-real-timers.ts";
 
 const COMMON_OPTIONS = {
   // Channels that share connections do not report why an earlier one failed.
@@ -27,6 +30,7 @@ export function openChannel(
   tls: ChannelTls | null,
   options: ChannelOptions,
 ): Client {
+  const { Client, ChannelCredentials, CallCredentials } = grpcClasses();
   const own = { ...COMMON_OPTIONS, ...options };
   if (tls === null) return new Client(address, ChannelCredentials.createInsecure(), own);
   try {
@@ -38,14 +42,39 @@ export function openChannel(
   const secure = ChannelCredentials.createFromSecureContext(tls.context, {
     checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate),
   });
-  const credentials = tls.token === null ? secure : secure.compose(bearer(tls.token));
+  const credentials =
+    tls.token === null
+      ? secure
+      : secure.compose(CallCredentials.createFromMetadataGenerator(bearer(tls.token)));
   // TLS has no field for an address as the server's name, and Node warns of one.
   const name = isIP(host) === 0 ? {} : { "grpc.ssl_target_name_override": "localhost" };
   return new Client(address, credentials, { ...own, ...name });
 }
 
-function bearer(token: string): CallCredentials {
+function bearer(token: string) {
   const metadata = new Metadata();
   metadata.set("authorization", `Bearer ${token}`);
-  return CallCredentials.createFromMetadataGenerator((_call, done) => done(null, metadata));
+  return (_call: unknown, done: (error: null, result: Metadata) => void) => done(null, metadata);
+}
+
+/** Calls a unary method, and answers once. The deadline is not gRPC's, because that one depends on the global timers and `Date`. */
+export function callUnary<T>(
+  client: Client,
+  call: { readonly path: string; readonly request: Buffer; readonly timeoutMs: number },
+  decode: (bytes: Buffer) => T,
+  answer: (error: ServiceError | null, response?: T) => void,
+): void {
+  const { path, request, timeoutMs } = call;
+  let isOverdue = false;
+  const timer = setTimeout(() => {
+    isOverdue = true;
+    pending.cancel();
+    const details = `no answer within ${Math.ceil(timeoutMs)} ms`;
+    const facts = { code: status.DEADLINE_EXCEEDED, details, metadata: new Metadata() };
+    answer(Object.assign(new Error(details), facts));
+  }, timeoutMs);
+  const pending = client.makeUnaryRequest(path, same, decode, request, (error, response) => {
+    clearTimeout(timer);
+    if (!isOverdue) answer(error, response);
+  });
 }

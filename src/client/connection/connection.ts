@@ -13,7 +13,9 @@ import {
 } from "@grpc/grpc-js";
 import { BalsaError, isBalsaCode } from "../../sql/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
+import { messageOf } from "../../std/error-message.ts";
 import { IdTable } from "../../std/id-table.ts";
+import { clearTimeout, nextTick, performance, setImmediate, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import type { Method } from "../../wire/codec.ts";
 import type { Request, StatusResponse } from "../../wire/generated/messages.ts";
@@ -27,7 +29,7 @@ import {
 } from "../../wire/sql-codec.ts";
 import { CLUSTER_ID_KEY, connectionError, same, sentFailure, tlsError } from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "./call.ts";
-import { openChannel } from "./channel.ts";
+import { callUnary, openChannel } from "./channel.ts";
 
 /** A frame is closed when it has grown this large; a single larger request travels alone. */
 const FRAME_BYTES = 900 * 1024;
@@ -222,16 +224,13 @@ export class Connection {
   #callCluster<R, T>(method: Method<R, T>, request: R, timeoutMs: number, answer: Answer<T>): void {
     const client = this.#client;
     if (client === null || this.#state === "lost") {
-      process.nextTick(answer, this.#lostBecause, null);
+      nextTick(answer, this.#lostBecause, null);
       return;
     }
-    client.makeUnaryRequest(
-      method.path,
-      same,
+    callUnary(
+      client,
+      { path: method.path, request: method.request.encode(request), timeoutMs },
       method.response.decode,
-      method.request.encode(request),
-      new Metadata(),
-      { deadline: Date.now() + timeoutMs },
       (error, response) => {
         if (error !== null || response === undefined) {
           answer(this.#lostBecause ?? toBalsaError(this.address, error), null);
@@ -252,7 +251,7 @@ export class Connection {
     if (this.#flushScheduled || this.#state !== "ready") return;
     this.#flushScheduled = true;
     // All requests of this turn travel in one frame, before more responses are delivered.
-    if (this.#inbox.length > 0) process.nextTick(flushConnection, this);
+    if (this.#inbox.length > 0) nextTick(flushConnection, this);
     else setImmediate(flushConnection, this);
   }
 
@@ -309,7 +308,7 @@ export class Connection {
   }
 
   #unreadable(error: unknown): void {
-    const text = error instanceof Error ? error.message : String(error);
+    const text = messageOf(error);
     const message = `${this.address}: an answer cannot be read: ${text}`;
     this.#inbox = [];
     this.#end(new BalsaError("PROTOCOL", message, { cause: error }));

@@ -3,6 +3,7 @@
  * timer stops within a tick after the last call and keeps no idle process alive.
  */
 
+import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import type { Call } from "./call.ts";
 
 /** How often pending calls are checked when no deadline is nearer. */

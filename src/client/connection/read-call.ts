@@ -6,6 +6,7 @@
 import { BalsaError, type SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import type { IntegerMode, Row, Value } from "../../sql/value.ts";
+import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
 import { decodeChunkTypes, decodeRowChunk, toRows } from "../../wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";

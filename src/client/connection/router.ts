@@ -7,6 +7,7 @@
 
 import { isSuccessor } from "../../sql/cluster-id.ts";
 import { BalsaError } from "../../sql/errors.ts";
+import { clearTimeout, nextTurn, performance, setTimeout } from "../../std/timers.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
 import {
   recoveredCluster,
@@ -505,9 +506,7 @@ export class Router implements ConnectionOwner {
     if (this.#greetingsTimer !== null) clearTimeout(this.#greetingsTimer);
     for (const member of this.#members.values()) member.connection?.close(reason);
     // gRPC closes its sockets after the call.
-    await new Promise<void>((resolve) => {
-      setImmediate(resolve);
-    });
+    await nextTurn();
   }
 }
 

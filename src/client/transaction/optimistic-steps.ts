@@ -4,6 +4,7 @@
  */
 
 import { BalsaError, type SqlError, toError } from "../../sql/errors.ts";
+import { nextTurn } from "../../std/timers.ts";
 import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/messages.ts";
 import type { DecodedReplayResult } from "../../wire/replay-codec.ts";
 import { decodeReplayResult, encodeReplay, type ReplayContext } from "../../wire/replay-codec.ts";
@@ -179,7 +180,7 @@ export class OptimisticSteps implements TransactionSteps {
     for (const step of steps) {
       if (this.#isFinished) return;
       step.reject(error);
-      await new Promise((resolve) => setImmediate(resolve));
+      await nextTurn();
     }
   }
 }

@@ -2,7 +2,7 @@
 
 import { BalsaError } from "../../sql/errors.ts";
 import type { ColumnDefinition, RunResult, StatementResult } from "../../sql/result.ts";
-import type { Statement as StatementInput } from "../../sql/statement.ts";
+import type { StatementInput } from "../../sql/statement.ts";
 import type { Row, Value } from "../../sql/value.ts";
 import { type Given, toArgs } from "../args.ts";
 import { routeOf } from "../sql-text.ts";
@@ -36,13 +36,13 @@ export class TransactionStatement<R extends object = Row> {
   }
 
   /** Executes any statement, a read or a write, and gives its columns, rows and changes. */
-  query(...args: Given): Promise<StatementResult<R>> {
+  query<N>(...args: Given<N>): Promise<StatementResult<R>> {
     const result: Promise<StatementResult<object>> = this.#calls.track(() => this.#result(args));
     return result as Promise<StatementResult<R>>;
   }
 
   /** Executes it and returns its changes. `index` is 0, because nothing is in the log before the commit. */
-  run(...args: Given): Promise<RunResult> {
+  run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result(args);
       // Copied without reading, because an optimistic transaction notes whether the function reads its rowid.
@@ -58,16 +58,16 @@ export class TransactionStatement<R extends object = Row> {
   }
 
   /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
-  get(...args: Given): Promise<R | undefined> {
+  get<N>(...args: Given<N>): Promise<R | undefined> {
     return this.#calls.track(async () => (await this.#withRows(args)).rows[0]);
   }
 
   /** All rows, up to the node's limit resultBytes. A write must have a RETURNING clause. */
-  all(...args: Given): Promise<R[]> {
+  all<N>(...args: Given<N>): Promise<R[]> {
     return this.#calls.track(async () => (await this.#withRows(args)).rows as R[]);
   }
 
-  async #withRows(args: Given): Promise<StatementResult<R>> {
+  async #withRows(args: readonly unknown[]): Promise<StatementResult<R>> {
     if (routeOf(this.source) === "write") {
       const message = "this statement writes and returns no rows: use run(), or add RETURNING";
       throw new BalsaError("REFUSED", message);
@@ -77,7 +77,7 @@ export class TransactionStatement<R extends object = Row> {
   }
 
   /** The rows one by one; they are read as a whole before the first. */
-  iterate(...args: Given): RowIterator<R> {
+  iterate<N>(...args: Given<N>): RowIterator<R> {
     return iterateResult(() => this.#calls.track(() => this.#withRows(args)));
   }
 
@@ -87,7 +87,7 @@ export class TransactionStatement<R extends object = Row> {
     return new TransactionStatement<ColumnDefinition>(sql, false, this.#execute, this.#calls).all();
   }
 
-  async #result(args: Given): Promise<StatementResult> {
+  async #result(args: readonly unknown[]): Promise<StatementResult> {
     return this.#execute({ sql: this.source, args: toArgs(args) }, this.#raw);
   }
 }

@@ -2,15 +2,17 @@
 
 import { BalsaError } from "../../sql/errors.ts";
 import { type ExecResult, emptyResult, type StatementResult } from "../../sql/result.ts";
-import type { Statement as StatementInput } from "../../sql/statement.ts";
+import type { StatementInput } from "../../sql/statement.ts";
 import type { Row } from "../../sql/value.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import { decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
+import { refuseParameters } from "../args.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";
 import type { Client } from "../client.ts";
 import type { Served } from "../connection/served.ts";
 import type { ResolvedTransactionOptions } from "../options.ts";
+import { type SqlTag, tagOf } from "../query.ts";
 import { toExecResult } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
@@ -60,12 +62,18 @@ export class Transaction {
     return new TransactionStatement<R>(sql, options.call.raw, execute, calls);
   }
 
+  /** The tag for statements with their values, as `db.sql`. */
+  get sql(): SqlTag {
+    return tagOf(this);
+  }
+
   /** Executes a script. It takes effect as a whole or fails as a whole; the transaction goes on in either case. `index` is 0. */
   exec(sql: string, ...beside: readonly never[]): Promise<ExecResult> {
     return this.#shared.calls.track(() => this.#exec(sql, beside));
   }
 
   async #exec(sql: string, beside: readonly unknown[]): Promise<ExecResult> {
+    refuseParameters(sql, beside[0]);
     refuseOptions("exec", beside);
     this.#check();
     const savepoint = this.#savepoints.run(sql);

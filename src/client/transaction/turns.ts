@@ -3,6 +3,7 @@
  * of them would run again and again while one commits. Only for the transactions of one client: others may still conflict.
  */
 
+import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import { splitBatch } from "../../wire/statement-codec.ts";
 
 /** A step stays contended this long after its last conflict. */

@@ -1,0 +1,66 @@
+/**
+ * grpc-js for a process with fake timers. It calls the global timers, so that it could neither connect nor notice a failure.
+ * A second copy of it gets the real ones. See docs/decisions/fake-timers.md.
+ */
+
+import { readFileSync } from "node:fs";
+// Not by its name, which the banner of a bundle declares too.
+import modules from "node:module";
+import { compileFunction } from "node:vm";
+import {
+  CallCredentials,
+  ChannelCredentials,
+  Client,
+  connectivityState,
+  Metadata,
+} from "@grpc/grpc-js";
+import {
+  clearTimeout,
+  mayBeFaked,
+  setImmediate,
+  setInterval,
+  setTimeout,
+} from "../../std/timers.ts";
+
+const STANDARD = { CallCredentials, ChannelCredentials, Client };
+const TIMERS = { setTimeout, setInterval, setImmediate, clearTimeout, clearInterval: clearTimeout };
+
+let copy: typeof STANDARD | undefined;
+
+/** The classes for a new channel. */
+export function grpcClasses(): typeof STANDARD {
+  if (!mayBeFaked()) return STANDARD;
+  try {
+    const index = modules.createRequire(import.meta.url).resolve("@grpc/grpc-js");
+    copy ??= load(index, new Map()) as typeof STANDARD;
+  } catch {
+    // A bundle does not have its files.
+    copy = STANDARD;
+  }
+  return copy;
+}
+
+/** Whether the channel must be replaced: it was opened before the timers were faked, and cannot reconnect with them. */
+export function isDisconnectedUnderFakeTimers(client: Client): boolean {
+  const isCurrent = client.constructor === grpcClasses().Client;
+  return !isCurrent && client.getChannel().getConnectivityState(false) !== connectivityState.READY;
+}
+
+/** Loads a CommonJS file and the files that it requires. The code runs outside jest's sandbox. */
+function load(path: string, loaded: Map<string, object>): object {
+  const known = loaded.get(path);
+  if (known !== undefined) return known;
+  const exports = {};
+  loaded.set(path, exports);
+  const standard = modules.createRequire(path);
+  const require = (name: string): unknown => {
+    // Callers pass the standard class to either copy.
+    if (name === "./metadata") return { Metadata };
+    const isOwn = name.startsWith(".") && !name.endsWith(".json");
+    return isOwn ? load(standard.resolve(name), loaded) : standard(name);
+  };
+  const scope = { exports, require, ...TIMERS };
+  const run = compileFunction(readFileSync(path, "utf8"), Object.keys(scope), { filename: path });
+  run(...Object.values(scope));
+  return exports;
+}

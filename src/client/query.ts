@@ -1,0 +1,109 @@
+/** What the tag `sql` of a database or a transaction returns: a statement with its parameters. */
+
+import type { ColumnDefinition, RunResult, StatementResult } from "../sql/result.ts";
+import { refuseArguments, SqlFragment, type TemplateValue } from "../sql/template.ts";
+import type { BindValue, Row, Value } from "../sql/value.ts";
+import type { RowIterator } from "./statement.ts";
+
+/** The type of `db.sql` and `tx.sql`. `R` is the type of a row; it is not checked. */
+export type SqlTag = <R extends object = Row>(
+  strings: TemplateStringsArray,
+  ...values: readonly TemplateValue[]
+) => Query<R>;
+
+/** A `Statement` or a `TransactionStatement`. */
+interface Prepared<R> {
+  run(args: readonly BindValue[]): Promise<RunResult>;
+  get(args: readonly BindValue[]): Promise<R | undefined>;
+  all(args: readonly BindValue[]): Promise<R[]>;
+  query(args: readonly BindValue[]): Promise<StatementResult<R & object>>;
+  iterate(args: readonly BindValue[]): RowIterator<R>;
+  columns(): Promise<ColumnDefinition[]>;
+  raw(): Prepared<Value[]>;
+}
+
+interface Preparing {
+  prepare<R extends object>(sql: string): Prepared<R>;
+}
+
+/** The tag for the statements of this database or transaction. */
+export function tagOf(owner: Preparing): SqlTag {
+  return (strings, ...values) => new Query(strings, values, (sql) => owner.prepare(sql));
+}
+
+/**
+ * A statement with its values, and the methods of `Statement` without arguments. Each call of a method executes it.
+ * Awaiting it executes it once and gives its rows, which are none for a write without RETURNING.
+ */
+export class Query<R extends object = Row> extends SqlFragment implements PromiseLike<R[]> {
+  readonly #prepare: (sql: string) => Prepared<R>;
+  #rows: Promise<R[]> | undefined;
+
+  /** Made by `db.sql` and `tx.sql`. */
+  constructor(
+    strings: TemplateStringsArray,
+    values: readonly TemplateValue[],
+    prepare: (sql: string) => Prepared<R>,
+  ) {
+    super(strings, values);
+    this.#prepare = prepare;
+  }
+
+  /** Executes it and returns its changes. */
+  run(...none: readonly never[]): Promise<RunResult> {
+    return this.#statement(none).run(this.args);
+  }
+
+  /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
+  get(...none: readonly never[]): Promise<R | undefined> {
+    return this.#statement(none).get(this.args);
+  }
+
+  /** All rows. A write must have a RETURNING clause. */
+  all(...none: readonly never[]): Promise<R[]> {
+    return this.#statement(none).all(this.args);
+  }
+
+  /** Executes a read or a write, and returns columns, rows and changes. */
+  query(...none: readonly never[]): Promise<StatementResult<R>> {
+    return this.#statement(none).query(this.args);
+  }
+
+  /** The rows one by one, as `Statement.iterate`. */
+  iterate(...none: readonly never[]): RowIterator<R> {
+    return this.#statement(none).iterate(this.args);
+  }
+
+  /** The columns of its result. Does not execute it. */
+  columns(): Promise<ColumnDefinition[]> {
+    return this.#prepare(this.sql).columns();
+  }
+
+  /** The same query with rows as arrays of values. */
+  raw(): Query<Value[]> {
+    const whole = Object.assign(["", ""], { raw: [] });
+    return new Query(whole, [this], (sql) => this.#prepare(sql).raw());
+  }
+
+  // biome-ignore lint/suspicious/noThenProperty: without it, awaiting a write would succeed and execute nothing
+  then<A = R[], B = never>(
+    onRows?: ((rows: R[]) => A | PromiseLike<A>) | null,
+    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    this.#rows ??= this.query().then(({ rows }) => rows as R[]);
+    return this.#rows.then(onRows, onError);
+  }
+
+  catch<B>(onError: (error: unknown) => B | PromiseLike<B>): Promise<R[] | B> {
+    return this.then(null, onError);
+  }
+
+  finally(onEnd: () => void): Promise<R[]> {
+    return this.then().finally(onEnd);
+  }
+
+  #statement(given: readonly unknown[]): Prepared<R> {
+    refuseArguments(given);
+    return this.#prepare(this.sql);
+  }
+}

@@ -1,0 +1,124 @@
+/** Turns a tagged template into SQL text and parameters. Values never become text. */
+
+import { BalsaError } from "./errors.ts";
+import { tokenize } from "./tokenizer.ts";
+import type { BindValue } from "./value.ts";
+
+/** The text and the parameters of a template. Also a statement for `batch`, and a part for another template. */
+export class SqlFragment {
+  /** The text, with a `?` for each value. */
+  readonly sql: string;
+  readonly args: readonly BindValue[];
+
+  /** Made by a tag. @throws BalsaError INVALID_ARGUMENT */
+  constructor(strings: TemplateStringsArray, values: readonly TemplateValue[]) {
+    const places = placesOf(strings, values.length);
+    const args: BindValue[] = [];
+    let sql = strings[0] ?? "";
+    for (const [at, place] of places.entries()) {
+      sql += textOf(values[at], place, at + 1, args) + strings[at + 1];
+    }
+    this.sql = sql;
+    this.args = args;
+  }
+}
+
+/** What `${…}` may contain: a value, a list of values after `IN`, or another template. */
+export type TemplateValue = BindValue | readonly BindValue[] | SqlFragment;
+
+/** Where a `${…}` stands: `IN ${…}`, `IN (${…})`, as the first term of ORDER BY or GROUP BY, or anywhere else. */
+type Place = "in" | "in-parentheses" | "term" | "expression";
+
+const AFTER_TERM = /^(?:[,);?]|ASC|DESC|COLLATE|NULLS|LIMIT|HAVING|ORDER)$/;
+
+/** A template in the source is the same frozen array at each call. */
+const known = new WeakMap<TemplateStringsArray, readonly Place[]>();
+
+/** Adds the value to `args`, and returns its text. */
+function textOf(value: TemplateValue | undefined, place: Place, number: number, args: BindValue[]) {
+  if (value instanceof SqlFragment) {
+    for (const arg of value.args) args.push(arg);
+    // The fragment may end in a comment, and its first token must not join the one before.
+    return value.sql.includes("--") ? ` ${value.sql}\n` : ` ${value.sql} `;
+  }
+  if (place === "term") {
+    throw badValue(
+      number,
+      "would be a constant, not a column: insert a template, such as db.sql`name`",
+    );
+  }
+  if (!Array.isArray(value)) {
+    args.push(checked(value, number));
+    return "?";
+  }
+  if (place === "expression") {
+    throw badValue(number, "is an array, which can only follow IN; for JSON, use JSON.stringify");
+  }
+  for (const each of value) args.push(checked(each, number));
+  const list = "?, ".repeat(value.length).slice(0, -2);
+  return place === "in" ? `(${list})` : list;
+}
+
+/** The encoder checks other types. */
+function checked(value: unknown, number: number): BindValue {
+  if (value === undefined) throw badValue(number, "is or contains undefined; for NULL give null");
+  return value as BindValue;
+}
+
+function placesOf(strings: TemplateStringsArray, count: number): readonly Place[] {
+  if (!Array.isArray(strings) || !Array.isArray(strings.raw) || strings.length !== count + 1) {
+    throw invalid(
+      "sql is a tag: write db.sql`SELECT …` without parentheses, or use db.prepare(text)",
+    );
+  }
+  const places = known.get(strings) ?? findPlaces(strings);
+  if (Object.isFrozen(strings)) known.set(strings, places);
+  return places;
+}
+
+/** Checks that SQLite reads each `${…}` as a parameter, and nothing else. */
+function findPlaces(strings: readonly (string | undefined)[]): Place[] {
+  if (strings.includes(undefined)) {
+    throw invalid("the template has an invalid escape sequence: write a backslash as \\\\");
+  }
+  // The last token is lost if a quote or comment is still open.
+  const text = `${strings.join("?")}\n;`;
+  const tokens = tokenize(text);
+  const words = tokens.map(({ start, end }) => text.slice(start, end).toUpperCase());
+  const indexAt = new Map(tokens.map(({ start }, index) => [start, index]));
+  let position = -1;
+  const places = strings.slice(0, -1).map((part = "", at): Place => {
+    position += part.length + 1;
+    const index = indexAt.get(position) ?? -1;
+    if (words[index] !== "?") {
+      const fix = "remove the quotes, and build text in JavaScript or with ||";
+      throw badValue(
+        at + 1,
+        `is inside quotes, a comment or a number, where it cannot be bound: ${fix}`,
+      );
+    }
+    const [before, after] = [words[index - 1], words[index + 1] ?? ""];
+    if (before === "IN") return "in";
+    if (before === "(" && words[index - 2] === "IN" && after === ")") return "in-parentheses";
+    return before === "BY" && AFTER_TERM.test(after) ? "term" : "expression";
+  });
+  if (!indexAt.has(text.length - 1)) throw invalid("the template ends inside quotes or a comment");
+  if (tokens.filter(({ kind }) => kind === "parameter").length > places.length) {
+    throw invalid("the template has a parameter such as ? or :name: interpolate its value instead");
+  }
+  return places;
+}
+
+function badValue(number: number, problem: string): BalsaError {
+  return invalid(`value ${number} of the template ${problem}`);
+}
+
+function invalid(message: string): BalsaError {
+  return new BalsaError("INVALID_ARGUMENT", message);
+}
+
+/** @throws BalsaError INVALID_ARGUMENT if a method of a query was given arguments, which would have no effect */
+export function refuseArguments(given: readonly unknown[]): void {
+  if (given.length === 0) return;
+  throw invalid("a template has its values already; for options, use db.with(options).sql`…`");
+}
