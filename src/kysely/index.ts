@@ -17,6 +17,7 @@ import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database, Row } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
+import { reserveScope } from "../client/transaction/transaction-scope.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { quoteName } from "../sql/tokenizer.ts";
@@ -64,6 +65,11 @@ class BalsaAdapter extends SqliteAdapter {
     this.#lock = new MigrationLock(database);
   }
 
+  /** Otherwise Kysely 0.29 holds back every query while a transaction is open, also one that the transaction waits for. */
+  get supportsMultipleConnections(): boolean {
+    return true;
+  }
+
   override acquireMigrationLock(_db: unknown, options: MigrationLockOptions): Promise<void> {
     return this.#lock.acquire(options);
   }
@@ -82,7 +88,6 @@ class BalsaDriver implements Driver {
   /** On SQLite, an instance of Kysely is one connection. */
   readonly #tracker = new ConnectionTracker();
   readonly #queue = new IssueQueue();
-  readonly beginTransaction = send("begin");
   readonly commitTransaction = send("commit");
   readonly rollbackTransaction = send("rollback");
 
@@ -97,6 +102,14 @@ class BalsaDriver implements Driver {
     const { ready, onIssued } = this.#queue.next();
     await ready;
     return new Connection(this.#database, this.#tracker, onIssued);
+  }
+
+  /** Kysely's code that calls this goes on to call the function, in which a write through `db` is then refused. */
+  async beginTransaction(connection: DatabaseConnection): Promise<void> {
+    const begun = send("begin")(connection);
+    const join = reserveScope();
+    await begun;
+    (connection as Connection).enter(join);
   }
 
   savepoint(connection: DatabaseConnection, name: string): Promise<void> {
@@ -130,6 +143,10 @@ class Connection implements DatabaseConnection {
     this.#onIssued = onIssued;
     this.#connection = new SqlConnection(database, { tracker });
     this.#toRow = database.integers === "bigint" ? (row) => row : withNumbers;
+  }
+
+  enter(run: () => void): void {
+    this.#connection.enter(run);
   }
 
   /** @throws BalsaError REFUSED if a BEGIN or SAVEPOINT in plain SQL has left a transaction open */

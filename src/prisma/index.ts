@@ -4,11 +4,13 @@ import { ConnectionTracker } from "../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
+import { routeOf } from "../client/sql-text.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
 import { checkNames } from "../sql/option-names.ts";
 import type { StatementResult } from "../sql/result.ts";
 import type { BindValue, Value } from "../sql/value.ts";
+import { CallbackDetector } from "./callback-detector.ts";
 import { toPrismaError } from "./errors.ts";
 import {
   type ResultSet,
@@ -96,10 +98,16 @@ class PrismaConnection extends Queryable {
   readonly #db: Database;
   /** On SQLite, Prisma's adapter is one connection. */
   readonly #tracker: ConnectionTracker;
+  readonly #callbacks: CallbackDetector;
 
   constructor(db: Database, format: TimestampFormat) {
     const tracker = new ConnectionTracker();
-    super((sql, args) => executeAlone(new SqlConnection(db, { tracker }), sql, args), format);
+    const callbacks = new CallbackDetector();
+    super((sql, args) => {
+      if (callbacks.hasOpen && routeOf(sql) !== "read") callbacks.refuseInside();
+      return executeAlone(new SqlConnection(db, { tracker }), sql, args);
+    }, format);
+    this.#callbacks = callbacks;
     this.#db = db;
     this.#tracker = tracker;
   }
@@ -115,12 +123,16 @@ class PrismaConnection extends Queryable {
 
   /** SQLite's transactions are serializable, and Prisma offers no other level for it. */
   async startTransaction(): Promise<PrismaTransaction> {
+    const onEnd = this.#callbacks.start();
     const connection = new SqlConnection(this.#db, {
       isForOneTransaction: true,
       tracker: this.#tracker,
     });
-    await mapped(connection.query("BEGIN"));
-    return new PrismaTransaction(connection, this.format);
+    await mapped(connection.query("BEGIN")).catch((error: unknown) => {
+      onEnd();
+      throw error;
+    });
+    return new PrismaTransaction(connection, this.format, onEnd);
   }
 
   async dispose(): Promise<void> {
@@ -133,18 +145,22 @@ class PrismaTransaction extends Queryable {
   /** Prisma calls `commit` and `rollback` instead of sending SQL. */
   readonly options = { usePhantomQuery: true };
   readonly #connection: SqlConnection;
+  readonly #onEnd: () => void;
 
-  constructor(connection: SqlConnection, format: TimestampFormat) {
+  constructor(connection: SqlConnection, format: TimestampFormat, onEnd: () => void) {
     super((sql, args) => connection.queryRaw(sql, args), format);
     this.#connection = connection;
+    this.#onEnd = onEnd;
   }
 
   commit(): Promise<void> {
+    this.#onEnd();
     return this.#send("COMMIT");
   }
 
   /** Also called after a commit that failed, which has rolled back. */
   async rollback(): Promise<void> {
+    this.#onEnd();
     if (this.#connection.isInTransaction) await this.#send("ROLLBACK");
   }
 

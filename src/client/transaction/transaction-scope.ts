@@ -8,10 +8,10 @@ import { BalsaError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
 
 interface Scope {
-  /** The client that has it open. */
-  readonly client: object;
+  /** The client that has it open; null: the scope only refers to `outer`. */
+  readonly client: object | null;
   isOpen: boolean;
-  readonly outer: Scope | undefined;
+  outer: Scope | undefined;
 }
 
 const scopes = new AsyncLocalStorage<Scope>();
@@ -26,6 +26,20 @@ export async function runInScope<T>(client: object, run: () => Promise<T>): Prom
   }
 }
 
+/**
+ * Reserves a scope for the calling code and all that it awaits or starts from now on, for a transaction that is still beginning.
+ *
+ * @returns a function to call inside that transaction: the code is then inside it too
+ */
+export function reserveScope(): () => void {
+  const scope: Scope = { client: null, isOpen: false, outer: scopes.getStore() };
+  scopes.enterWith(scope);
+  return () => {
+    const inner = scopes.getStore();
+    if (inner !== scope) scope.outer = inner;
+  };
+}
+
 /** Whether this is called by the function of a transaction that writes and is still open. */
 function isInside(client: object): boolean {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
@@ -36,7 +50,8 @@ function isInside(client: object): boolean {
 
 /** Whether this is called by the function of an open transaction of any client. */
 export function isInTransaction(): boolean {
-  return scopes.getStore()?.isOpen === true;
+  const scope = scopes.getStore();
+  return (scope?.client === null ? scope.outer : scope)?.isOpen === true;
 }
 
 /** @throws BalsaError NESTED_CALL inside a transaction of this client */

@@ -1,0 +1,113 @@
+/** Writes through the outer client of Kysely and Prisma while a transaction is open. docs/guides/prisma.md runs Prisma itself. */
+
+import { Kysely, sql } from "kysely";
+import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
+import { connect } from "../../src/client/index.ts";
+import { BalsaDialect } from "../../src/kysely/index.ts";
+import { PrismaBalsa } from "../../src/prisma/index.ts";
+import { gate } from "../support/gate.ts";
+import { ReplayCluster } from "./replay-cluster.ts";
+
+const WRITE = "DELETE FROM t";
+
+let cluster: ReplayCluster;
+
+beforeEach(async () => {
+  cluster = new ReplayCluster();
+  await cluster.start(1);
+});
+afterEach(() => cluster.stop());
+
+interface Orm {
+  send(text: string): Promise<unknown>;
+  transaction(run: () => Promise<void>): Promise<void>;
+}
+
+async function kysely(): Promise<Orm> {
+  const database = connect({ endpoints: cluster.endpoints });
+  const db = new Kysely({ dialect: new BalsaDialect({ database }) });
+  onTestFinished(() => database.close());
+  return {
+    send: (text) => sql.raw(text).execute(db),
+    transaction: (run) => db.transaction().execute(run),
+  };
+}
+
+/** Calls the adapter as Prisma's client does. */
+async function prisma(): Promise<Orm> {
+  const adapter = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
+  onTestFinished(() => adapter.dispose());
+  const start = async () => {
+    await null;
+    return await adapter.startTransaction();
+  };
+  async function _transactionWithCallback(run: () => Promise<void>) {
+    const transaction = await start();
+    try {
+      await run();
+    } finally {
+      await transaction.commit();
+    }
+  }
+  async function send(text: string) {
+    await null;
+    return await adapter.executeRaw({ sql: text, args: [], argTypes: [] });
+  }
+  return { send, transaction: _transactionWithCallback };
+}
+
+const ORMS = [
+  ["Kysely", kysely],
+  ["Prisma", prisma],
+] as const;
+
+test.each(ORMS)(
+  "a write or transaction through the outer client of %s fails in the function",
+  async (_name, open) => {
+    const orm = await open();
+    const nested = { code: "NESTED_CALL", message: expect.stringContaining("use the tx") };
+    await orm.transaction(async () => {
+      expect(await orm.send(WRITE).catch((error) => error)).toMatchObject(nested);
+      expect(await orm.transaction(async () => {}).catch((error) => error)).toMatchObject(nested);
+    });
+    expect(cluster.executed).toEqual([]);
+  },
+);
+
+test.each(ORMS)(
+  "%s accepts the writes and transactions of other code during a transaction",
+  async (_name, open) => {
+    const orm = await open();
+    const [entered, written] = [gate(), gate()];
+    const request = async () => {
+      await orm.transaction(async () => {
+        entered.open();
+        await written.opened;
+      });
+      await orm.send(WRITE);
+    };
+    const first = request();
+    await entered.opened;
+    const second = request();
+    await orm.send(WRITE);
+    written.open();
+    await Promise.all([first, second]);
+    expect(cluster.executed).toEqual([WRITE, WRITE, WRITE]);
+  },
+);
+
+test.each(ORMS)(
+  "%s accepts a write in the transaction of another client while its own is open",
+  async (_name, open) => {
+    const [orm, other] = [await open(), await open()];
+    const [entered, written] = [gate(), gate()];
+    const own = orm.transaction(async () => {
+      entered.open();
+      await written.opened;
+    });
+    await entered.opened;
+    await other.transaction(async () => void (await orm.send(WRITE)));
+    written.open();
+    await own;
+  },
+);
