@@ -20,6 +20,7 @@ const ENTRIES = [
   "src/kysely/index.ts",
   "src/libsql/index.ts",
   "src/migrate/index.ts",
+  "src/opentelemetry/index.ts",
   "src/prisma/index.ts",
   "src/service/index.ts",
   "src/sqlite3/index.ts",

@@ -18,6 +18,7 @@ import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
 import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
+import { Connection } from "./connection/connection.ts";
 import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
 import { cancelledError, closedError, deadlineError, refusalError } from "./connection/outcome.ts";
 import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
@@ -25,6 +26,7 @@ import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/
 import { Router, type RouterOwner } from "./connection/router.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { WriteQueue, type WriteQueueOwner } from "./connection/write-queue.ts";
+import { publishRetry } from "./diagnostics.ts";
 import type { ClientOptions, ResolvedCallOptions, ResolvedTransactionOptions } from "./options.ts";
 import {
   BeginCall,
@@ -204,12 +206,12 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
-    const { consistency, deadlineMs, signal, clientAddress, integers, raw } = options;
+    const { consistency, deadlineMs, signal, clientAddress, observed, integers, raw } = options;
     warnInside(this, consistency);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
     const now = performance.now();
-    return { now, deadlineMs, signal, clientAddress, bytes, request, integers, raw };
+    return { now, deadlineMs, signal, clientAddress, observed, bytes, request, integers, raw };
   }
 
   /** The request for a read. A transaction's BeginRequest takes the fields of the same names from it. */
@@ -306,6 +308,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       return;
     }
     call.epoch = this.#router.epoch;
+    if (call.observed !== undefined && connection instanceof Connection) {
+      call.observed.address = connection.address;
+    }
     connection.send(call);
   }
 
@@ -368,8 +373,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       call.attempts += 1;
       call.uncertain = true;
     }
-    if (call.restart()) this.#retry(call);
-    else {
+    if (call.restart()) {
+      publishRetry(call.observed, "request", error);
+      this.#retry(call);
+    } else {
       this.#settle(call);
       const text = `${call.interrupted}: ${error.message}`;
       call.fail(new BalsaError("UNAVAILABLE", text, { facts: error.facts, cause: error }));
@@ -389,6 +396,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       return;
     }
     if (failure.outcome === "unknown") call.uncertain = true;
+    if (rule !== "session") publishRetry(call.observed, "request", failure);
     switch (rule) {
       case "elsewhere":
       case "same":
@@ -445,7 +453,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #onSessionExpired(call: Call, failure: Failure): void {
-    if (call instanceof NumberedCall && this.#writes.sessionExpired(call)) return;
+    if (call instanceof NumberedCall && this.#writes.sessionExpired(call)) {
+      publishRetry(call.observed, "request", failure);
+      return;
+    }
     this.#settle(call);
     call.fail(refusalError(call, failure));
   }
@@ -617,13 +628,14 @@ function isUnnumbered(call: Call): call is NumberedCall {
 }
 
 function termsOf(bytes: Uint8Array, terms: CallerTerms): CallTerms {
-  const { deadlineMs, signal, writeOptions, clientAddress } = terms;
+  const { deadlineMs, signal, writeOptions, clientAddress, observed } = terms;
   return {
     now: performance.now(),
     deadlineMs,
     signal,
     writeOptions,
     clientAddress,
+    observed,
     bytes: bytes.length + CALL_BYTES,
   };
 }

@@ -1,14 +1,15 @@
 /** The database that `connect` returns. */
 
-import { BalsaError, type SqlError, toError } from "../sql/errors.ts";
+import { BalsaError, type SqlError, toError, withSql } from "../sql/errors.ts";
 import type { ExecResult, StatementResult } from "../sql/result.ts";
-import type { StatementInput } from "../sql/statement.ts";
+import type { OnError, StatementInput } from "../sql/statement.ts";
 import type { IntegerMode, Row } from "../sql/value.ts";
 import { encodeBatch, encodeScript } from "../wire/statement-codec.ts";
 import type { ClusterStatus } from "./admin/status.ts";
 import { refuseParameters } from "./args.ts";
 import { BlobStore } from "./blob/blob.ts";
 import { Client } from "./client.ts";
+import { observe } from "./diagnostics.ts";
 import {
   type BatchOptions,
   type CallOptions,
@@ -97,11 +98,13 @@ export class Database {
   async exec(sql: string, options: CallOptions = {}): Promise<ExecResult> {
     refuseParameters(sql, options);
     const resolved = resolveCallOptions(this.#options, options);
-    const response = await this.#client.write(
-      encodeScript(sql, this.#client.requestLimits),
-      resolved,
-    );
-    return toExecResult(decodeResults(response, resolved), response.index, resolved);
+    return await observe(resolved, "exec", [{ sql }], async (call) => {
+      const response = await this.#client.write(
+        encodeScript(sql, this.#client.requestLimits),
+        call,
+      );
+      return toExecResult(decodeResults(response, call), response.index, call);
+    });
   }
 
   /**
@@ -118,6 +121,16 @@ export class Database {
       throw new BalsaError("INVALID_ARGUMENT", "batch() takes a list of { sql, args }");
     }
     if (statements.length === 0) return [];
+    return await observe(resolved, "batch", statements, (call) =>
+      this.#batch<R>(statements, onError, call),
+    );
+  }
+
+  async #batch<R extends object>(
+    statements: readonly StatementInput[],
+    onError: OnError,
+    resolved: ResolvedCallOptions,
+  ): Promise<BatchStatementResult<R>[]> {
     const batch = encodeBatch(statements, this.#client.requestLimits, onError);
     const response = await this.#client.write(batch, resolved);
     const { index } = response;
@@ -125,7 +138,10 @@ export class Database {
       // The caller declares the type of the rows; it is not checked.
       const result = { ...each, rows: each.rows as readonly object[] as readonly R[], index };
       if (failure === undefined) return result;
-      return { ...result, error: toError({ ...failure, statementIndex }) };
+      return {
+        ...result,
+        error: withSql(toError({ ...failure, statementIndex }), statements[statementIndex]?.sql),
+      };
     });
   }
 
@@ -147,7 +163,11 @@ export class Database {
     options: TransactionOptions = {},
   ): Promise<T> {
     const resolved = resolveTransactionOptions(this.#options, options);
-    return this.#client.operation(resolved.call, () => runTransaction(this.#client, run, resolved));
+    return observe(resolved.call, "transaction", [], (call) => {
+      return this.#client.operation(call, () =>
+        runTransaction(this.#client, run, { ...resolved, call }),
+      );
+    });
   }
 
   /**

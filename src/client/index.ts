@@ -40,6 +40,14 @@ export type { BlobSource } from "./blob/blob-source.ts";
 export { StagedBlob, type WrittenBlob } from "./blob/blob-upload.ts";
 export type { Served } from "./connection/served.ts";
 export { type BatchStatementResult, connect, Database } from "./database.ts";
+export {
+  type CallMessage,
+  type CallMethod,
+  type ChannelMessages,
+  type LeaderMessage,
+  type RetryMessage,
+  subscribe,
+} from "./diagnostics.ts";
 export type {
   BatchOptions,
   CallOptions,

@@ -10,6 +10,7 @@ import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credent
 import { isToken } from "../tls/token.ts";
 import type { WriteOptions } from "../wire/generated/messages.ts";
 import { ConnectionTracker, type TrackedCall } from "./connection-tracker.ts";
+import type { ObservedCall } from "./diagnostics.ts";
 
 const LOCKINGS = ["pessimistic", "optimistic"] as const;
 
@@ -165,6 +166,8 @@ export interface ResolvedCallOptions {
   readonly operation?: { readonly isOpen: boolean } | undefined;
   /** Undefined: the caller has no SQLite connection. */
   readonly tracker?: ConnectionTracker | undefined;
+  /** The published call that this one is part of. */
+  readonly observed?: ObservedCall | undefined;
 }
 
 const TRACKER = Symbol("tracker");
@@ -371,6 +374,7 @@ export function mergeCallOptions(
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     writeOptions: base.writeOptions,
     clientAddress: base.clientAddress,
+    observed: base.observed,
     tracker: (options as { [TRACKER]?: ConnectionTracker })[TRACKER] ?? base.tracker,
   };
   if (maxStalenessMs !== undefined && maxStalenessMs > 0 && merged.consistency !== "stale") {

@@ -8,6 +8,7 @@ import { encodeBatch, encodeStatement, withConnection } from "../wire/statement-
 import { type Given, toArgs } from "./args.ts";
 import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
+import { isToObserve, observe, observeIterator } from "./diagnostics.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "./options.ts";
 import { type Route, routeOf } from "./sql-text.ts";
 
@@ -72,6 +73,7 @@ export class Statement<R extends object = Row> {
 
   /** Executes it exactly once on the leader and returns its changes. Rows are dropped. */
   async run<N>(...args: Given<N>): Promise<RunResult> {
+    if (isToObserve(this.#options)) return await this.#observe("run", args);
     const response = await this.#client.write(this.#encodeWrite(args), this.#options);
     const { changes, lastInsertRowid } = decodeOnly(response, this.#options);
     return { changes, lastInsertRowid, index: response.index };
@@ -79,6 +81,7 @@ export class Statement<R extends object = Row> {
 
   /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
   get<N>(...args: Given<N>): Promise<R | undefined> {
+    if (isToObserve(this.#options)) return this.#observe("get", args);
     // Not async: most reads take this path, and another promise would add a tenth to its cost.
     try {
       if (this.#isWrite("get")) return this.#firstWrittenRow(args);
@@ -95,6 +98,7 @@ export class Statement<R extends object = Row> {
    * `iterate` for larger results.
    */
   async all<N>(...args: Given<N>): Promise<R[]> {
+    if (isToObserve(this.#options)) return await this.#observe("all", args);
     if (this.#isWrite("all")) return await this.#writtenRows(args);
     const rows = await this.#read(args, (bytes) => this.#client.read(bytes, this.#options).promise);
     return rows as R[];
@@ -105,6 +109,7 @@ export class Statement<R extends object = Row> {
    * fresh it is. The limits of `all` apply.
    */
   async query<N>(...args: Given<N>): Promise<QueryResult<R>> {
+    if (isToObserve(this.#options)) return await this.#observe("query", args);
     if (routeOf(this.source) !== "read") {
       const response = await this.#client.write(this.#encodeWrite(args), this.#options);
       const { index } = response;
@@ -126,6 +131,13 @@ export class Statement<R extends object = Row> {
    * the first row fails with UNAVAILABLE. Can be iterated once.
    */
   iterate<N>(...args: Given<N>): RowIterator<R> {
+    const statements = [{ sql: this.source, args: toArgs(args) }];
+    return observeIterator(this.#options, "iterate", statements, (options) => {
+      return new Statement<R>(this.#client, this.source, options).#iterate<N>(args);
+    });
+  }
+
+  #iterate<N>(args: Given<N>): RowIterator<R> {
     if (this.#isWrite("iterate")) return iterateResult(() => this.query(...args));
     const bytes = this.#encode(args);
     const state = this.#options.tracker?.state;
@@ -146,6 +158,14 @@ export class Statement<R extends object = Row> {
   columns(): Promise<ColumnDefinition[]> {
     const options = { ...this.#options, raw: false };
     return new Statement<ColumnDefinition>(this.#client, `DESCRIBE ${this.source}`, options).all();
+  }
+
+  /** A method of its own, so that a call without subscribers allocates no closure. */
+  #observe<T>(method: "run" | "get" | "all" | "query", args: readonly unknown[]): Promise<T> {
+    return observe(this.#options, method, [{ sql: this.source, args: toArgs(args) }], (options) => {
+      const statement = new Statement(this.#client, this.source, options);
+      return statement[method](...(args as Value[])) as Promise<T>;
+    });
   }
 
   #read<T>(args: readonly unknown[], send: (statement: Uint8Array) => Promise<T>): Promise<T> {

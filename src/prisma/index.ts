@@ -3,8 +3,8 @@
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
-import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { routeOf } from "../client/sql-text.ts";
+import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
 import { checkNames } from "../sql/option-names.ts";

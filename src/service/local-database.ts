@@ -1,8 +1,9 @@
 /** Synchronous reads of the node's database file in the app's own process, as fast as better-sqlite3 itself. */
 
 import { types } from "node:util";
-import type { Given } from "../client/args.ts";
-import { BalsaError } from "../sql/errors.ts";
+import { type Given, toArgs } from "../client/args.ts";
+import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
+import { BalsaError, withSql } from "../sql/errors.ts";
 import type { ColumnDefinition } from "../sql/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../sql/template.ts";
 import { type Args, type BindValue, Real, type Row } from "../sql/value.ts";
@@ -123,7 +124,11 @@ export class LocalStatement<R extends object = Row> {
     this.#file = file;
     file.connect();
     this.#schema = file.schema;
-    this.#prepared = file.prepare(source, form);
+    try {
+      this.#prepared = file.prepare(source, form);
+    } catch (error) {
+      throw withSql(error, source);
+    }
   }
 
   /**
@@ -132,19 +137,25 @@ export class LocalStatement<R extends object = Row> {
    * @throws BalsaError INVALID_ARGUMENT if the parameters do not fit; SqlError.
    */
   get<N>(...args: Given<N>): R | undefined {
+    const call = this.#start("local.get", args);
     try {
       return this.#file.query(() => this.#current().get(...ready(args))) as R | undefined;
     } catch (error) {
-      throw localFailure(error);
+      return fail(error, this.source, call);
+    } finally {
+      call?.end();
     }
   }
 
   /** All rows. @throws as `get`. */
   all<N>(...args: Given<N>): R[] {
+    const call = this.#start("local.all", args);
     try {
       return this.#file.query(() => this.#current().all(...ready(args))) as R[];
     } catch (error) {
-      throw localFailure(error);
+      return fail(error, this.source, call);
+    } finally {
+      call?.end();
     }
   }
 
@@ -153,13 +164,14 @@ export class LocalStatement<R extends object = Row> {
    * @throws as `get`, also during the iteration.
    */
   iterate<N>(...args: Given<N>): IterableIterator<R> {
-    // A separate statement, so that this one can be executed while the iterator is open.
-    this.#file.connect();
-    const prepared = this.#file.prepare(this.source, this.#form);
+    const call = this.#start("local.iterate", args);
     try {
-      return new LocalRows(prepared.iterate(...ready(args)) as IterableIterator<R>);
+      this.#file.connect();
+      // A separate statement, so that this one can be executed while the iterator is open.
+      const rows = this.#file.prepare(this.source, this.#form).iterate(...ready(args));
+      return new LocalRows(rows as IterableIterator<R>, this.source, call);
     } catch (error) {
-      throw localFailure(error);
+      return fail(error, this.source, call);
     }
   }
 
@@ -183,6 +195,14 @@ export class LocalStatement<R extends object = Row> {
     return new LocalStatement<R>(this.#file, this.source, { ...this.#form, safeIntegers: true });
   }
 
+  /** Publishes the start of a call, if there are subscribers. */
+  #start(method: CallMethod, args: readonly unknown[]): ObservedCall | undefined {
+    if (!hasSubscribers()) return undefined;
+    const call = new ObservedCall(method, [{ sql: this.source, args: toArgs([...args]) }]);
+    call.start();
+    return call;
+  }
+
   #current(): Prepared {
     const { schema } = this.#file;
     if (schema !== this.#schema) {
@@ -193,12 +213,23 @@ export class LocalStatement<R extends object = Row> {
   }
 }
 
-/** Converts the errors of an iterator. */
+/** Converts an error, ends the call with it, and throws it. */
+function fail(cause: unknown, sql: string, call: ObservedCall | undefined): never {
+  const error = withSql(localFailure(cause), sql);
+  call?.fail(error);
+  throw error;
+}
+
+/** Converts the errors of an iterator, and publishes its end. */
 class LocalRows<R> implements IterableIterator<R> {
   readonly #rows: IterableIterator<R>;
+  readonly #sql: string;
+  readonly #call: ObservedCall | undefined;
 
-  constructor(rows: IterableIterator<R>) {
+  constructor(rows: IterableIterator<R>, sql: string, call: ObservedCall | undefined) {
     this.#rows = rows;
+    this.#sql = sql;
+    this.#call = call;
   }
 
   [Symbol.iterator](): this {
@@ -207,14 +238,17 @@ class LocalRows<R> implements IterableIterator<R> {
 
   next(): IteratorResult<R> {
     try {
-      return this.#rows.next();
+      const result = this.#rows.next();
+      if (result.done === true) this.#call?.end();
+      return result;
     } catch (error) {
-      throw localFailure(error);
+      return fail(error, this.#sql, this.#call);
     }
   }
 
   return(): IteratorResult<R> {
     this.#rows.return?.();
+    this.#call?.end();
     return { value: undefined, done: true };
   }
 }

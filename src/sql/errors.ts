@@ -37,7 +37,7 @@ export const BALSA_CODES = {
   TRANSACTION_ABORTED:
     "the transaction was rolled back before its commit, because the leader or the connection was lost. It can be retried",
   NESTED_CALL:
-    "a call of db inside db.transaction would wait for that transaction; use its tx instead",
+    "a write through the client inside its own transaction would wait for that transaction; use its tx instead",
   CLOSED: "the client or the node is closed",
   PROTOCOL:
     "the other side is not a Balsa node, or an incompatible version, or one with which TLS fails",
@@ -88,6 +88,8 @@ export class SqlError extends Error {
   readonly code: string;
   /** Which statement of the request failed, from 0. */
   readonly statementIndex: number;
+  /** The text of that statement, without the values of its parameters. Undefined if the commit of a transaction has failed. */
+  readonly sql: string | undefined;
 
   readonly #facts: Facts;
 
@@ -102,6 +104,13 @@ export class SqlError extends Error {
   get facts(): Facts {
     return this.#facts;
   }
+}
+
+/** Sets `sql` of a SqlError that has none yet, and returns the same error. */
+export function withSql<E>(error: E, sql: string | undefined): E {
+  return error instanceof SqlError && error.sql === undefined
+    ? Object.assign(error, { sql })
+    : error;
 }
 
 /** An error as plain data, for sending between processes. `SQLITE_*` codes become SqlError. */

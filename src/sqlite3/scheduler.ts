@@ -7,6 +7,7 @@
  * are admitted before those that wait.
  */
 
+import { AsyncResource } from "node:async_hooks";
 import type { EventEmitter } from "node:events";
 import { nextTick } from "../std/timers.ts";
 
@@ -28,7 +29,12 @@ export class Scheduler {
   /** Calls `admit` when it is the call's turn. */
   schedule(admit: () => void, isExclusive = false): void {
     if (this.#pending > 0 && (this.#isLocked || isExclusive || this.isSerialized)) {
-      this.#waiting.push({ admit, isExclusive: isExclusive || this.isSerialized });
+      // Otherwise it would run in the context of the call before it, such as the span of another request.
+      const caller = new AsyncResource("balsa/sqlite3");
+      this.#waiting.push({
+        admit: () => caller.runInAsyncScope(admit),
+        isExclusive: isExclusive || this.isSerialized,
+      });
       return;
     }
     this.#isLocked = isExclusive;

@@ -1,10 +1,10 @@
-/** The SQL text of an encoded request as operators see it: without parameters, literals and comments. */
+/** The SQL text of an encoded request. Operators see it without parameters, literals and comments. */
 
 import type { EncodedSql } from "../ports/activity.ts";
 import { BalsaError } from "../sql/errors.ts";
-import { tokenize } from "../sql/tokenizer.ts";
+import { splitStatements, tokenize } from "../sql/tokenizer.ts";
 import { decodeReplay } from "./replay-codec.ts";
-import { peekBatch, peekStatement } from "./statement-codec.ts";
+import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
 
 /** Characters that are kept of each text. */
 const LENGTH_MAX = 1_000;
@@ -23,9 +23,16 @@ export function textOf({ kind, bytes }: EncodedSql): string {
   }
 }
 
+/** The whole text of one statement of an encoded batch or script. */
+export function statementAt(batch: Uint8Array, index: number): string | undefined {
+  const { statements, script } = decodeBatch(batch);
+  if (!script) return statements[index]?.sql;
+  return splitStatements(statements[0]?.sql ?? "")[index]?.text;
+}
+
 /** The start of an SQL text, with `?` in place of each literal, and without comments. */
-export function withoutValues(sql: string): string {
-  const start = sql.slice(0, LENGTH_MAX);
+export function withoutValues(sql: string, length = LENGTH_MAX): string {
+  const start = sql.slice(0, length);
   const isCut = start.length < sql.length;
   let text = "";
   let end = 0;

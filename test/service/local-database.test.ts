@@ -2,7 +2,8 @@ import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
+import { type CallMessage, subscribe } from "../../src/client/index.ts";
 import { loadExtensions, readExtensions } from "../../src/machine/extension/extension-files.ts";
 import { LocalDatabase } from "../../src/service/local-database.ts";
 import { LocalFile } from "../../src/service/local-file.ts";
@@ -61,6 +62,22 @@ describe("a node's own file, read in the app's process", () => {
     writer.exec("ALTER TABLE t ADD COLUMN at DATE");
     expect(statement.columns()[2]).toMatchObject({ name: "at", table: "t", type: "DATE" });
     writer.close();
+  });
+
+  it("local reads are published, and their errors have the SQL", () => {
+    make(path, 1).close();
+    const ends: CallMessage[] = [];
+    onTestFinished(subscribe("balsa:call:end", (call) => ends.push(call)));
+    const sql = "SELECT json(?)";
+    local.prepare(sql).get(1);
+    expect([...local.prepare(sql).iterate(1)]).toHaveLength(1);
+    expect(() => local.prepare(sql).all("{")).toThrow(expect.objectContaining({ sql }));
+    expect(ends).toMatchObject([
+      { method: "local.get", sql, hasFailed: false },
+      { method: "local.iterate", hasFailed: false },
+      { method: "local.all", hasFailed: true },
+    ]);
+    expect(ends[0]?.statements()).toEqual([{ sql, args: [1] }]);
   });
 
   it("the local database sees each commit of the writer", () => {

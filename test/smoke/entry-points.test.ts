@@ -49,6 +49,13 @@ const PROGRAMS: Record<string, string> = {
     const row = node.local.prepare("SELECT n FROM own").get();
     await node.close();
     return row;`,
+  "balsa/opentelemetry": `
+    const { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } = await import("@opentelemetry/sdk-trace-node");
+    const exporter = new InMemorySpanExporter();
+    new entry.BalsaInstrumentation();
+    new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+    const row = await db.prepare("SELECT n FROM t").get();
+    return exporter.getFinishedSpans()[0].name === "SELECT t" && row;`,
   "balsa/prisma": `
     const adapter = await new entry.PrismaBalsa({ endpoints }).connect();
     const { columnNames, rows } = await adapter.queryRaw({ sql: "SELECT n FROM t", args: [], argTypes: [] });

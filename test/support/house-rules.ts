@@ -82,6 +82,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   drizzle: { values: ["sql", "client"], types: [], packages: ["drizzle-orm"] },
   knex: { values: ["sql", "client"], types: [], packages: ["knex"] },
   kysely: { values: ["sql", "client"], types: [], packages: ["kysely"] },
+  opentelemetry: { values: ["sql", "client"], types: [], packages: ["@opentelemetry/api"] },
   prisma: { values: ["sql", "client"], types: [], packages: [] },
   sqlite3: { values: ["sql", "client"], types: [], packages: [] },
   typeorm: { values: ["sql", "client"], types: [], packages: ["typeorm"] },

@@ -9,6 +9,7 @@ import type { StatementResult } from "../../sql/result.ts";
 import type { StatementInput } from "../../sql/statement.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import type { Client } from "../client.ts";
+import { observe } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { decodeResults } from "../statement.ts";
@@ -90,7 +91,9 @@ export class StagedBlob {
     this.#client = client;
     this.#terms = of.terms;
     this.#content = of.content;
-    this.#options = options;
+    // After `stage` has ended, its methods are calls of their own.
+    this.#options =
+      options.observed?.method === "blob.stage" ? { ...options, observed: undefined } : options;
     this.name = of.terms.name;
     this.size = of.content.size;
     this.sha256 = of.content.sha256;
@@ -105,20 +108,24 @@ export class StagedBlob {
   async publish(tx?: Transaction): Promise<WrittenBlob> {
     const statement = { sql: PUBLISH, args: { ...this.#terms, ...this.#content } };
     if (tx === undefined) {
-      const { results, index } = await this.#publishAlone(statement);
-      return this.#written(results, index);
+      return await observe(this.#options, "blob.publish", [], async (options) => {
+        const { results, index } = await this.#publishAlone(statement, options);
+        return this.#written(results, index);
+      });
     }
     return this.#written(await tx.batch([statement]), 0);
   }
 
   /** Removes it, unless it was published. Its bytes are deleted later. */
   async discard(): Promise<void> {
-    await discard(this.#client, this.#content.content, this.#options);
+    await observe(this.#options, "blob.discard", [], (options) =>
+      discard(this.#client, this.#content.content, options),
+    );
   }
 
-  async #publishAlone(statement: StatementInput) {
+  async #publishAlone(statement: StatementInput, options: ResolvedCallOptions) {
     try {
-      return await execute(this.#client, [statement], this.#options);
+      return await execute(this.#client, [statement], options);
     } catch (error) {
       if (!(error instanceof BalsaError) || error.outcome !== "unknown") throw error;
       return this.#settle(error);

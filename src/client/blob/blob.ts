@@ -4,6 +4,7 @@ import { Readable } from "node:stream";
 import { BalsaError } from "../../sql/errors.ts";
 import type { Value } from "../../sql/value.ts";
 import type { Client } from "../client.ts";
+import { type CallMethod, isToObserve, observe, observeIterator } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";
@@ -67,6 +68,9 @@ export class BlobStore {
     source: BlobSource,
     options: BlobWriteOptions = {},
   ): Promise<WrittenBlob> {
+    if (isToObserve(this.#options)) {
+      return await this.#observe("blob.write", (store) => store.write(name, source, options));
+    }
     const written = await this.#upload(name, source, options, (staged) => staged.publish());
     this.#sweepSoon();
     return written;
@@ -78,6 +82,9 @@ export class BlobStore {
     source: BlobSource,
     options: BlobWriteOptions = {},
   ): Promise<StagedBlob> {
+    if (isToObserve(this.#options)) {
+      return await this.#observe("blob.stage", (store) => store.stage(name, source, options));
+    }
     return this.#upload(name, source, options, async (staged) => staged);
   }
 
@@ -104,7 +111,8 @@ export class BlobStore {
 
   /** Metadata of a blob; undefined if there is none. */
   async stat(blob: BlobRef, options: CallOptions = {}): Promise<BlobInfo | undefined> {
-    const found = await this.#find(blob, resolveCallOptions(this.#options, options));
+    const call = resolveCallOptions(this.#options, options);
+    const found = await observe(call, "blob.stat", [], (observed) => this.#find(blob, observed));
     return found === undefined ? undefined : infoOf(found);
   }
 
@@ -113,6 +121,8 @@ export class BlobStore {
    * from `createReadStream`.
    */
   async read(blob: BlobRef, options: BlobReadOptions = {}): Promise<Buffer | undefined> {
+    if (isToObserve(this.#options))
+      return await this.#observe("blob.read", (store) => store.read(blob, options));
     const { call, maxBytes = this.#client.options.limits.resultBytes } = resolveBlobOptions(
       "blob.read",
       this.#options,
@@ -149,7 +159,9 @@ export class BlobStore {
     }
     checkRef(blob);
     const operation = this.#client.beginOperation(call);
-    const bytes = this.#bytes(blob, { start, end }, operation.steps);
+    const bytes = observeIterator(operation.steps, "blob.createReadStream", [], (steps) =>
+      this.#bytes(blob, { start, end }, steps),
+    );
     const stream = Readable.from(bytes, { objectMode: false }).once("close", operation.end);
     const { signal } = call;
     if (signal !== undefined) {
@@ -165,6 +177,8 @@ export class BlobStore {
    * collected.
    */
   async delete(blob: BlobRef, options: CallOptions = {}): Promise<boolean> {
+    if (isToObserve(this.#options))
+      return await this.#observe("blob.delete", (store) => store.delete(blob, options));
     const call = resolveCallOptions(this.#options, options);
     const { where, arg } = checkRef(blob);
     const statement = { sql: `DELETE FROM db_blob WHERE ${where}`, args: [arg] };
@@ -179,10 +193,15 @@ export class BlobStore {
   }
 
   /** Streams the metadata of all blobs in the order of their names, or of those whose name begins with `prefix`. */
-  async *list(options: BlobListOptions = {}): AsyncIterableIterator<BlobInfo> {
-    const { call, prefix = "" } = resolveBlobOptions("blob.list", this.#options, options, [
-      "prefix",
-    ]);
+  list(options: BlobListOptions = {}): AsyncIterableIterator<BlobInfo> {
+    return observeIterator(this.#options, "blob.list", [], (base) => this.#list(base, options));
+  }
+
+  async *#list(
+    base: ResolvedCallOptions,
+    options: BlobListOptions,
+  ): AsyncIterableIterator<BlobInfo> {
+    const { call, prefix = "" } = resolveBlobOptions("blob.list", base, options, ["prefix"]);
     checkText("prefix", prefix, 0, NAME_BYTES_MAX);
     const sql = `SELECT ${BLOB_COLUMNS} FROM db_blob WHERE name >= ? AND name < ? ORDER BY name`;
     const rows = new Statement<BlobRow>(this.#client, sql, call).iterate(prefix, prefix + LAST);
@@ -199,7 +218,16 @@ export class BlobStore {
    */
   async sweep(options: CallOptions = {}): Promise<number> {
     const call = resolveCallOptions(this.#options, options);
-    return this.#client.operation(call, (steps) => sweep(this.#client, steps));
+    return observe(call, "blob.sweep", [], (observed) =>
+      this.#client.operation(observed, (steps) => sweep(this.#client, steps)),
+    );
+  }
+
+  /** Publishes one call for all statements of the store that the function receives. */
+  #observe<T>(method: CallMethod, run: (store: BlobStore) => Promise<T>): Promise<T> {
+    return observe(this.#options, method, [], (options) =>
+      run(new BlobStore(this.#client, options)),
+    );
   }
 
   /** One at a time, in the background. The next one continues its work. */

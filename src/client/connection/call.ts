@@ -7,6 +7,7 @@ import { BalsaError, type Failure, type SqlError } from "../../sql/errors.ts";
 import type { Consistency } from "../../sql/statement.ts";
 import type { WriteOptions } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+import type { ObservedCall } from "../diagnostics.ts";
 
 /** The client, as its calls and connections need it. */
 export interface CallOwner {
@@ -37,6 +38,7 @@ export interface CallTerms {
   readonly writeOptions?: WriteOptions | undefined;
   /** See `Carried`. */
   readonly clientAddress?: string | undefined;
+  readonly observed?: ObservedCall | undefined;
   /** Estimated memory while it is pending. */
   readonly bytes: number;
 }
@@ -85,6 +87,7 @@ export abstract class Call implements Carried {
   readonly signal: AbortSignal | undefined;
   readonly writeOptions: WriteOptions | undefined;
   readonly clientAddress: string | undefined;
+  readonly observed: ObservedCall | undefined;
   readonly bytes: number;
   deadline: number;
 
@@ -117,6 +120,7 @@ export abstract class Call implements Carried {
     this.signal = terms.signal;
     this.writeOptions = terms.writeOptions;
     this.clientAddress = terms.clientAddress;
+    this.observed = terms.observed;
     this.bytes = terms.bytes;
   }
 
@@ -128,6 +132,11 @@ export abstract class Call implements Carried {
 
   /** Ends it without an answer. */
   abstract fail(error: BalsaError | SqlError): void;
+
+  /** The text of one of its statements, for an error. */
+  sqlAt(_index: number): string | undefined {
+    return undefined;
+  }
 
   /** Consistency of a read; null for a write. */
   get readConsistency(): Consistency | null {

@@ -1,13 +1,22 @@
 /** Errors of calls that end without a response, with the outcome of a write. */
 
-import { BalsaError, type Failure, isBalsaCode, type SqlError, toError } from "../../sql/errors.ts";
+import {
+  BalsaError,
+  type Failure,
+  isBalsaCode,
+  type SqlError,
+  toError,
+  withSql,
+} from "../../sql/errors.ts";
 import type { Call } from "./call.ts";
 import { HOPELESS } from "./retry.ts";
 
 /** A node's final refusal. An earlier attempt may still have been applied. */
 export function refusalError(call: Call, failure: Failure): BalsaError | SqlError {
   // SQLite's errors come after deduplication, and the client has excluded that an earlier attempt is still applied.
-  if (!isBalsaCode(failure.code) || failure.outcome === "applied") return toError(failure);
+  if (!isBalsaCode(failure.code))
+    return withSql(toError(failure), call.sqlAt(failure.statementIndex));
+  if (failure.outcome === "applied") return toError(failure);
   return toError({ ...failure, outcome: isOpen(call) ? "unknown" : failure.outcome });
 }
 

@@ -10,6 +10,7 @@ import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
 import { decodeChunkTypes, decodeRowChunk, toRows } from "../../wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+import { peekStatement } from "../../wire/statement-codec.ts";
 import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
 import { type Served, servedOf } from "./served.ts";
@@ -61,6 +62,10 @@ export abstract class ReadCall extends Call {
     this.owner.saw(response.index);
     this.served ??= servedOf(response);
     return this.take(response);
+  }
+
+  override sqlAt(): string {
+    return peekStatement(this.terms.request.statement);
   }
 
   protected abstract take(response: QueryResponse): Receipt;

@@ -15,6 +15,7 @@ import {
   type SeenCluster,
   twoClusters,
 } from "../admin/status.ts";
+import { LeaderChanges } from "../diagnostics.ts";
 import { type ClientOptions, isAddress } from "../options.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
 import { HOPELESS, pauseMs } from "./retry.ts";
@@ -82,6 +83,7 @@ export interface Member {
 export class Router implements ConnectionOwner {
   readonly #owner: RouterOwner;
   readonly #options: ClientOptions;
+  readonly #leaderChanges: LeaderChanges;
   readonly #members = new Map<string, Member>();
   /** Members with an open connection. */
   #ready: Member[] = [];
@@ -107,6 +109,7 @@ export class Router implements ConnectionOwner {
   constructor(owner: RouterOwner, options: ClientOptions) {
     this.#owner = owner;
     this.#options = options;
+    this.#leaderChanges = new LeaderChanges(options.endpoints);
     this.#silent = new Set(options.endpoints);
     for (const address of options.endpoints) this.#memberAt(address);
   }
@@ -200,6 +203,7 @@ export class Router implements ConnectionOwner {
   refuted(from: string, epoch: number, hint: string | undefined): void {
     if (epoch !== this.#epoch || this.#leader?.address !== from) return;
     this.#forgetLeader();
+    this.#leaderChanges.note(hint);
     if (hint === undefined || hint === from || !this.#mayUse(hint)) return;
     if (this.#hintsInARow >= HINTS_IN_A_ROW_MAX) return;
     const member = this.#memberAt(hint);
@@ -285,6 +289,7 @@ export class Router implements ConnectionOwner {
   /** Adds the members that a node's status names. */
   learn(status: StatusResponse): void {
     if (this.#isForeign({ id: status.clusterId, address: status.address })) return;
+    this.#leaderChanges.note(status.leaderAddress, status.term);
     for (const { address } of status.members) if (this.#mayUse(address)) this.#memberAt(address);
   }
 

@@ -3,6 +3,7 @@
 import type { BalsaError, SqlError } from "../../sql/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
+import { statementAt } from "../../wire/statement-text.ts";
 import type { Session } from "../session.ts";
 import { answerOf } from "./answer.ts";
 import {
@@ -51,6 +52,10 @@ export class WriteCall extends NumberedCall {
 
   body(now: number): RequestBody {
     return this.executeBody(now);
+  }
+
+  override sqlAt(index: number): string | undefined {
+    return statementAt(this.#batch, index);
   }
 
   protected executeBody(now: number): Extract<RequestBody, { kind: "execute" }> {

@@ -3,6 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../sql/errors.ts";
 import type { Database } from "../database.ts";
+import { ROLLED_BACK } from "../diagnostics.ts";
 import type { TransactionOptions } from "../options.ts";
 import type { Transaction } from "./transaction.ts";
 
@@ -12,8 +13,6 @@ interface Started {
   readonly tx: Transaction;
   readonly enter: <T>(run: () => T) => T;
 }
-
-const ROLLED_BACK = new Error("ROLLBACK");
 
 export class HeldTransaction {
   /** Calls a function as if `db.transaction` did: a write through `db` in it is refused, because it would wait forever. */

@@ -10,6 +10,7 @@ import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { isNotApplied } from "../../wire/result-codec.ts";
 import type { Client } from "../client.ts";
 import type { NumberedCall, WriteCall } from "../connection/write-call.ts";
+import { publishRetry } from "../diagnostics.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
 import { OpenCalls } from "./open-calls.ts";
 import { OptimisticSteps } from "./optimistic-steps.ts";
@@ -72,6 +73,7 @@ async function runAttempts<T>(
         // Slow statements take less time if they are not repeated for each step.
         conflicts = CONFLICTS_MAX;
       }
+      publishRetry(options.call.observed, "transaction", error);
     }
   }
 }

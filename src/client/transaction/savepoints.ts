@@ -1,6 +1,6 @@
 /** Savepoint statements inside `db.transaction`, as query builders send them. Each becomes a nested transaction. */
 
-import { SqlError } from "../../sql/errors.ts";
+import { SqlError, withSql } from "../../sql/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 
 type Nested = Exclude<InnerStepKind, "run">;
@@ -32,7 +32,9 @@ export class Savepoints {
     if (found === null) return null;
     const [, verb = "", word, , quoted] = found;
     const name = (word ?? quoted ?? "").toLowerCase();
-    return /^savepoint/i.test(verb) ? this.#open(name) : this.#close(name, /^release/i.test(verb));
+    return /^savepoint/i.test(verb)
+      ? this.#open(name)
+      : this.#close(sql, name, /^release/i.test(verb));
   }
 
   /** Ends those that are still open, as COMMIT does. */
@@ -50,9 +52,9 @@ export class Savepoints {
     }
   }
 
-  async #close(name: string, isRelease: boolean): Promise<void> {
+  async #close(sql: string, name: string, isRelease: boolean): Promise<void> {
     const at = this.#names.lastIndexOf(name);
-    if (at < 0) throw new SqlError("SQLITE_ERROR", `no such savepoint: ${name}`);
+    if (at < 0) throw withSql(new SqlError("SQLITE_ERROR", `no such savepoint: ${name}`), sql);
     const ended = this.#end(at, isRelease ? "release" : "rollbackTo");
     // In SQL a savepoint stays open when it is rolled back.
     await Promise.all(isRelease ? [ended] : [ended, this.#open(name)]);

@@ -5,11 +5,16 @@ import type { ColumnDefinition, RunResult, StatementResult } from "../../sql/res
 import type { StatementInput } from "../../sql/statement.ts";
 import type { Row, Value } from "../../sql/value.ts";
 import { type Given, toArgs } from "../args.ts";
+import type { CallMethod } from "../diagnostics.ts";
 import { routeOf } from "../sql-text.ts";
 import { iterateResult, type RowIterator } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 
-type Execute = (statement: StatementInput, raw: boolean) => Promise<StatementResult>;
+type Execute = (
+  method: CallMethod,
+  statement: StatementInput,
+  raw: boolean,
+) => Promise<StatementResult>;
 
 /** Made by `tx.prepare`. Results are whole: an open cursor would keep the transaction from writing. */
 export class TransactionStatement<R extends object = Row> {
@@ -37,14 +42,16 @@ export class TransactionStatement<R extends object = Row> {
 
   /** Executes any statement, a read or a write, and gives its columns, rows and changes. */
   query<N>(...args: Given<N>): Promise<StatementResult<R>> {
-    const result: Promise<StatementResult<object>> = this.#calls.track(() => this.#result(args));
+    const result: Promise<StatementResult<object>> = this.#calls.track(() =>
+      this.#result("query", args),
+    );
     return result as Promise<StatementResult<R>>;
   }
 
   /** Executes it and returns its changes. `index` is 0, because nothing is in the log before the commit. */
   run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
-      const result = await this.#result(args);
+      const result = await this.#result("run", args);
       // Copied without reading, because an optimistic transaction notes whether the function reads its rowid.
       const {
         columns: _columns,
@@ -59,26 +66,26 @@ export class TransactionStatement<R extends object = Row> {
 
   /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
   get<N>(...args: Given<N>): Promise<R | undefined> {
-    return this.#calls.track(async () => (await this.#withRows(args)).rows[0]);
+    return this.#calls.track(async () => (await this.#withRows("get", args)).rows[0]);
   }
 
   /** All rows, up to the node's limit resultBytes. A write must have a RETURNING clause. */
   all<N>(...args: Given<N>): Promise<R[]> {
-    return this.#calls.track(async () => (await this.#withRows(args)).rows as R[]);
+    return this.#calls.track(async () => (await this.#withRows("all", args)).rows as R[]);
   }
 
-  async #withRows(args: readonly unknown[]): Promise<StatementResult<R>> {
+  async #withRows(method: CallMethod, args: readonly unknown[]): Promise<StatementResult<R>> {
     if (routeOf(this.source) === "write") {
       const message = "this statement writes and returns no rows: use run(), or add RETURNING";
       throw new BalsaError("REFUSED", message);
     }
     // The caller declares the type of the rows; it is not checked.
-    return (await this.#result(args)) as StatementResult<object> as StatementResult<R>;
+    return (await this.#result(method, args)) as StatementResult<object> as StatementResult<R>;
   }
 
   /** The rows one by one; they are read as a whole before the first. */
   iterate<N>(...args: Given<N>): RowIterator<R> {
-    return iterateResult(() => this.#calls.track(() => this.#withRows(args)));
+    return iterateResult(() => this.#calls.track(() => this.#withRows("iterate", args)));
   }
 
   /** The columns of its result, as `Statement.columns`, with the schema that the transaction sees. Does not execute it. */
@@ -87,7 +94,7 @@ export class TransactionStatement<R extends object = Row> {
     return new TransactionStatement<ColumnDefinition>(sql, false, this.#execute, this.#calls).all();
   }
 
-  async #result(args: readonly unknown[]): Promise<StatementResult> {
-    return this.#execute({ sql: this.source, args: toArgs(args) }, this.#raw);
+  async #result(method: CallMethod, args: readonly unknown[]): Promise<StatementResult> {
+    return this.#execute(method, { sql: this.source, args: toArgs(args) }, this.#raw);
   }
 }

@@ -1,16 +1,18 @@
 /** An interactive transaction, as the function given to `db.transaction` uses it. Each call is a step, in order. */
 
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError, SqlError, withSql } from "../../sql/errors.ts";
 import { type ExecResult, emptyResult, type StatementResult } from "../../sql/result.ts";
 import type { StatementInput } from "../../sql/statement.ts";
 import type { Row } from "../../sql/value.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import { decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
+import { statementAt } from "../../wire/statement-text.ts";
 import { refuseParameters } from "../args.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";
 import type { Client } from "../client.ts";
 import type { Served } from "../connection/served.ts";
+import { type CallMethod, hasSubscribers, ObservedCall } from "../diagnostics.ts";
 import type { ResolvedTransactionOptions } from "../options.ts";
 import { type SqlTag, tagOf } from "../query.ts";
 import { toExecResult } from "../statement.ts";
@@ -40,14 +42,16 @@ export interface Shared<S extends TransactionSteps = TransactionSteps> {
  */
 export class Transaction {
   readonly #shared: Shared;
+  readonly #observed: ObservedCall | undefined;
   #state: "open" | "over" = "open";
   /** A nested transaction is open, and the only one to be used. */
   #isNesting = false;
   readonly #savepoints = new Savepoints((kind) => this.#step(kind, NO_BATCH));
 
   /** Made by `Database.transaction`. */
-  constructor(shared: Shared) {
+  constructor(shared: Shared, observed = shared.options.call.observed) {
     this.#shared = shared;
+    this.#observed = observed;
   }
 
   /** Which node it runs on, and how fresh what it reads is. Node 0: none has it open, or not before its first statement. */
@@ -58,7 +62,9 @@ export class Transaction {
   /** A statement that can be executed many times in this transaction. */
   prepare<R extends object = Row>(sql: string): TransactionStatement<R> {
     const { options, calls } = this.#shared;
-    const execute = (...given: [StatementInput, boolean]) => this.#only(...given);
+    const execute = (method: CallMethod, statement: StatementInput, raw: boolean) => {
+      return this.#observe(method, [statement], () => this.#only(statement, raw));
+    };
     return new TransactionStatement<R>(sql, options.call.raw, execute, calls);
   }
 
@@ -69,7 +75,9 @@ export class Transaction {
 
   /** Executes a script. It takes effect as a whole or fails as a whole; the transaction goes on in either case. `index` is 0. */
   exec(sql: string, ...beside: readonly never[]): Promise<ExecResult> {
-    return this.#shared.calls.track(() => this.#exec(sql, beside));
+    return this.#shared.calls.track(() =>
+      this.#observe("exec", [{ sql }], () => this.#exec(sql, beside)),
+    );
   }
 
   async #exec(sql: string, beside: readonly unknown[]): Promise<ExecResult> {
@@ -90,7 +98,9 @@ export class Transaction {
     statements: readonly StatementInput[],
     ...beside: readonly never[]
   ): Promise<StatementResult[]> {
-    return this.#shared.calls.track(() => this.#batch(statements, beside));
+    return this.#shared.calls.track(() =>
+      this.#observe("batch", statements, () => this.#batch(statements, beside)),
+    );
   }
 
   async #batch(
@@ -107,15 +117,21 @@ export class Transaction {
 
   /** A transaction inside this one: if the function throws, what it did is undone, and this one goes on. */
   transaction<T>(run: (tx: Transaction) => Promise<T>, ...beside: readonly never[]): Promise<T> {
-    return this.#shared.calls.track(() => this.#nest(run, beside));
+    return this.#shared.calls.track(() =>
+      this.#observe("transaction", [], (observed) => this.#nest(run, beside, observed)),
+    );
   }
 
-  async #nest<T>(run: (tx: Transaction) => Promise<T>, beside: readonly unknown[]): Promise<T> {
+  async #nest<T>(
+    run: (tx: Transaction) => Promise<T>,
+    beside: readonly unknown[],
+    observed: ObservedCall | undefined,
+  ): Promise<T> {
     checkFunction(run);
     refuseOptions("transaction", beside);
     this.#check();
     this.#isNesting = true;
-    const inner = new Transaction(this.#shared);
+    const inner = new Transaction(this.#shared, observed);
     try {
       await this.#step("savepoint", NO_BATCH);
       let result: T;
@@ -149,6 +165,16 @@ export class Transaction {
       this.#state = "over";
     }
     throw new BalsaError("INVALID_ARGUMENT", "a nested transaction was not awaited");
+  }
+
+  #observe<T>(
+    method: CallMethod,
+    statements: readonly StatementInput[],
+    run: (observed?: ObservedCall) => Promise<T>,
+  ): Promise<T> {
+    if (!hasSubscribers()) return run();
+    const observed = new ObservedCall(method, statements, this.#observed);
+    return observed.observe(() => run(observed));
   }
 
   async #only(statement: StatementInput, raw: boolean): Promise<StatementResult> {
@@ -199,8 +225,11 @@ export class Transaction {
     if (options.readOnly && kind !== "run") return { result: NO_BATCH, rowids: null };
     try {
       return await steps.step(kind, batch);
-    } catch (error) {
-      throw endingError(this.#shared.ended) ?? this.#shared.ended ?? error;
+    } catch (cause) {
+      const error = endingError(this.#shared.ended) ?? this.#shared.ended ?? cause;
+      throw error instanceof SqlError
+        ? withSql(error, statementAt(batch, error.statementIndex))
+        : error;
     }
   }
 }

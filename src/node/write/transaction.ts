@@ -239,7 +239,9 @@ function isEnd({ call }: WriteRequest): boolean {
 const NO_SINK: ExecuteSink = { done() {}, failed() {} };
 
 function tooIdle(idleMs: number): Failure {
-  const message = `the transaction was rolled back: no request came for ${idleMs} ms (idleMs)`;
+  const message =
+    `the transaction was rolled back: no request came for ${idleMs} ms (idleMs); ` +
+    "if it was waiting for another write, make that write a part of it";
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", {
     limit: "idleMs",
     value: `${idleMs}`,

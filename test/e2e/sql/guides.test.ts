@@ -9,4 +9,5 @@ testGuide("docs/guides/sqlite3.md");
 testGuide("docs/guides/typeorm.md");
 testGuide("docs/guides/knex.md", { killDuring: "node deposits.mjs" });
 testGuide("docs/guides/prisma.md", { killDuring: "npx tsx visits.ts" });
+testGuide("docs/guides/observability.md");
 testGuide("docs/guides/recipes.md");

@@ -1,0 +1,152 @@
+import * as channels from "node:diagnostics_channel";
+import { inspect } from "node:util";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import {
+  type CallMessage,
+  type ChannelMessages,
+  connect,
+  type Database,
+  subscribe,
+} from "../../src/client/index.ts";
+import { SqlConnection } from "../../src/client/sql-connection.ts";
+import { CONFLICT, insert, RETRIES, ReplayCluster } from "./replay-cluster.ts";
+
+let cluster: ReplayCluster;
+let db: Database;
+
+beforeEach(async () => {
+  cluster = new ReplayCluster();
+  await cluster.start(2);
+  db = connect({ endpoints: cluster.endpoints });
+});
+
+afterEach(async () => {
+  await db.close();
+  cluster.stop();
+});
+
+function collect<Name extends keyof ChannelMessages>(name: Name): ChannelMessages[Name][] {
+  const messages: ChannelMessages[Name][] = [];
+  onTestFinished(subscribe(name, (message) => messages.push(message)));
+  return messages;
+}
+
+const lines = (calls: readonly CallMessage[]) =>
+  calls.map(({ method, sql }) => `${method} ${sql}`.trim());
+
+test("each call is published once at its start and once at its end, without values", async () => {
+  const [starts, ends] = [collect("balsa:call:start"), collect("balsa:call:end")];
+  const read = db.prepare("SELECT 'secret', ? -- secret");
+  for (const method of ["run", "get", "all", "query"] as const) await read[method]("secret");
+  for await (const _ of db.prepare("DELETE FROM t RETURNING 1").iterate());
+  await db.exec("DELETE FROM t WHERE a = x'5ec4e7'; DROP TABLE t");
+  await db.batch(["SELECT 1", "SELECT 2", "VALUES (?)"].map((sql) => ({ sql, args: ["secret"] })));
+  expect(lines(ends)).toEqual([
+    ...["run", "get", "all", "query"].map((method) => `${method} SELECT ?, ?`),
+    "iterate DELETE FROM t RETURNING ?",
+    "exec DELETE FROM t WHERE a = ?; DROP TABLE t",
+    "batch SELECT ?; VALUES (?)",
+  ]);
+  expect(starts.map((call) => ends.indexOf(call))).toEqual([0, 1, 2, 3, 4, 5, 6]);
+  expect(ends[0]).toMatchObject({ address: cluster.leader?.address, hasFailed: false });
+  expect(inspect(ends, { depth: 9 }) + JSON.stringify(ends)).not.toContain("secret");
+  expect(ends[0]?.statements()).toEqual([{ sql: read.source, args: ["secret"] }]);
+});
+
+test("the call of an iterator lasts from its first row until it is left", async () => {
+  cluster.rows = [[1n], [2n], [3n]];
+  const [starts, ends] = [collect("balsa:call:start"), collect("balsa:call:end")];
+  const rows = db.prepare("SELECT n FROM t").iterate();
+  expect(starts).toEqual([]);
+  for await (const _ of rows) {
+    expect([starts.length, ends.length, rows.columns]).toEqual([1, 0, ["n"]]);
+    break;
+  }
+  expect(ends).toMatchObject([{ method: "iterate", hasFailed: false }]);
+});
+
+test("statements refer to their transaction, and a function that runs again is a retry", async () => {
+  const [ends, retries] = [collect("balsa:call:end"), collect("balsa:retry")];
+  cluster.answer = (_replay, id, stream) => {
+    if (cluster.replays.length === 1) stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
+    return cluster.replays.length === 1;
+  };
+  await db.transaction((tx) => tx.transaction(insert), RETRIES);
+  const [statement, nested, outer] = ends.slice(2);
+  expect(ends.map(({ hasFailed }) => hasFailed)).toEqual([true, true, false, false, false]);
+  expect(statement?.transaction).toBe(nested);
+  expect(nested?.transaction).toBe(outer);
+  expect(statement?.address).toBe(cluster.leader?.address);
+  expect(retries.filter(({ kind }) => kind === "transaction")).toMatchObject([
+    { call: outer, error: { code: "TRANSACTION_ABORTED" } },
+  ]);
+});
+
+test("the ROLLBACK of a query builder is not a failure of its transaction", async () => {
+  const ends = collect("balsa:call:end");
+  const connection = new SqlConnection(db);
+  for (const sql of ["BEGIN", "DELETE FROM t", "ROLLBACK"]) await connection.query(sql);
+  expect(lines(ends)).toEqual(["query DELETE FROM t", "transaction"]);
+  expect(ends[1]).toMatchObject({ hasFailed: false, error: undefined });
+});
+
+test.each(["steps down", "dies"])(
+  "a leader that %s causes a retry and one leader change",
+  async (fate) => {
+    const leaders = collect("balsa:leader");
+    const write = db.prepare("DELETE FROM t");
+    await write.run();
+    const [ends, retries] = [collect("balsa:call:end"), collect("balsa:retry")];
+    const [old, next] = [cluster.node(0), cluster.node(1)];
+    old.script = () => {
+      cluster.lead(next);
+      if (fate === "dies") old.kill();
+      return fate === "dies";
+    };
+    await write.run();
+    await db.status();
+    expect(ends).toMatchObject([{ address: next.address, retries: retries.length }]);
+    expect(retries[0]).toMatchObject({ call: ends[0], kind: "request" });
+    expect(leaders).toMatchObject([
+      { leader: old.address, previous: undefined },
+      { leader: next.address, previous: old.address },
+    ]);
+  },
+);
+
+test("a failed call has the caller's error, also if its arguments are invalid", async () => {
+  const ends = collect("balsa:call:end");
+  const errors = [
+    await db
+      .prepare("DELETE FROM t")
+      .get()
+      .catch((error) => error),
+    await db.batch([null as never]).catch((error) => error),
+    await db.exec(5 as never).catch((error) => error),
+  ];
+  expect(errors.map(({ code }) => code)).toEqual([
+    "REFUSED",
+    "INVALID_ARGUMENT",
+    "INVALID_ARGUMENT",
+  ]);
+  expect(ends.map(({ error }) => error)).toEqual(errors);
+});
+
+test("a subscriber that throws or rejects causes one warning, and the calls succeed", async () => {
+  const warn = vi.spyOn(process, "emitWarning").mockReturnValue();
+  onTestFinished(() => warn.mockRestore());
+  onTestFinished(subscribe("balsa:call:start", () => JSON.parse("{")));
+  onTestFinished(subscribe("balsa:call:end", async () => JSON.parse("{")));
+  for (let count = 0; count < 2; count += 1) {
+    expect(await db.prepare("SELECT n FROM t").get()).toEqual({ n: 1 });
+  }
+  expect(warn).toHaveBeenCalledTimes(2);
+});
+
+test("subscribe uses Node's channel of the same name, and refuses an unknown name", () => {
+  const unsubscribe = subscribe("balsa:retry", () => {});
+  expect(channels.hasSubscribers("balsa:retry")).toBe(true);
+  unsubscribe();
+  expect(channels.hasSubscribers("balsa:retry")).toBe(false);
+  expect(() => subscribe("balsa:call" as never, () => {})).toThrow("balsa:call:start");
+});
