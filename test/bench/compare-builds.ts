@@ -2,7 +2,8 @@
  * Compares the rates of writes and reads with those of another built checkout.
  *
  * Both clusters run all the time and take the load in turns of a quarter of a second. The speed of a shared machine changes
- * within seconds, so only neighbouring turns can be compared.
+ * within seconds, so only neighbouring turns can be compared. Two clusters of the same build can differ by 10 % for as long
+ * as they run, so the comparison is repeated with new clusters.
  */
 
 import { join, resolve } from "node:path";
@@ -15,10 +16,28 @@ const ROWS = 10_000;
 
 type Call = (caller: number, turn: number) => Promise<unknown>;
 
-/** @returns for writes and reads, the median rates and the quartiles of the ratio own / other */
+/** @returns for writes and reads, the median rates, the median ratio own / other, and the ratio of each pair of clusters */
 export async function compareBuilds(settings: Settings): Promise<Record<string, unknown>[]> {
   // The client and the nodes must be of one build.
   const other: typeof own = await import(join(resolve(settings.against), "test/bench/bed.ts"));
+  const pairs: Awaited<ReturnType<typeof comparePair>>[] = [];
+  for (let pair = 0; pair < settings.pairs; pair += 1)
+    pairs.push(await comparePair(settings, other));
+  return (pairs[0] ?? []).map(({ metric, clients }, at) => {
+    const all = (name: "own" | "other" | "ratio") => pairs.map((pair) => pair[at]?.[name] ?? 0);
+    const ratios = all("ratio").map((ratio) => ratio.toFixed(3));
+    return {
+      metric,
+      clients,
+      own: median(all("own")),
+      other: median(all("other")),
+      ratio: median(all("ratio")).toFixed(3),
+      ratios: ratios.sort().join(" "),
+    };
+  });
+}
+
+async function comparePair(settings: Settings, other: typeof own) {
   const beds = [await own.Bed.make(settings, () => {}), await other.Bed.make(settings, () => {})];
   try {
     for (const bed of beds) await bed.fill(ROWS);
@@ -51,12 +70,6 @@ async function alternate(calls: readonly Call[], clients: number, rounds: number
     }
   }
   const [ours = [], theirs = []] = builds.map(({ rates }) => rates);
-  const ratios = ours.map((rate, at) => rate / (theirs[at] ?? 0)).sort((a, b) => a - b);
-  const quartile = (number: number) => ratios[Math.floor((ratios.length * number) / 4)]?.toFixed(3);
-  return {
-    own: median(ours),
-    other: median(theirs),
-    ratio: quartile(2),
-    quartiles: `${quartile(1)} to ${quartile(3)}`,
-  };
+  const ratio = median(ours.map((rate, at) => rate / (theirs[at] ?? 0)));
+  return { own: median(ours), other: median(theirs), ratio };
 }

@@ -30,6 +30,7 @@ export interface Settings {
   /** Directory of another built checkout to compare with; empty: none. */
   readonly against: string;
   /** Turns of each build in that comparison. */
+  readonly pairs: number;
   readonly rounds: number;
 }
 
@@ -46,7 +47,8 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
   --against DIR    another built checkout: compares the rates of writes and reads of both builds, instead of --metric
-  --rounds 200     turns of each build (--against)`;
+  --pairs 5        pairs of new clusters (--against)
+  --rounds 40      turns of each cluster (--against)`;
 
 /** @throws RangeError or TypeError for invalid options. */
 export function settingsOf(args: readonly string[]): Settings {
@@ -66,7 +68,8 @@ export function settingsOf(args: readonly string[]): Settings {
       tls: { type: "boolean", default: false },
       peers: { type: "string", default: "" },
       against: { type: "string", default: "" },
-      rounds: { type: "string", default: "200" },
+      pairs: { type: "string", default: "5" },
+      rounds: { type: "string", default: "40" },
     },
   });
   return {
@@ -83,6 +86,7 @@ export function settingsOf(args: readonly string[]): Settings {
     tls: values.tls,
     peers: values.peers,
     against: values.against,
+    pairs: positive("pairs", values.pairs),
     rounds: positive("rounds", values.rounds),
   };
 }

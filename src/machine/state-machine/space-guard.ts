@@ -13,8 +13,9 @@ import { runbookOf } from "../../sql/problems.ts";
 import { DiskReserve } from "../data-dir/disk-reserve.ts";
 
 const MIB = 1024 * 1024;
-/** While at least `AMPLE_BYTES` are left, a measurement is valid for this time, in which far less can be written. */
+/** A measurement is valid for this time per `AMPLE_BYTES` that are left. Far less can be written in that time. */
 const VALID_MS = 20;
+const VALID_MS_MAX = 250;
 const AMPLE_BYTES = 64 * MIB;
 /** On a tight disk, a larger WAL file is truncated. */
 const TIGHT_WAL_BYTES = 4 * MIB;
@@ -41,7 +42,7 @@ export class SpaceGuard {
   /** These three are from the last measurement. */
   #disk: DiskUsage | null = null;
   #usedBytes = 0;
-  #measuredAtMs = Number.NEGATIVE_INFINITY;
+  #validUntilMs = Number.NEGATIVE_INFINITY;
 
   constructor(database: Database, options: SpaceGuardOptions) {
     this.#database = database;
@@ -115,7 +116,7 @@ export class SpaceGuard {
   }
 
   #isStale(): boolean {
-    return performance.now() - this.#measuredAtMs > VALID_MS;
+    return performance.now() > this.#validUntilMs;
   }
 
   #wasAmple(): boolean {
@@ -129,7 +130,10 @@ export class SpaceGuard {
   #measure(): void {
     this.#disk = this.#reserve.measure();
     this.#usedBytes = this.usedBytes();
-    this.#measuredAtMs = performance.now();
+    const limit = this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY;
+    const leftBytes = Math.min(limit, this.#disk?.capacityBytes ?? limit) - this.#usedBytes;
+    const validMs = VALID_MS * Math.max(1, leftBytes / AMPLE_BYTES);
+    this.#validUntilMs = performance.now() + Math.min(validMs, VALID_MS_MAX);
   }
 }
 
