@@ -26,6 +26,9 @@ const SEEN_FROM_OUTSIDE: { readonly [code in ProblemCode]?: string | null } = {
     "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds",
 };
 
+/** Problems that a node reports only after five seconds. */
+const DELAYED: readonly ProblemCode[] = ["NODE_BEHIND", "WRITER_BLOCKED"];
+
 function alertOf(code: ProblemCode): Alert[] {
   const expr = SEEN_FROM_OUTSIDE[code];
   if (expr === null) return [];
@@ -34,7 +37,7 @@ function alertOf(code: ProblemCode): Alert[] {
     name: `Balsa${words.join("")}`,
     expr: expr ?? `balsa_problem{code="${code}"} > 0`,
     // Longer than an election.
-    for: "5s",
+    for: DELAYED.includes(code) ? "2s" : "5s",
     severity: PROBLEMS[code].severity,
     summary: `${PROBLEMS[code].title} (seen at {{ $labels.instance }})`,
     description: "`balsa status` shows the facts, and the fix.",

@@ -40,7 +40,7 @@ groups:
 
       - alert: BalsaNodeBehind
         expr: "balsa_problem{code=\"NODE_BEHIND\"} > 0"
-        for: 5s
+        for: 2s
         labels: { severity: warning }
         annotations:
           summary: "A node is behind (seen at {{ $labels.instance }})"
@@ -94,7 +94,7 @@ groups:
 
       - alert: BalsaWriterBlocked
         expr: "balsa_problem{code=\"WRITER_BLOCKED\"} > 0"
-        for: 5s
+        for: 2s
         labels: { severity: critical }
         annotations:
           summary: "Writes are blocked (seen at {{ $labels.instance }})"

@@ -237,7 +237,7 @@ function logFolder(index: LogIndex): string {
 }
 
 /** Whether an error of the store concerns one object and will last: it is missing, on a bad sector, or in cold storage. */
-function isLost(error: unknown): boolean {
+export function isLost(error: unknown): boolean {
   if (error instanceof ObjectMissing) return true;
   const { code, name, syscall } = error as NodeJS.ErrnoException;
   const isUnreadable = syscall === "read" && (code === "EIO" || code === "EISDIR");

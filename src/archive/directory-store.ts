@@ -25,7 +25,7 @@ export class DirectoryStore implements ObjectStore {
     this.name = root;
   }
 
-  async put(key: string, content: Uint8Array, mayBegin = false): Promise<void> {
+  async put(key: string, content: Uint8Array, mayBegin = false): Promise<string> {
     await this.#demandFolder(this.#root);
     const folders = key.split("/").slice(0, -1);
     const top = join(this.#root, folders[0] ?? "");
@@ -43,8 +43,10 @@ export class DirectoryStore implements ObjectStore {
       } finally {
         await file.close();
       }
+      const version = versionOf(await stat(partial));
       await rename(partial, path);
       await syncPath(dirname(path));
+      return version;
     } catch (error) {
       await rm(partial, { force: true }).catch(() => undefined);
       if ((error as NodeJS.ErrnoException).code !== "EROFS") throw error;
@@ -95,7 +97,7 @@ export class DirectoryStore implements ObjectStore {
       }
       if (key <= after || entry.name.startsWith(PARTIAL)) continue;
       const found = await statIfPresent(join(this.#root, key));
-      if (found !== null) yield { key, bytes: found.size };
+      if (found !== null) yield { key, bytes: found.size, version: versionOf(found) };
     }
   }
 
@@ -137,12 +139,16 @@ export class DirectoryStore implements ObjectStore {
     }
   }
 
-  /** @throws Error with the way out */
+  /** @throws Error if the folder does not exist */
   async #demandFolder(path: string): Promise<void> {
     const found = await statIfPresent(path);
     if (found?.isDirectory() === true) return;
     throw new Error(`the directory ${path} does not exist: create it, or mount its disk`);
   }
+}
+
+function versionOf({ size, mtimeMs }: Stats): string {
+  return `${size}-${mtimeMs}`;
 }
 
 function statIfPresent(path: string): Promise<Stats | null> {

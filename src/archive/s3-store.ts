@@ -116,13 +116,14 @@ export class S3Store implements ObjectStore {
     this.#sdk.catch(() => {});
   }
 
-  async put(key: string, content: Uint8Array): Promise<void> {
+  async put(key: string, content: Uint8Array): Promise<string> {
     // Unlike the SDK's default checksum, all stores know this one.
     const md5 = createHash("md5").update(content).digest("base64");
     const input = { ...this.#objectOf(key), Body: content, ContentMD5: md5 };
-    await this.#request((sdk, client, options) =>
+    const { ETag = "" } = await this.#request((sdk, client, options) =>
       client.send(new sdk.PutObjectCommand(input), options),
     );
+    return ETag.replaceAll('"', "");
   }
 
   async get(key: string): Promise<Buffer> {
@@ -164,10 +165,10 @@ export class S3Store implements ObjectStore {
     const root = this.#options.prefix;
     const from = after === "" ? {} : { StartAfter: root + after };
     for await (const page of this.#pages({ Prefix: root + prefix, ...from })) {
-      for (const { Key = "", Size = 0 } of page.Contents ?? []) {
+      for (const { Key = "", Size = 0, ETag = "" } of page.Contents ?? []) {
         const key = Key.slice(root.length);
         // Not every store begins after `after`.
-        if (key > after) yield { key, bytes: Size };
+        if (key > after) yield { key, bytes: Size, version: ETag.replaceAll('"', "") };
       }
     }
   }

@@ -4,6 +4,8 @@
 export interface StoredObject {
   readonly key: string;
   readonly bytes: number;
+  /** Changes when the object is written: an ETag, or the size and modification time of a file. */
+  readonly version: string;
 }
 
 /** Keys have the form of relative paths: `a/b.gz`. */
@@ -13,8 +15,9 @@ export interface ObjectStore {
   /**
    * Stores the whole object durably, or nothing. The same key is only ever stored again with the same content.
    * @param mayBegin the object may be the first one in its top folder. Otherwise a directory that lacks the folder refuses it
+   * @returns the version that listings show
    */
-  put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<void>;
+  put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string>;
   /** @throws ObjectMissing */
   get(key: string): Promise<Buffer>;
   /** Objects in the folder `prefix`, such as `a/`, whose keys sort after `after`, sorted by key. */

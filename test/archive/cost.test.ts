@@ -26,6 +26,7 @@ test("three nodes under steady writes make at most five listings a minute", asyn
   }
   const count = (kind: string) => requests.filter((request) => request.startsWith(kind)).length;
   expect(count("list") / minutes).toBeLessThanOrEqual(5);
+  expect(requests.filter((request) => /^get .*\.gz$/.test(request))).toEqual([]);
   expect(count("put") / minutes).toBeLessThanOrEqual(6);
 });
 
@@ -60,6 +61,7 @@ class AgedStore extends MemoryStore {
       yield {
         key: archive.logKey({ first: index, last: index, digest: "0".repeat(32) }),
         bytes: 30,
+        version: "",
       };
     }
   }

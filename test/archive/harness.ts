@@ -45,7 +45,7 @@ export class FaultyStore implements ObjectStore {
     return answer;
   }
 
-  put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<void> {
+  put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string> {
     return this.#pass(`put ${key}`, () => this.#inner.put(key, content, mayBegin));
   }
 

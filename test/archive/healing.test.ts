@@ -1,6 +1,13 @@
 /** An archiver repairs what disappears from the archive, and recovers from any request that fails. */
 
-import { readdirSync, rmSync, truncateSync } from "node:fs";
+import {
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, test } from "vitest";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
@@ -32,6 +39,16 @@ async function expectLatestRestores(): Promise<void> {
   expect(cluster.nodes.map(({ problems }) => problems).join("")).toBe("");
 }
 
+/** Sets the modification time too, because the file system's clock may not have advanced since the upload. */
+function rewrite(path: string, change: (content: Buffer) => void): void {
+  const content = readFileSync(path);
+  change(content);
+  writeFileSync(path, content);
+  utimesSync(path, 1, 1);
+}
+
+const flipByte = (content: Buffer) => void content.fill(~(content[20] ?? 0), 20, 21);
+
 const LOSSES = {
   everything: () => rmSync(join(cluster.dir, CLUSTER), { recursive: true }),
   "the manifest": () => rmSync(pathOf(/manifest/)),
@@ -40,6 +57,10 @@ const LOSSES = {
   "the end of a piece": () => truncateSync(pathOf(/00001\.gz/), 100),
   "a log object in the middle": () => rmSync(pathOf(/0003-0+3-/)),
   "a log object's content": () => truncateSync(pathOf(/0003-0+3-/)),
+  "a byte of a piece": () => rewrite(pathOf(/00001\.gz/), flipByte),
+  "a byte of a log object": () => rewrite(pathOf(/0003-0+3-/), flipByte),
+  "a byte of the last log object": () => rewrite(pathOf(/0004-0+4-/), flipByte),
+  "the end of a log object": () => truncateSync(pathOf(/0003-0+3-/), 30),
   "the last log object": () => rmSync(pathOf(/0004-0+4-/)),
 };
 
@@ -58,6 +79,19 @@ test.each(Object.entries(LOSSES))(
     await restored;
   },
 );
+
+test("objects that were written again with the same content are read once, and not replaced", async () => {
+  await begin();
+  for (const pattern of [/00001\.gz/, /0003-0+3-/]) rewrite(pathOf(pattern), () => {});
+  const requests = cluster.record();
+  for (let call = 0; call < 2; call += 1) {
+    await Promise.all([cluster.node(1).archiver.archived(4, 1_000), cluster.pass(1_000)]);
+  }
+  expect(requests.filter((request) => request.endsWith(".gz"))).toEqual([
+    expect.stringMatching(/^get .*00001/),
+    expect.stringMatching(/^get .*0003-/),
+  ]);
+});
 
 test("an idle cluster notices an emptied archive, reports it, and uploads one new copy", async () => {
   await begin(3);

@@ -1,6 +1,9 @@
 /** A store in memory, for tests with many requests. */
 
+import { createHash } from "node:crypto";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "../../src/archive/store.ts";
+
+const versionOf = (content: Uint8Array) => createHash("md5").update(content).digest("hex");
 
 export class MemoryStore implements ObjectStore {
   readonly name = "memory";
@@ -8,8 +11,9 @@ export class MemoryStore implements ObjectStore {
   /** Keys that listings have returned. */
   listed = 0;
 
-  async put(key: string, content: Uint8Array): Promise<void> {
+  async put(key: string, content: Uint8Array): Promise<string> {
     this.objects.set(key, Buffer.from(content));
+    return versionOf(content);
   }
 
   async get(key: string): Promise<Buffer> {
@@ -22,7 +26,8 @@ export class MemoryStore implements ObjectStore {
     const keys = [...this.objects.keys()].filter((key) => key.startsWith(prefix) && key > after);
     for (const key of keys.sort()) {
       this.listed += 1;
-      yield { key, bytes: this.objects.get(key)?.length ?? 0 };
+      const content = this.objects.get(key) ?? Buffer.alloc(0);
+      yield { key, bytes: content.length, version: versionOf(content) };
     }
   }
 

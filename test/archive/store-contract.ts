@@ -25,7 +25,12 @@ export async function expectStore(store: ObjectStore): Promise<void> {
   expect(await keys(store, "a/", "a/0001~")).toEqual(names.slice(1, 4));
   expect(await keys(store, "a/", "a/0002-x/1")).toEqual(names.slice(2, 4));
   expect(await keys(store, "a/", "a/0010~")).toEqual([]);
-  for await (const { bytes } of store.list("b/")) expect(bytes).toBe(content.length);
+  for await (const before of store.list("b/")) {
+    expect(before.bytes).toBe(content.length);
+    const version = await store.put("b/1", content.subarray(1));
+    expect(version).not.toBe(before.version);
+    for await (const after of store.list("b/")) expect(after.version).toBe(version);
+  }
 
   await store.remove("a/0010-y");
   await store.remove("a/0010-y");

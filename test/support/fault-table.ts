@@ -77,10 +77,11 @@ export function testFaults(options: TestClusterOptions, faults: readonly Fault[]
       await repair(cluster);
       const repairedMs = performance.now();
       await healthy();
+      const pending = ALERTS.find(({ name }) => name === (alert ?? own?.name))?.for;
       const clearedMs = Math.round(performance.now() - repairedMs);
       // Vitest hides console.log of a test that passes.
       process.stdout.write(
-        `${fault}: reported after ${reportedMs} ms, cleared after ${clearedMs} ms\n`,
+        `${fault}: reported after ${reportedMs} ms, alert ${pending} later, cleared after ${clearedMs} ms\n`,
       );
     });
   }

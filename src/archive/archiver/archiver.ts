@@ -29,6 +29,7 @@ import { PendingAge } from "./pending-age.ts";
 import { removeExpired } from "./retention.ts";
 import { nextSituation, type Situation } from "./situation.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
+import { WatchedStore } from "./watched-store.ts";
 
 export interface ArchiverParts {
   readonly store: ObjectStore;
@@ -101,6 +102,7 @@ function timesOf(intervalMs: number) {
 export class Archiver {
   readonly #parts: ArchiverParts;
   readonly #times: ReturnType<typeof timesOf>;
+  readonly #watched: WatchedStore;
   readonly #age = new PendingAge();
   readonly #bases: BaseUploader;
   readonly #calls: WaitingCalls;
@@ -136,6 +138,7 @@ export class Archiver {
   constructor(parts: ArchiverParts) {
     this.#parts = parts;
     this.#times = timesOf(parts.intervalMs);
+    this.#watched = new WatchedStore(parts.store, parts.logger);
     this.#calls = new WaitingCalls(parts.environment);
     const uploaded = (): void => {
       this.#notBeforeMs = 0;
@@ -332,8 +335,8 @@ export class Archiver {
   #openView({ role, clusterId, appliedIndex }: NodeStatus): ArchiveView | null {
     const isFit = role === "leader" || role === "follower" || role === "candidate";
     if (!isFit || clusterId === "" || appliedIndex === 0) return null;
-    const { store, status } = this.#parts;
-    this.#view ??= new ArchiveView(new Archive(store, clusterId), {
+    const { status } = this.#parts;
+    this.#view ??= new ArchiveView(new Archive(this.#watched, clusterId), {
       log: this.#watchEngines(),
       applied: () => appliedOf(status()),
       turn: () => this.#turn(),
@@ -427,6 +430,8 @@ export class Archiver {
     const { environment, log, logger, store, status } = this.#parts;
     const startedAtMs = environment.monotonicMs();
     const found = await view.read(depth);
+    // Without a usable copy, the damaged one must stay known.
+    if (view.copies.base !== null) this.#watched.watchFrom(view.copies.base.index);
     const wasArchived = await this.#checkVolume(view, depth);
     if (depth === "all") this.#checkedAtMs = startedAtMs;
     if (found === "extended") this.#onDutyUntilMs = 0;

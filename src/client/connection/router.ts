@@ -362,7 +362,7 @@ export class Router implements ConnectionOwner {
     if (this.#ready.length > 0) {
       if (this.#leader !== null) return null;
       const text =
-        "the nodes that can be reached know no leader, and only a majority can elect one";
+        "the nodes that can be reached know no leader, and only a majority can elect one; balsa status shows why";
       const details = errors.length === 0 ? "" : ` (${join(errors)})`;
       return new BalsaError("NO_LEADER", text + details);
     }

@@ -18,6 +18,24 @@ const LIMIT_MS = 60_000;
 const FULL = ["--min-free-bytes", `${2 ** 40}`];
 const INSERT = "INSERT INTO t VALUES (zeroblob(100000))";
 
+/** SIGUSR2 holds back the positioned writes of a process, which are those of its log, and the next one releases them. */
+const HANG = `import fs from "node:fs"; import { syncBuiltinESMExports } from "node:module";
+const { write } = fs; let held = null;
+fs.write = (...args) => held && typeof args[4] === "number" ? held.push(args) : write(...args);
+syncBuiltinESMExports();
+process.on("SIGUSR2", () => { for (const args of held ?? []) write(...args); held = held ? null : []; });`;
+const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(HANG)}` };
+
+/** The signal arrives at an unknown moment, so this writes until the disk has a write to hold back. */
+async function hangDisk(cluster: TestCluster): Promise<void> {
+  cluster.node(2).signal("SIGUSR2");
+  const db = cluster.connect({ deadlineMs: LIMIT_MS });
+  await cluster.until("the disk of node 2 completes its writes", LIMIT_MS, async () => {
+    await db.exec("CREATE TABLE IF NOT EXISTS hung (a); INSERT INTO hung VALUES (1)");
+    return (await db.status()).problems.some(({ code }) => code === "DISK_STALLED") || null;
+  });
+}
+
 async function restart(
   cluster: TestCluster,
   ids: readonly number[],
@@ -94,13 +112,20 @@ async function deleteRows(cluster: TestCluster): Promise<void> {
   await restart(cluster, [2, 3]);
 }
 
-testFaults({}, [
+testFaults({ env }, [
   {
     fault: "a full disk on both followers",
     code: "DISK_FULL",
     exitCode: 1,
     inject: fillFollowers,
     repair: deleteRows,
+  },
+  {
+    fault: "a disk that hangs",
+    code: "DISK_STALLED",
+    exitCode: 1,
+    inject: hangDisk,
+    repair: (cluster) => cluster.node(2).signal("SIGUSR2"),
   },
   {
     fault: "an unmounted data directory",
