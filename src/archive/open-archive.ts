@@ -19,19 +19,19 @@ import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
   /** Everything that was committed up to this time. Default: everything that was archived. */
-  readonly at?: Date;
+  readonly at?: Date | undefined;
   /** Instead of `at`: everything up to this log entry. */
-  readonly index?: number;
+  readonly index?: number | undefined;
   /** Id of the cluster, if the place has several archives. */
-  readonly cluster?: string;
+  readonly cluster?: string | undefined;
   /** Extensions of the cluster. Default none. */
-  readonly extensions?: readonly ExtensionOptions[];
+  readonly extensions?: readonly ExtensionOptions[] | undefined;
   /** Returns the credentials of a bucket. Default: the AWS SDK's provider chain, which includes IAM roles. */
-  readonly credentials?: ArchiveCredentials;
+  readonly credentials?: ArchiveCredentials | undefined;
   /** Replays writes that the cluster executed with another SQLite, platform or extensions; values may differ. Default false. */
-  readonly allowOtherEngine?: boolean;
+  readonly allowOtherEngine?: boolean | undefined;
   /** Restores entries that may be those of a second cluster with the same id. Default false. */
-  readonly acceptFork?: boolean;
+  readonly acceptFork?: boolean | undefined;
 }
 
 export interface PastDatabase {

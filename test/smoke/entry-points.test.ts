@@ -25,28 +25,29 @@ const PROGRAMS: Record<string, string> = {
     return row;`,
   "balsa/drizzle": `
     const { integer, sqliteTable } = await import("drizzle-orm/sqlite-core");
-    return entry.drizzle(db).select().from(sqliteTable("t", { n: integer() })).get();`,
+    const orm = entry.drizzle(url);
+    return orm.select().from(sqliteTable("t", { n: integer() })).get().finally(() => orm.$client.close());`,
   "balsa/knex": `
-    const k = (await import("knex")).default({ client: entry.knexClient(db) });
+    const k = (await import("knex")).default({ client: entry.knexClient(url) });
     return k("t").first().finally(() => k.destroy());`,
   "balsa/kysely": `
     const { Kysely } = await import("kysely");
-    const orm = new Kysely({ dialect: new entry.BalsaDialect({ database: db }) });
-    return orm.selectFrom("t").selectAll().executeTakeFirst();`,
+    const orm = new Kysely({ dialect: new entry.BalsaDialect({ database: url }) });
+    return orm.selectFrom("t").selectAll().executeTakeFirst().finally(() => orm.destroy());`,
   "balsa/libsql": `
-    const fetch = entry.clusterFetch({ endpoints });
+    const fetch = entry.clusterFetch(url);
     const client = (await import("@libsql/client/http")).createClient({ url: "http://balsa", fetch });
     const { rows } = await client.execute("SELECT n FROM t");
     await fetch.close();
     return rows[0];`,
   "balsa/migrate": `
-    await entry.migrate(db, home + "/migrations");
+    await entry.migrate(url, home + "/migrations");
     return db.prepare("SELECT n FROM migrated").get();`,
   "balsa/node": `
     const node = await entry.openNode({ id: 1, dir: home + "/node", listen, peers: { 1: listen }, logLevel: "silent" });
     await node.db.exec("CREATE TABLE own AS SELECT 7 AS n");
     await node.barrier();
-    const row = node.local.prepare("SELECT n FROM own").get();
+    const row = node.local.sql\`SELECT n FROM own WHERE n IN \${[7]}\`.get();
     await node.close();
     return row;`,
   "balsa/opentelemetry": `
@@ -57,13 +58,13 @@ const PROGRAMS: Record<string, string> = {
     const row = await db.prepare("SELECT n FROM t").get();
     return exporter.getFinishedSpans()[0].name === "SELECT t" && row;`,
   "balsa/prisma": `
-    const adapter = await new entry.PrismaBalsa({ endpoints }).connect();
+    const adapter = await new entry.PrismaBalsa(url).connect();
     const { columnNames, rows } = await adapter.queryRaw({ sql: "SELECT n FROM t", args: [], argTypes: [] });
     await adapter.dispose();
     return { [columnNames[0]]: Number(rows[0][0]) };`,
   "balsa/sqlite3": `
     const sqlite3 = (await import("node:module")).createRequire(import.meta.url)("balsa/sqlite3");
-    entry.useCluster("app.db", { endpoints, deadlineMs: 60_000 });
+    entry.useCluster("app.db", url);
     return new Promise((resolve) => {
       new sqlite3.Database("app.db", sqlite3.OPEN_READONLY).get("SELECT n FROM t", (error, row) => resolve(error ?? row)).close();
     });`,
@@ -72,7 +73,7 @@ const PROGRAMS: Record<string, string> = {
     await cluster.ready();
     return cluster.connect().prepare("SELECT 7 AS n").get().finally(() => cluster.stop());`,
   "balsa/typeorm": `
-    const dataSource = await new entry.BalsaDataSource({ endpoints, deadlineMs: 60_000 }).initialize();
+    const dataSource = await new entry.BalsaDataSource(url).initialize();
     const [row] = await dataSource.query("SELECT n FROM t");
     await dataSource.destroy();
     return row;`,
@@ -105,10 +106,11 @@ const names = Object.keys(manifest.exports)
 
 test.each(names)("a program that imports %s reads a row through it", async (name) => {
   const listen = `127.0.0.1:${await freePorts(1)}`;
+  const url = `${cluster.url}?deadlineMs=60000`;
   const source = `
-    const { endpoints, home, listen } = ${JSON.stringify({ endpoints: cluster.endpoints, home, listen })};
+    const { url, home, listen } = ${JSON.stringify({ url, home, listen })};
     const entry = await import("${name}");
-    const db = (await import("balsa")).connect({ endpoints, deadlineMs: 60_000 });
+    const db = (await import("balsa")).connect(url);
     async function program() { ${PROGRAMS[name] ?? "return 'it has no program in PROGRAMS';"} }
     console.log(JSON.stringify(await program()));
     await db.close();`;

@@ -43,11 +43,11 @@ export interface MemberChange {
     readonly kind: "add" | "promote" | "remove";
     readonly id: number;
     /** HOST:PORT at which peers and clients reach it; of `add`. */
-    readonly address?: string;
-    readonly learner?: boolean;
+    readonly address?: string | undefined;
+    readonly learner?: boolean | undefined;
   }[];
   /** Refused unless `configurationIndex` of the status is still this. */
-  readonly expected?: number;
+  readonly expected?: number | undefined;
 }
 
 const STEP_KINDS = MEMBER_STEP_KIND_VALUES.filter((kind) => kind !== null);
@@ -166,7 +166,7 @@ export class ClusterAdmin {
    * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
    */
   async upgrade(
-    options: { readonly version?: string; readonly majority?: boolean } = {},
+    options: { readonly version?: string | undefined; readonly majority?: boolean | undefined } = {},
   ): Promise<{ readonly version: string; readonly before: string }> {
     const { version = "", majority = false } = options;
     return this.#ask(CLUSTER_METHODS.upgradeMachine, (timeoutMs) => ({

@@ -49,7 +49,8 @@ describe("a cluster", () => {
   test("balsa cluster keeps its data between runs, also with another log level", async () => {
     const first = startCluster("--nodes", "1");
     await leaderOf(first);
-    const one = ["--endpoints", `127.0.0.1:${port}`];
+    const [, url = ""] = await first.prints(/^url +(balsa:\S+)$/m);
+    const one = ["--url", url];
     const script = "CREATE TABLE t (v); INSERT INTO t VALUES ('kept')";
     expect((await balsa("sql", script, ...one)).code).toBe(0);
     first.child.kill("SIGTERM");

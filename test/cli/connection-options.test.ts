@@ -1,0 +1,77 @@
+import { Command } from "commander";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { clientOptions, connectionOptions } from "../../src/cli/connection-options.ts";
+import { runProgram } from "../../src/cli/program.ts";
+import { createToken } from "../../src/tls/token.ts";
+
+const TOKEN = createToken();
+const URL = `balsa://:${TOKEN}@a,b?tls.ca=ca&deadlineMs=5&discover=false`;
+
+beforeEach(() => {
+  for (const name of Object.keys(process.env)) {
+    if (name.startsWith("BALSA_")) vi.stubEnv(name, undefined);
+  }
+});
+afterEach(() => vi.unstubAllEnvs());
+
+function optionsOf(env: { readonly [name: string]: string }, ...argv: string[]) {
+  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+  const command = connectionOptions(new Command(), "", 1).action(() => {});
+  return clientOptions(command.parse(argv, { from: "user" }).opts());
+}
+
+test("BALSA_URL and --url set the options of the client", () => {
+  const options = { endpoints: ["a:4001", "b:4001"], tls: { ca: "ca" }, token: TOKEN, deadlineMs: 5, discover: false };
+  expect(optionsOf({}, "--url", URL)).toEqual(options);
+  expect(optionsOf({ BALSA_URL: URL })).toEqual(options);
+});
+
+test("a flag replaces its part of BALSA_URL, and TLS stays", () => {
+  expect(optionsOf({ BALSA_URL: URL }, "--endpoints", "c:1")).toMatchObject({
+    endpoints: ["c:1"],
+    tls: { ca: "ca" },
+  });
+});
+
+test("--url wins over variables, and they add what it lacks", () => {
+  const env = { BALSA_ENDPOINTS: "c:1", BALSA_TLS_CA: "ca", BALSA_TOKEN: TOKEN };
+  expect(optionsOf(env, "--url", "balsa://a")).toMatchObject({
+    endpoints: ["a:4001"],
+    tls: { ca: "ca" },
+    token: TOKEN,
+  });
+});
+
+test.each<[string, { readonly [name: string]: string }, string[]]>([
+  ["--url and --endpoints differ", {}, ["--url", URL, "--endpoints", "c:1"]],
+  ["BALSA_URL and BALSA_ENDPOINTS differ", { BALSA_URL: URL, BALSA_ENDPOINTS: "c:1" }, []],
+  ["BALSA_URL and BALSA_TLS_CA differ", { BALSA_URL: URL, BALSA_TLS_CA: "other" }, []],
+  ["BALSA_URL and BALSA_TOKEN differ", { BALSA_URL: URL, BALSA_TOKEN: createToken() }, []],
+  ["URL is empty", { BALSA_URL: "" }, []],
+])("a command refuses to guess the cluster: %s", (message, env, argv) => {
+  expect(() => optionsOf(env, ...argv)).toThrow(message);
+});
+
+test.each([
+  ["$"],
+  ["status", "$"],
+  ["status", "--url", "$"],
+  ["status", "--uri=$"],
+  ["status", "--endpoints", "$"],
+  ["status", "--tls-ca", "$"],
+  ["status", "--deadline-ms", "$"],
+  ["load", "$"],
+  ["status", "--help"],
+])("balsa %s %s shows no secret of a URL", async (...words) => {
+  const urls = [`balsa://:${TOKEN}@a`, "balsa://app:hunter2@a", "balsa://app:hunter2,hunter2@a", "balsa://a?password=hunter2"];
+  for (const url of urls) {
+    let text = "";
+    const add = (more: string) => {
+      text += more;
+    };
+    if (words.includes("--help")) vi.stubEnv("BALSA_URL", url);
+    await runProgram(words.map((word) => word.replace("$", url)), { out: add, err: add });
+    expect(text).not.toBe("");
+    expect(text).not.toMatch(new RegExp(`${TOKEN.slice(6)}|hunter2`));
+  }
+});

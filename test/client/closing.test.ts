@@ -1,0 +1,70 @@
+/** `close` waits for work that has begun, and refuses new work. */
+
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { ConnectionTracker } from "../../src/client/connection-tracker.ts";
+import { connect, type Database } from "../../src/client/index.ts";
+import { trackedBy } from "../../src/client/options.ts";
+import { gate } from "../support/gate.ts";
+import { insert, RETRIES, ReplayCluster } from "./replay-cluster.ts";
+
+const CLOSED = { code: "CLOSED", outcome: "not-applied" };
+
+let cluster: ReplayCluster;
+let db: Database;
+
+beforeEach(async () => {
+  cluster = new ReplayCluster();
+  await cluster.start(1);
+  db = connect(`balsa://${cluster.endpoints}?deadlineMs=60000`);
+});
+
+afterEach(() => cluster.stop());
+
+test("await using waits for calls, also for those that an adapter has queued", async () => {
+  const calls: Promise<unknown>[] = [];
+  {
+    await using client = db;
+    for (const each of [client, client.with(trackedBy(new ConnectionTracker()))]) {
+      calls.push(each.prepare("SELECT 1").get(), each.prepare("SELECT 2").all());
+    }
+    calls.push(client.status());
+  }
+  await Promise.all(calls);
+});
+
+test("new calls fail while close waits for a transaction, which commits", async () => {
+  const proceed = gate();
+  const transaction = db.transaction(async (tx) => {
+    await proceed.opened;
+    await insert(tx);
+  }, RETRIES);
+  const closed = db.close();
+  await expect(db.exec("DELETE FROM t")).rejects.toMatchObject(CLOSED);
+  await expect(db.prepare("SELECT 1").get()).rejects.toMatchObject(CLOSED);
+  await expect(db.prepare("SELECT 1").iterate().next()).rejects.toMatchObject(CLOSED);
+  await expect(db.transaction(insert)).rejects.toMatchObject(CLOSED);
+  await expect(db.blob.write("a", Buffer.from("a"))).rejects.toMatchObject(CLOSED);
+  proceed.open();
+  await Promise.all([closed, transaction]);
+  expect(cluster.replays.at(-1)?.end).toBe("commit");
+});
+
+test("an iterator delivers its remaining rows while close waits", async () => {
+  cluster.rows = Array.from({ length: 100 }, (_, at) => [BigInt(at)]);
+  let count = 0;
+  let closed: Promise<void> | undefined;
+  for await (const _row of db.prepare("SELECT n FROM t").iterate()) {
+    closed ??= db.close();
+    count += 1;
+  }
+  await closed;
+  expect(count).toBe(100);
+});
+
+test("a second close with a shorter deadline ends the wait of the first", async () => {
+  const proceed = gate();
+  const transaction = db.transaction((tx) => proceed.opened.then(() => insert(tx)), RETRIES);
+  await Promise.all([db.close(), db.close({ deadlineMs: 0 })]);
+  proceed.open();
+  await expect(transaction).rejects.toMatchObject({ facts: { reason: "CLOSED" } });
+});

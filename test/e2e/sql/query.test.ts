@@ -1,0 +1,91 @@
+/** The tag `sql` and `close`, through a URL with TLS and a token. */
+
+import { runInNewContext } from "node:vm";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { connect, type Database } from "../../../src/client/index.ts";
+import { record, TestCluster } from "../../../src/testing/index.ts";
+import { recordingOf } from "../../../src/testing/recorded-database.ts";
+
+let cluster: TestCluster;
+let url: URL;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start({ nodes: 1, tls: true });
+  await cluster.ready();
+  await cluster.admin.addUser("app", "write");
+  url = new URL(cluster.url);
+  url.password = await cluster.admin.addToken("app");
+  for (const name of ["tls.cert", "tls.key"]) url.searchParams.delete(name);
+  url.searchParams.set("deadlineMs", "60000");
+  await cluster.connect().exec("CREATE TABLE t (id INTEGER PRIMARY KEY, a)");
+  db = connect(url);
+});
+
+afterAll(async () => {
+  await db?.close();
+  await cluster?.stop();
+});
+
+test("templates bind their values in all methods, in batches and in transactions", async () => {
+  const { sql } = db;
+  const a = "'); DROP TABLE t; --";
+  const insert = (id: number) => sql`INSERT INTO t VALUES (${id}, ${a})`;
+  expect(await insert(1).run()).toMatchObject({ changes: 1 });
+  await db.batch([insert(2), insert(3)]);
+  await db.transaction((tx) => tx.sql`${insert(4)}`.run());
+  const query = sql`SELECT id FROM t WHERE a = ${a} ${sql`AND id IN ${[2, 4]}`} ORDER BY id`;
+  expect(await query.all()).toEqual([{ id: 2 }, { id: 4 }]);
+  expect(await query.raw().get()).toEqual([2]);
+  expect(await query.columns()).toMatchObject([{ name: "id" }]);
+  const ids = [];
+  for await (const { id } of query.iterate()) ids.push(id);
+  expect(ids).toEqual([2, 4]);
+  await expect(sql`SELECT ${{ a: 1 } as never}`.get()).rejects.toThrow(/unsupported type/);
+  expect(() => query.all(1 as never)).toThrow(/has its values already/);
+});
+
+test("an awaited template is executed once, and is recorded", async () => {
+  const recorded = record(db);
+  const insert = recorded.sql`INSERT INTO t (a) VALUES (${"awaited"})`;
+  expect([await insert, await insert]).toEqual([[], []]);
+  expect(await db.sql`SELECT a FROM t WHERE a = ${"awaited"}`).toEqual([{ a: "awaited" }]);
+  expect(recordingOf(recorded)?.operations).toHaveLength(1);
+});
+
+test("exec explains that it takes no parameters", async () => {
+  const message = /exec takes no parameters: use prepare/;
+  for (const args of [[5, "x"], 5, { id: 5 }] as never[]) {
+    await expect(db.exec("DELETE FROM t WHERE id = :id", args)).rejects.toThrow(message);
+    await expect(db.transaction((tx) => tx.exec("SELECT :id", args))).rejects.toThrow(message);
+  }
+});
+
+test("objects, dates and bytes of another realm are bound", async () => {
+  const args = runInNewContext("({ at: new Date(0), bytes: new Uint8Array([7]) })");
+  expect(await db.prepare("SELECT :at, :bytes").raw().get(args)).toEqual([
+    "1970-01-01T00:00:00.000Z",
+    Buffer.from([7]),
+  ]);
+  for (const source of ["new Uint8Array(2)", "new ArrayBuffer(2)", "[new Uint8Array(2)]"]) {
+    expect(await db.blob.write("realm", runInNewContext(source))).toMatchObject({ size: 2 });
+  }
+});
+
+test("close waits for writes, a transaction and transfers of blobs", async () => {
+  const bytes = Buffer.alloc(3_000_000, 7);
+  await db.blob.write("old", bytes);
+  const own = connect(url);
+  const work = Promise.all([
+    own.blob.read("old").then((read) => read?.length),
+    own.blob.createReadStream("old").reduce((size, piece) => size + piece.length, 0),
+    own.blob.write("new", bytes).then(({ size }) => size),
+    own.transaction(async (tx) => {
+      for (let step = 0; step < 2; step += 1) await tx.sql`INSERT INTO t (a) VALUES ('closing')`;
+    }),
+    ...Array.from({ length: 20 }, () => own.sql`INSERT INTO t (a) VALUES ('closing')`.run()),
+  ]);
+  await own.close();
+  expect((await work).slice(0, 3)).toEqual([bytes.length, bytes.length, bytes.length]);
+  expect(await db.sql`SELECT count(*) AS n FROM t WHERE a = 'closing'`.get()).toEqual({ n: 22 });
+});

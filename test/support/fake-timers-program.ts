@@ -1,0 +1,50 @@
+/** A test file for a user's test runner, in which Balsa works while all timers are fake. */
+
+const RUNNERS = {
+  vitest: `
+    import { test, vi } from "vitest";
+    const fake = () => vi.useFakeTimers({ now: 0 });
+    const advance = () => vi.advanceTimersByTime(86_400_000);
+    const run = (body) => test("works", body, 200_000);`,
+  jest: `
+    import { jest } from "@jest/globals";
+    const fake = () => jest.useFakeTimers({ now: 0 });
+    const advance = () => jest.advanceTimersByTime(86_400_000);
+    const run = (body) => test("works", body, 200_000);`,
+  node: `
+    import { mock, test } from "node:test";
+    const fake = () => mock.timers.enable({ now: 0 });
+    const advance = () => mock.timers.tick(86_400_000);
+    const run = (body) => test("works", body);`,
+};
+
+/** @param when whether the timers are faked before Balsa is imported, or after a client has connected */
+export function fakeTimersProgram(runner: keyof typeof RUNNERS, when: "before" | "after"): string {
+  return `${RUNNERS[runner]}
+    import assert from "node:assert";
+    run(async () => {
+      ${when === "before" ? "fake();" : ""}
+      const { connect } = await import("balsa");
+      const { TestCluster } = await import("balsa/testing");
+      const cluster = await TestCluster.start();
+      await cluster.ready();
+      const db = connect(cluster.url, { deadlineMs: 60_000 });
+      await db.exec("CREATE TABLE t (a)");
+      ${when === "after" ? "fake();" : ""}
+      const args = await new Response('{ "a": 1 }').json();
+      const write = db.prepare("INSERT INTO t VALUES (:a)").run(args);
+      advance();
+      await write;
+      const killed = await cluster.killLeader();
+      await db.transaction((tx) => tx.sql\`INSERT INTO t VALUES (\${new Date()})\`.run(), { retries: 9 });
+      await killed.start();
+      await cluster.assertIdentical();
+      assert.equal((await db.sql\`SELECT a FROM t\`).length, 2);
+      await db.close();
+      await cluster.stopNodes();
+      const late = connect(cluster.url, { deadlineMs: 50 });
+      await assert.rejects(late.ready(), { code: "DEADLINE_EXCEEDED" });
+      await late.close();
+      await cluster.stop();
+    });`;
+}
