@@ -90,6 +90,7 @@ export function parseHostPort(text: string): string {
 
 /** Accepts `a:1,b:2`. */
 export function parseEndpoints(text: string): string[] {
+  if (/[/@?]/.test(text)) throw new InvalidArgumentError("For a URL, use --url or BALSA_URL.");
   return text.split(",").map(parseHostPort);
 }
 

@@ -32,9 +32,13 @@ function isNear(given: string, known: string): boolean {
 }
 
 /** Options whose optional members may be undefined, also with `exactOptionalPropertyTypes`, as environment variables are. */
-export type OrUndefined<T> = { [name in keyof T]: undefined extends T[name] ? T[name] | undefined : T[name] };
+export type OrUndefined<T> = {
+  [name in keyof T]: undefined extends T[name] ? T[name] | undefined : T[name];
+};
 
 /** The options that have a value. */
 export function definedOf<T extends object>(options: OrUndefined<T>): T {
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as T;
+  return Object.fromEntries(
+    Object.entries(options).filter(([, value]) => value !== undefined),
+  ) as T;
 }

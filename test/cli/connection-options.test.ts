@@ -21,7 +21,13 @@ function optionsOf(env: { readonly [name: string]: string }, ...argv: string[]) 
 }
 
 test("BALSA_URL and --url set the options of the client", () => {
-  const options = { endpoints: ["a:4001", "b:4001"], tls: { ca: "ca" }, token: TOKEN, deadlineMs: 5, discover: false };
+  const options = {
+    endpoints: ["a:4001", "b:4001"],
+    tls: { ca: "ca" },
+    token: TOKEN,
+    deadlineMs: 5,
+    discover: false,
+  };
   expect(optionsOf({}, "--url", URL)).toEqual(options);
   expect(optionsOf({ BALSA_URL: URL })).toEqual(options);
 });
@@ -63,14 +69,22 @@ test.each([
   ["load", "$"],
   ["status", "--help"],
 ])("balsa %s %s shows no secret of a URL", async (...words) => {
-  const urls = [`balsa://:${TOKEN}@a`, "balsa://app:hunter2@a", "balsa://app:hunter2,hunter2@a", "balsa://a?password=hunter2"];
+  const urls = [
+    `balsa://:${TOKEN}@a`,
+    "balsa://app:hunter2@a",
+    "balsa://app:hunter2,hunter2@a",
+    "balsa://a?password=hunter2",
+  ];
   for (const url of urls) {
     let text = "";
     const add = (more: string) => {
       text += more;
     };
     if (words.includes("--help")) vi.stubEnv("BALSA_URL", url);
-    await runProgram(words.map((word) => word.replace("$", url)), { out: add, err: add });
+    await runProgram(
+      words.map((word) => word.replace("$", url)),
+      { out: add, err: add },
+    );
     expect(text).not.toBe("");
     expect(text).not.toMatch(new RegExp(`${TOKEN.slice(6)}|hunter2`));
   }

@@ -166,7 +166,10 @@ export class ClusterAdmin {
    * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
    */
   async upgrade(
-    options: { readonly version?: string | undefined; readonly majority?: boolean | undefined } = {},
+    options: {
+      readonly version?: string | undefined;
+      readonly majority?: boolean | undefined;
+    } = {},
   ): Promise<{ readonly version: string; readonly before: string }> {
     const { version = "", majority = false } = options;
     return this.#ask(CLUSTER_METHODS.upgradeMachine, (timeoutMs) => ({
