@@ -11,6 +11,7 @@ import { BalsaError } from "../sql/errors.ts";
 import type { ExtensionOptions } from "../sql/extension.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { messageOf } from "../std/error-message.ts";
+import { nextTurn } from "../std/timers.ts";
 import { Archive } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
@@ -100,6 +101,7 @@ async function restoreMoment(
   target: RestoreTarget,
   { cluster = "", extensions: given = [], credentials, ...risks }: OpenArchiveOptions,
 ): Promise<PastDatabase> {
+  const { allowOtherEngine = false, acceptFork = false } = risks;
   const archives = await listArchives(url, credentials);
   const [archive, ...others] = archives.filter((one) => one.cluster.startsWith(cluster));
   if (archive === undefined || others.length > 0) {
@@ -114,9 +116,8 @@ async function restoreMoment(
   const close = () => rm(dir, { recursive: true, force: true });
   try {
     const path = join(dir, "past.db");
-    const turn = () => new Promise<void>((done) => setImmediate(done));
-    const events = { planned() {}, fetched: turn, replayed: turn };
-    const task = { ...risks, target, path, extensions, events };
+    const events = { planned() {}, fetched: nextTurn, replayed: nextTurn };
+    const task = { allowOtherEngine, acceptFork, target, path, extensions, events };
     const { index, timeMs, verifiedIndex, warnings } = await restoreDatabase(archive, task);
     makePlain(path, extensions);
     return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings, close };

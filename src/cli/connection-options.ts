@@ -47,8 +47,8 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
 }
 
 /**
- * Sets the options that the URL stands for. `--url` counts as flags and `BALSA_URL` as variables: a flag wins over a variable, and
- * two flags or two variables must agree.
+ * Sets the options that the URL stands for. `--url` counts as flags and `BALSA_URL` as variables: a flag wins over a variable,
+ * and two flags or two variables must agree.
  */
 function applyUrl(command: Command): void {
   const url: string | undefined = command.getOptionValue("url");

@@ -97,7 +97,7 @@ export interface SecurityOptions {
    * each the path of a file, or PEM text. Files that change are used for new connections.
    */
   readonly tls?: { readonly [name in keyof TlsOptions]?: string | undefined } | undefined;
-  /** API token of a user, from `balsa user token`, instead of a certificate. Requires `tls`, which keeps it secret. Empty: none. */
+  /** API token of a user, from `balsa user token`, instead of a certificate; empty: none. Requires `tls`. */
   readonly token?: string | undefined;
 }
 

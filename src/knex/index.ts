@@ -188,7 +188,7 @@ async function* rowsOf(
 function refuseOptions(config: Knex.Config): void {
   for (const name of ["connection", "connectionPool", "pool"] as const) {
     if (config[name] === undefined) continue;
-    const message = `Knex's option "${name}" has no effect with knexClient(db): remove it, and pass a URL or a client to knexClient()`;
+    const message = `Knex's option "${name}" has no effect with knexClient(db): remove it, and pass a URL to knexClient()`;
     throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: name } });
   }
 }

@@ -17,7 +17,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  await db.close();
+  await db.close({ deadlineMs: 0 });
   cluster.stop();
 });
 

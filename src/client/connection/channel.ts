@@ -57,7 +57,7 @@ function bearer(token: string) {
   return (_call: unknown, done: (error: null, result: Metadata) => void) => done(null, metadata);
 }
 
-/** Calls a unary method, and answers once. The deadline is not gRPC's, because that one depends on the global timers and `Date`. */
+/** Calls a unary method, and answers once. gRPC's own deadline would depend on the global timers and `Date`. */
 export function callUnary<T>(
   client: Client,
   call: { readonly path: string; readonly request: Buffer; readonly timeoutMs: number },
