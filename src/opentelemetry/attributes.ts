@@ -1,5 +1,6 @@
 /** Names and attributes of spans. Without `captureValues` they contain nothing that may be a value of the application. */
 
+import { types } from "node:util";
 import type { Attributes } from "@opentelemetry/api";
 import type { CallMessage } from "../client/diagnostics.ts";
 import { BALSA_CODES, BalsaError, SqlError } from "../sql/errors.ts";
@@ -57,7 +58,7 @@ export function callAttributes(
 
 function show(value: unknown): string {
   if (ArrayBuffer.isView(value)) return `<${value.byteLength} bytes>`;
-  if (value instanceof Date) return String(value.toJSON());
+  if (types.isDate(value)) return String(value.toJSON());
   return String(value instanceof Real ? value.value : value).slice(0, CAPTURED_LENGTH_MAX);
 }
 

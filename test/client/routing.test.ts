@@ -16,7 +16,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  for (const db of opened.splice(0)) await db.close();
+  for (const db of opened.splice(0)) await db.close({ deadlineMs: 0 });
   cluster.stop();
 });
 

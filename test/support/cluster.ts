@@ -211,7 +211,7 @@ export class FaultCluster {
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.#databases.map((db) => db.close()));
+    await Promise.all(this.#databases.map((db) => db.close({ deadlineMs: 0 })));
     await this.#cluster.stop();
     await this.clients.close();
     this.#onStopped();
