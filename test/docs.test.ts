@@ -9,6 +9,7 @@ import * as node from "../src/service/index.ts";
 import { BALSA_CODES } from "../src/sql/errors.ts";
 import { PROBLEMS } from "../src/sql/problems.ts";
 import * as testing from "../src/testing/index.ts";
+import { blocksOf, GUIDES, untestedBlocks } from "./support/guide-blocks.ts";
 import { isNode, readSourceFiles, type SyntaxNode, walk } from "./support/source-file.ts";
 
 const ROOT = new URL("..", import.meta.url).pathname;
@@ -98,6 +99,31 @@ describe("links", () => {
         .map(([name]) => `${document}: ${name}`);
     });
     expect(broken).toEqual([]);
+  });
+});
+
+describe("code blocks", () => {
+  test.for(GUIDES)("every code block of %s is run by a test, or says why not", (path) => {
+    expect(untestedBlocks(blocksOf(path))).toEqual([]);
+  });
+
+  test.for([
+    ["```\nnpx balsa status\n```", /a.md:1: give the block the language/],
+    ["- Item\n\n  ~~~yaml\n  a: 1\n  ~~~", /a.md:3: give the block the language/],
+    ["```ts\n// app.ts\n```", /add a command that uses this file/],
+    ["It prints:\n\n```\n1\n```", /no command that runs prints this/],
+    ["<!-- test: sample output -->\n```sh\nls\n```", /a.md:2: this is code/],
+    ["<!-- test: run by test/tidy.test.ts -->\n```ts\nabsent();\n```", /must contain the lines/],
+    ["# A\n\n<!-- test: needs systemd -->\n\n```\n```\n# B\n```\n```", /^a.md:8: give/],
+  ] as const)("the untested block in %j is reported", ([page, advice]) => {
+    expect(untestedBlocks(blocksOf("a.md", page))).toEqual([expect.stringMatching(advice)]);
+  });
+
+  test("a marker that is unknown or belongs to no block is refused", () => {
+    expect(() => blocksOf("a.md", "<!-- test: skip -->\n```\n```")).toThrow("is not one of");
+    expect(() => blocksOf("a.md", "<!-- test: needs systemd -->\n\nText")).toThrow(
+      "directly above",
+    );
   });
 });
 

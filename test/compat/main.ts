@@ -5,12 +5,12 @@
  */
 
 import { runApplications } from "./applications/applications.ts";
-import { runLanguages } from "./languages/languages.ts";
+import { runGuides } from "./guides.ts";
 import { runSuites } from "./run-suites.ts";
 import { addTallies, formatTally } from "./tally.ts";
 
 const [suites = "", only = ""] = process.argv.slice(2);
-const tallies = [await runApplications(only), await runLanguages(only)];
+const tallies = [await runApplications(only), await runGuides(only)];
 if (suites !== "") tallies.push(await runSuites(suites, only));
 
 const total = addTallies(tallies);

@@ -1,157 +1,206 @@
 /**
- * Follows a guide word for word in a new project outside the repository, with a cluster of three nodes.
+ * Follows a guide from top to bottom, in a new project that has installed the packed package. test/README.md has the rules.
  *
- * - A block whose first line is a comment with a file name, such as `// app.ts`, becomes that file.
- * - The commands of a `sh` block are executed. `npx balsa cluster` starts the test's cluster instead, with the same options.
- * - A block after "prints:" is what the command before it prints.
- *
- * In the end, all TypeScript and JavaScript files must pass the type checker with `strict`.
+ * The ports 4001 to 4009 are replaced by free ones, in the guide and in the package alike.
+ * So the defaults of the command line stay true, and no guide can reach a cluster that a developer runs.
  */
 
-import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { expect, test } from "vitest";
+import manifest from "../../package.json" with { type: "json" };
+import { messageOf } from "../../src/std/error-message.ts";
 import { removeDirectory } from "../../src/std/files.ts";
-import { TestCluster } from "../../src/testing/cluster.ts";
-import { type Block, blocksOf, fileNameOf, withEndpoints } from "./guide-blocks.ts";
+import { freePorts } from "../../src/testing/free-ports.ts";
+import { type Block, commandsOf, isFollowed } from "./guide-blocks.ts";
 import { packBalsa } from "./npm-packages.ts";
+import { type Command, Terminal } from "./terminal.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
-const TIMEOUT_MS = 300_000;
-const START = "npx balsa cluster";
+const REPEAT_MS_MAX = 120_000;
+const TSC = `"${ROOT}node_modules/.bin/tsc" --ignoreConfig --noEmit --strict --checkJs --skipLibCheck \
+  --allowImportingTsExtensions --module nodenext --target esnext --types node`;
+const TSX = `"${ROOT}node_modules/.bin/tsx"`;
 
-interface GuideOptions {
-  /** The leader is killed when this command has printed its first line. The command must print more after that. */
-  readonly killDuring?: string;
-}
+/** A temporary directory with the packed package, in which guides are followed one after the other. */
+export class GuideRunner {
+  readonly #dir = mkdtempSync(join(tmpdir(), "balsa-guides-"));
+  readonly #firstPort: number;
 
-/** Defines the test of one guide. */
-export function testGuide(path: string, { killDuring }: GuideOptions = {}): void {
-  const blocks = blocksOf(readFileSync(join(ROOT, path), "utf8"));
-  const killed = killDuring === undefined ? "" : " while the leader is killed";
-  const title = `a new project that follows ${path} prints what the guide says${killed}`;
-  test(title, { timeout: TIMEOUT_MS }, async () => {
-    const project = mkdtempSync(join(tmpdir(), "balsa-guide-"));
-    const guide = new Guide(project, killDuring);
+  static async start(): Promise<GuideRunner> {
+    return new GuideRunner(await freePorts(9));
+  }
+
+  private constructor(firstPort: number) {
+    this.#firstPort = firstPort;
+    const archive = packBalsa(this.#dir);
+    execFileSync("tar", ["-xzf", archive], { cwd: this.#dir });
+    const root = join(this.#dir, "package");
+    for (const name of readdirSync(root, { recursive: true, encoding: "utf8" })) {
+      if (!/\.[jt]s$/.test(name)) continue;
+      const path = join(root, name);
+      writeFileSync(path, this.#withPorts(readFileSync(path, "utf8")));
+    }
+    // The projects find this checkout's dependencies above them, which saves downloading them and compiling SQLite.
+    writeFileSync(join(root, "package.json"), JSON.stringify({ ...manifest, dependencies: {} }));
+    for (const name of [...Object.keys(manifest.dependencies), "@types/node"]) {
+      const link = join(this.#dir, "node_modules", name);
+      mkdirSync(dirname(link), { recursive: true });
+      symlinkSync(join(ROOT, "node_modules", name), link);
+    }
+    execFileSync("tar", ["-czf", archive, "package"], { cwd: this.#dir });
+  }
+
+  /** @param signal kills the commands. @throws Error with the place of the first block that does not work as printed */
+  async follow(blocks: readonly Block[], signal: AbortSignal, env = process.env): Promise<void> {
+    const project = mkdtempSync(join(this.#dir, "project-"));
+    writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
+    const terminal = new Terminal(`${project}.sh`, environmentOfUser(env));
+    signal.addEventListener("abort", () => void terminal.stop("SIGKILL"));
+    const session = new Session(project, terminal, signal);
+    const local = blocks.map((block) => {
+      return { ...block, text: this.#withPorts(block.text).replaceAll("PATH/TO", this.#dir) };
+    });
     try {
-      for (const block of blocks) await guide.follow(block);
-      guide.finish();
+      await session.run(`cd "${project}" && npm install ../balsa-${manifest.version}.tgz`);
+      for (const [at, block] of local.entries()) await session.follow(block, local[at + 1]);
+      await session.checkTypes();
     } finally {
-      await guide.stop();
+      await terminal.stop("SIGINT");
       removeDirectory(project);
     }
-  });
-}
-
-class Guide {
-  readonly #project: string;
-  #started: TestCluster | null = null;
-  readonly #killDuring: string | undefined;
-  readonly #sources: string[] = [];
-  /** Of the last command. */
-  #printed = "";
-  #hasKilled = false;
-
-  constructor(project: string, killDuring: string | undefined) {
-    this.#project = project;
-    this.#killDuring = killDuring;
-    writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
   }
 
-  async follow({ kind, text }: Block): Promise<void> {
-    if (kind === "file") this.#write(text);
-    if (kind === "output") expect(this.#printed).toBe(text);
-    if (kind !== "commands") return;
-    for (const command of text.trim().split("\n")) {
-      const [, packages] = /^npm install (.*)/.exec(command) ?? [];
-      if (packages !== undefined) this.#npmInstall(packages.split(" "));
-      else if (command.startsWith(START)) await this.#start(command.slice(START.length));
-      else await this.#run(command);
+  remove(): void {
+    removeDirectory(this.#dir);
+  }
+
+  #withPorts(text: string): string {
+    return text.replaceAll(/\b400([1-9])\b/g, (_, at) => `${this.#firstPort + Number(at) - 1}`);
+  }
+}
+
+/** Without the settings of this test run, and without addresses of a developer's cluster. */
+function environmentOfUser(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
+  const kept = Object.entries(env).filter(([name]) => {
+    return !/^(BALSA_|VITEST|DATABASE_URL$|NODE_ENV$|npm_config_local_prefix$)/.test(name);
+  });
+  return {
+    ...Object.fromEntries(kept),
+    PATH: env["PATH"]?.replaceAll(/[^:]*node_modules\/\.bin:/g, ""),
+    NO_COLOR: "1",
+    npm_config_audit: "false",
+    npm_config_ignore_scripts: "true",
+    npm_config_prefer_offline: "true",
+    npm_config_update_notifier: "false",
+    npm_config_yes: "false",
+  };
+}
+
+class Session {
+  readonly #project: string;
+  readonly #terminal: Terminal;
+  readonly #signal: AbortSignal;
+  readonly #sources = new Set<string>();
+  #cluster: Command | null = null;
+
+  constructor(project: string, terminal: Terminal, signal: AbortSignal) {
+    this.#project = project;
+    this.#terminal = terminal;
+    this.#signal = signal;
+  }
+
+  /** @param next the following block, which may be the expected output */
+  async follow(block: Block, next: Block | undefined): Promise<void> {
+    const { kind, markers } = block;
+    // Code for other machines is saved too, for the type checker.
+    if ((kind === "file" || kind === "program") && markers.runBy === undefined) this.#save(block);
+    if (!isFollowed(block) || (kind !== "commands" && kind !== "program")) return;
+    if (markers.afterCtrlC !== undefined) await this.#terminal.stop("SIGINT");
+    const deadline = markers.repeat === undefined ? 0 : Date.now() + REPEAT_MS_MAX;
+    for (;;) {
+      try {
+        const last = await this.#execute(block);
+        if (next?.kind === "output" && isFollowed(next)) checkOutput(last, next);
+        return;
+      } catch (error) {
+        if (Date.now() < deadline && !this.#signal.aborted) continue;
+        throw new Error(`${block.place}: ${messageOf(error)}`);
+      }
     }
   }
 
-  get #cluster(): TestCluster {
-    if (this.#started === null) throw new Error(`the guide must first run ${START}`);
-    return this.#started;
+  async checkTypes(): Promise<void> {
+    const files = [...this.#sources].join(" ");
+    if (files !== "") await this.run(`cd "${this.#project}" && ${TSC} ${files}`);
   }
 
-  async #start(options: string): Promise<void> {
-    const words = execFileSync("bash", ["-c", `printf '%s\\n' ${options}`], {
-      cwd: this.#project,
-      encoding: "utf8",
-    });
-    this.#started = await TestCluster.start({ args: words.split("\n").filter(Boolean) });
-    await this.#started.ready();
+  async run(text: string, meanwhile?: (command: Command) => Promise<void>): Promise<Command> {
+    this.#signal.throwIfAborted();
+    const command = this.#terminal.start(text);
+    await meanwhile?.(command);
+    const status = await command.ended;
+    if (status !== 0) throw command.error(`ended with status ${status}`);
+    // Other tools report their progress there.
+    const isProgram = /^(node|npx tsx) /.test(text) || text.startsWith(TSX);
+    if (isProgram && command.stderr !== "") throw command.error("wrote to standard error");
+    return command;
   }
 
-  async stop(): Promise<void> {
-    await this.#started?.stop();
-  }
-
-  /** Compiles the files, and checks that the leader was killed if it should have been. */
-  finish(): void {
-    const options = `--noEmit --strict --checkJs --skipLibCheck --allowImportingTsExtensions
-      --module nodenext --target es2022
-      --types node --typeRoots ${ROOT}/node_modules/@types`.split(/\s+/);
-    this.#execute(join(ROOT, "node_modules/.bin/tsc"), [...options, ...this.#sources]);
-    expect(this.#hasKilled).toBe(this.#killDuring !== undefined);
-  }
-
-  #write(text: string): void {
-    const name = fileNameOf(text);
+  #save({ name, text }: Block): void {
     const path = join(this.#project, name);
     mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, withEndpoints(text, this.#cluster));
-    if (/\.m?[jt]s$/.test(name)) this.#sources.push(name);
+    writeFileSync(path, text);
+    if (/\.[cm]?[jt]s$/.test(name)) this.#sources.add(name);
   }
 
-  /** With Balsa. Without install scripts: Node 20 would compile SQLite, which only nodes need. */
-  #npmInstall(packages: readonly string[]): void {
-    const options = ["--ignore-scripts", "--prefer-offline", "--no-audit"];
-    this.#execute("npm", ["install", ...options, packBalsa(this.#project), ...packages]);
-  }
-
-  #execute(program: string, args: readonly string[]): void {
-    try {
-      execFileSync(program, args, { cwd: this.#project, stdio: "pipe" });
-    } catch (error) {
-      const { stdout, stderr } = error as { readonly stdout: Buffer; readonly stderr: Buffer };
-      throw new Error(`${program} ${args.join(" ")}:\n${stdout}${stderr}`);
+  /** @returns the last command */
+  async #execute(block: Block): Promise<Command> {
+    const { kind, name, markers } = block;
+    const commands = kind === "program" ? [`${TSX} ${name}`] : commandsOf(block);
+    const kill = (command: Command) => this.#killLeaderDuring(command);
+    let last = await this.run(`cd "${this.#project}"`);
+    for (const [at, text] of commands.entries()) {
+      const ready = readyTextOf(text) ?? (at === commands.length - 1 ? markers.server : undefined);
+      if (ready === undefined) {
+        last = await this.run(text, markers.killLeader === undefined ? undefined : kill);
+        continue;
+      }
+      last = this.#terminal.start(text, false);
+      if (/\bbalsa cluster\b/.test(text)) this.#cluster = last;
+      await last.prints(ready);
     }
+    return last;
   }
 
-  async #run(command: string): Promise<void> {
-    const leader = await this.#cluster.leader();
-    const env = { ...process.env, BALSA_ENDPOINTS: this.#cluster.endpoints.join(",") };
-    const options = { cwd: this.#project, env, timeout: TIMEOUT_MS / 2 };
-    const child = spawn("bash", ["-c", withEndpoints(command, this.#cluster)], options);
-    const ended = outputOf(child);
-    if (command === this.#killDuring) {
-      await Promise.race([new Promise((resolve) => child.stdout.once("data", resolve)), ended]);
-      await leader.kill();
-      expect(child.exitCode, `${command} ended before the leader was killed`).toBeNull();
-      leader.start();
-      this.#hasKilled = true;
-    }
-    const { status, stdout, stderr } = await ended;
-    // Tools such as Prisma's report their progress there.
-    const errors = status === 0 && !/^(?:node|npx tsx) /.test(command) ? "" : stderr;
-    expect({ command, status, errors }).toEqual({ command, status: 0, errors: "" });
-    this.#printed = stdout;
+  /** After the first line of output, with the process id that `balsa cluster` has printed. */
+  async #killLeaderDuring(command: Command): Promise<void> {
+    await command.prints("\n");
+    const printed = this.#cluster?.stdout ?? "";
+    const leader = [...printed.matchAll(/^-- node (\d) leads/gm)].at(-1)?.[1];
+    const pid = new RegExp(`^${leader} +\\S+ +(\\d+)`, "m").exec(printed)?.[1];
+    if (pid === undefined) throw new Error(`balsa cluster has not printed a leader:\n${printed}`);
+    if (!command.isRunning) throw command.error("ended before the leader was killed");
+    process.kill(Number(pid), "SIGKILL");
   }
 }
 
-function outputOf(child: ChildProcess) {
-  let [stdout, stderr] = ["", ""];
-  child.stdout?.on("data", (chunk) => {
-    stdout += chunk;
-  });
-  child.stderr?.on("data", (chunk) => {
-    stderr += chunk;
-  });
-  return new Promise<{ status: number | null; stdout: string; stderr: string }>((resolve) => {
-    child.once("close", (status) => resolve({ status, stdout, stderr }));
-  });
+/** What a server of Balsa prints when the reader goes on in another terminal. */
+function readyTextOf(command: string): string | undefined {
+  if (/\bbalsa cluster\b/.test(command)) return "the cluster is ready";
+  return /\bbalsa serve\b/.test(command) ? "listening" : undefined;
+}
+
+function checkOutput(command: Command, { text, markers }: Block): void {
+  const mask = (output: string) =>
+    markers.numbersVary === undefined ? output : output.replaceAll(/[a-f]*\d[\da-f]*/g, "0");
+  if (mask(command.stdout) !== mask(text)) throw command.error(`must print\n${text}`);
 }

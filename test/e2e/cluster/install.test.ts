@@ -136,8 +136,8 @@ test("on Node 24 npm 12 installs the package, the README's example runs, and a t
   await cluster.prints(/^-- node \d leads/m);
 
   const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
-  const example = /```ts\n(import .*?)```/s.exec(readme)?.[1] ?? "";
-  const here = example.replaceAll(/:400([123])"/g, (_, at) => `:${port + Number(at) - 1}"`);
+  const example = /```ts\n(\/\/ example.mjs.*?)```/s.exec(readme)?.[1] ?? "";
+  const here = example.replaceAll(/:400([123])\b/g, (_, at) => `:${port + Number(at) - 1}`);
   writeFileSync(join(app, "example.mjs"), here);
   const { stdout, stderr } = await run(node, ["example.mjs"], { cwd: app });
   expect(stderr).toBe("");

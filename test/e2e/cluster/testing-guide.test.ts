@@ -52,11 +52,9 @@ beforeAll(async () => {
 
 afterAll(() => removeDirectory(project));
 
-test("the tests of the example pass, and explain a stale read that someone adds", {
+test("the tests of the example explain a stale read that someone adds", {
   timeout: TIMEOUT_MS,
 }, async () => {
-  expect(await run("npm", ["test"])).toMatchObject({ status: 0 });
-
   const path = join(project, "orders.ts");
   const text = readFileSync(path, "utf8");
   const [before = "", after = ""] = text.split(/(?=export async function findOrder)/);

@@ -1,0 +1,82 @@
+/**
+ * Runs the blocks of the guides that have the marker `make compat`: a section at a time, with the unmarked blocks before it.
+ *
+ * A section whose program is missing is named and skipped. Packages and compiled code stay in the user's cache directory.
+ */
+
+import { execSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import { homedir } from "node:os";
+import { delimiter, join } from "node:path";
+import { messageOf } from "../../src/std/error-message.ts";
+import { GuideRunner } from "../support/guide.ts";
+import { type Block, blocksOf, GUIDES } from "../support/guide-blocks.ts";
+import type { Tally } from "./tally.ts";
+
+const CACHE = join(process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache"), "balsa-compat");
+const SECTION_MS_MAX = 1_200_000;
+const ENV = {
+  ...process.env,
+  PATH: [join(CACHE, "python/bin"), join(CACHE, "bin"), process.env["PATH"]].join(delimiter),
+  GOBIN: join(CACHE, "bin"),
+  CARGO_TARGET_DIR: join(CACHE, "cargo"),
+  CARGO_PROFILE_DEV_DEBUG: "false",
+};
+
+/** Programs that are installed into the cache: their path there, and the command that installs them. */
+const CACHED: Readonly<Record<string, readonly [path: string, command: string]>> = {
+  pip: ["python/bin/pip", `python3 -m venv "${join(CACHE, "python")}"`],
+  grpcurl: ["bin/grpcurl", "go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3"],
+};
+
+interface Section {
+  readonly heading: string;
+  readonly program: string;
+  readonly blocks: readonly Block[];
+}
+
+/** @param only runs the sections whose heading contains this text */
+export async function runGuides(only = ""): Promise<Tally> {
+  const tally = { passed: 0, failed: 0, skipped: 0 };
+  const sections = GUIDES.flatMap(sectionsOf);
+  const chosen = sections.filter(({ heading }) =>
+    heading.toLowerCase().includes(only.toLowerCase()),
+  );
+  if (chosen.length === 0) return tally;
+  const runner = await GuideRunner.start();
+  for (const section of chosen) {
+    const [result, reason] = await run(runner, section).catch((error) => {
+      return ["failed", `: ${messageOf(error)}`] as const;
+    });
+    console.log(`--- ${section.heading}: ${result}${reason}`);
+    tally[result] += 1;
+  }
+  runner.remove();
+  return tally;
+}
+
+function sectionsOf(path: string): Section[] {
+  const all = blocksOf(path);
+  const sections = new Map<string, Section>();
+  for (const [at, { heading, markers }] of all.entries()) {
+    if (markers.compat === undefined) continue;
+    const blocks = all.slice(0, at + 1).filter((block) => {
+      return block.heading === heading || block.markers.compat === undefined;
+    });
+    sections.set(heading, { heading, program: markers.compat, blocks });
+  }
+  return [...sections.values()];
+}
+
+async function run(runner: GuideRunner, { program, blocks }: Section) {
+  const [cached = "", install] = CACHED[program] ?? [];
+  if (install === undefined || !existsSync(join(CACHE, cached))) {
+    const [needed = ""] = (install ?? program).split(" ");
+    if (!ENV.PATH.split(delimiter).some((folder) => existsSync(join(folder, needed)))) {
+      return ["skipped", `, because ${needed} is not installed`] as const;
+    }
+    if (install !== undefined) execSync(install, { env: ENV, timeout: SECTION_MS_MAX });
+  }
+  await runner.follow(blocks, AbortSignal.timeout(SECTION_MS_MAX), ENV);
+  return ["passed", ""] as const;
+}

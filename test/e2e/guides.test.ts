@@ -1,0 +1,28 @@
+/** The code blocks of the README and the guides work as printed. */
+
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { GuideRunner } from "../support/guide.ts";
+import { blocksOf, GUIDES } from "../support/guide-blocks.ts";
+
+let runner: GuideRunner;
+
+beforeAll(async () => {
+  runner = await GuideRunner.start();
+});
+
+afterAll(() => runner.remove());
+
+for (const path of GUIDES) {
+  test(`a new project can follow ${path}`, { timeout: 400_000 }, async ({ signal }) => {
+    const blocks = blocksOf(path).filter(({ markers }) => markers.compat === undefined);
+    await runner.follow(blocks, signal);
+  });
+}
+
+test.for([
+  ["a command that fails", "```sh\nfalse && true\ntrue\n```", /a.md:1: .* status 1/],
+  ["other output", "```js\nconsole.log(1);\n```\nIt prints:\n```\n2\n```", /must print\n2/],
+  ["a type error", "```ts\nexport const f = (a) => a;\n```", /line-1.mts.*implicitly/s],
+] as const)("a guide with %s fails its test", async ([, page, message], { signal }) => {
+  await expect(runner.follow(blocksOf("a.md", page), signal)).rejects.toThrow(message);
+});
