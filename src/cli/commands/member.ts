@@ -163,16 +163,29 @@ async function removeMember(options: MemberOptions, output: Output): Promise<Exi
   const { id } = options;
   return withAdmin(options, async (admin) => {
     await admin.changeMembers({ steps: [{ kind: "remove", id }] });
-    output.out(
-      `node ${id} is removed from the cluster; you can stop it and delete its data directory\n`,
-    );
-    // The wrong node may have been removed, while another one is down. If the leader was removed, there is none yet.
     const { nodes } = await admin.status();
     const others = nodes.flatMap(({ status }) =>
       status === null || status.id === id ? [] : status,
     );
+    output.out(removalText(id, others));
+    // If the leader was removed, there is none yet.
     const left = healthOf(others, []).problems.filter(({ code }) => MEMBER_PROBLEMS.includes(code));
     output.err(left.map(problemText).join(""));
     return EXIT.ok;
   });
+}
+
+/** The wrong node may have been removed, while another one is down. `others`: the answers of the remaining nodes. */
+export function removalText(
+  id: number,
+  others: readonly Pick<NodeStatus, "id" | "members">[],
+): string {
+  const members = others.flatMap((other) => other.members);
+  const running = [...others, ...members.filter(({ connected }) => connected)];
+  const down = members.find((one) => one.id !== id && !running.some((up) => up.id === one.id));
+  const advice =
+    down === undefined
+      ? "you can stop it and delete its data directory"
+      : `node ${down.id} is down and still a member. If you meant that one, keep node ${id} and add it again with balsa member add`;
+  return `node ${id} is removed from the cluster; ${advice}\n`;
 }
