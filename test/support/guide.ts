@@ -25,6 +25,8 @@ import { packBalsa } from "./npm-packages.ts";
 import { type Command, Terminal } from "./terminal.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
+/** The projects find these packages of the checkout in the folder above them: installing them would take long. */
+const LINKED = ["better-sqlite3", "@aws-sdk/client-s3", "@types/node"];
 const REPEAT_MS_MAX = 120_000;
 const TSC = `"${ROOT}node_modules/.bin/tsc" --ignoreConfig --noEmit --strict --checkJs --skipLibCheck \
   --allowImportingTsExtensions --module nodenext --target esnext --types node`;
@@ -49,9 +51,12 @@ export class GuideRunner {
       const path = join(root, name);
       writeFileSync(path, this.#withPorts(readFileSync(path, "utf8")));
     }
-    // The projects find this checkout's dependencies above them, which saves downloading them and compiling SQLite.
-    writeFileSync(join(root, "package.json"), JSON.stringify({ ...manifest, dependencies: {} }));
-    for (const name of [...Object.keys(manifest.dependencies), "@types/node"]) {
+    const installed = Object.entries(manifest.dependencies).filter(
+      ([name]) => !LINKED.includes(name),
+    );
+    const dependencies = Object.fromEntries(installed);
+    writeFileSync(join(root, "package.json"), JSON.stringify({ ...manifest, dependencies }));
+    for (const name of LINKED) {
       const link = join(this.#dir, "node_modules", name);
       mkdirSync(dirname(link), { recursive: true });
       symlinkSync(join(ROOT, "node_modules", name), link);
