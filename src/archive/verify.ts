@@ -11,7 +11,8 @@ import { type KnownDamage, readLog } from "./log-reader.ts";
 import type { EntryRange } from "./planner.ts";
 
 export interface VerifyOptions extends Omit<CopyTarget, "fetched"> {
-  progress(index: LogIndex): Promise<void>;
+  /** The log is read up to `index`, of the entries from `first` to `last`. */
+  progress(index: LogIndex, range: EntryRange): Promise<void>;
 }
 
 export interface Verification extends ArchiveCoverage {
@@ -48,9 +49,11 @@ export async function verifyArchive(
   const [verified, unverified, conflicts]: [LogIndex[], LogIndex[], string[]] = [[], [], []];
   const changes = new Map<LogIndex, EngineChange>();
   let change: EngineChange | undefined;
+  const range = { first: manifests[0]?.index ?? 0, last: until };
+  const progress = (index: LogIndex) => options.progress(index, range);
   for (const [at, base] of manifests.entries()) {
     if (usable.includes(base)) {
-      const fetched = () => options.progress(base.index);
+      const fetched = () => progress(base.index);
       const copy = await fetchCopy(archive, base, { ...options, fetched });
       if (copy.kind === "verified") verified.push(base.index);
       else if (copy.kind === "unverified") unverified.push(base.index);
@@ -62,7 +65,7 @@ export async function verifyArchive(
       changes.set(base.index, change);
     }
     const limit = manifests[at + 1]?.index ?? until;
-    const conflict = await checkLog(archive, damage, base, limit, change, options);
+    const conflict = await checkLog(archive, damage, base, limit, change, progress);
     if (conflict !== null && !conflicts.includes(conflict)) conflicts.push(conflict);
   }
   const coverage = await readCoverage(archive, damage, until);
@@ -91,7 +94,7 @@ async function checkLog(
   base: BaseManifest,
   until: LogIndex,
   change: EngineChange,
-  { progress }: VerifyOptions,
+  progress: (index: LogIndex) => Promise<void>,
 ): Promise<string | null> {
   try {
     for await (const { entries } of readLog(archive, damage, base, { until })) {

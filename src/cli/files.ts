@@ -1,10 +1,10 @@
-/** Writing large files: free names, progress, and names that appear only when a file is complete. */
+/** Writing large files: free names, and names that appear only when a file is complete. */
 
 import { existsSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { syncPath } from "../std/files.ts";
-import { CliError, EXIT, type Output } from "./result.ts";
+import { CliError, EXIT } from "./result.ts";
 
 /** Fails if the path cannot be a new file, or exists without `--force`. @throws CliError */
 export function checkTarget(path: string, mayOverwrite: boolean): void {
@@ -37,29 +37,4 @@ export async function renameDurably(from: string, to: string): Promise<void> {
 /** Removes a database with SQLite's files beside it. */
 export async function removeDatabase(path: string): Promise<void> {
   for (const suffix of ["", "-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
-}
-
-const PROGRESS_MS = 1_000;
-
-/** Shows progress in bytes, at most once a second and at the end. */
-export class Progress {
-  readonly #output: Output;
-  readonly #verb: string;
-  #shownMs = performance.now();
-
-  constructor(output: Output, verb = "copied") {
-    this.#output = output;
-    this.#verb = verb;
-  }
-
-  /** `total`: null if it is unknown. */
-  show(done: number, total: number | null): void {
-    const nowMs = performance.now();
-    if ((total === null || done < total) && nowMs - this.#shownMs < PROGRESS_MS) return;
-    this.#shownMs = nowMs;
-    const percent = total === 0 ? 100 : Math.floor((100 * done) / (total ?? 1));
-    const of = total === null ? "" : ` of ${total}`;
-    const share = total === null ? "" : ` (${percent} %)`;
-    this.#output.err(`${this.#verb} ${done}${of} bytes${share}\n`);
-  }
 }

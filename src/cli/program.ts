@@ -7,14 +7,18 @@ import { createRequire } from "node:module";
 import { Command, CommanderError } from "commander";
 import { bindingFailure } from "../machine/native-binding.ts";
 import { hideSecrets } from "../std/secrets.ts";
+import type { ConnectionOptions } from "./connection-options.ts";
+import { openOutput } from "./output.ts";
 import {
+  CliError,
+  deadlineHint,
   EXIT,
   type ExitCode,
-  errorText,
   exitCodeOf,
   type Finish,
   isUnreachable,
   type Output,
+  type Streams,
   startHint,
 } from "./result.ts";
 
@@ -71,13 +75,30 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
       () => import("./commands/recover.ts"),
     ],
   },
+  "Help:": {
+    completion: [
+      "print a completion script for bash, zsh or fish",
+      () => import("./commands/completion.ts"),
+    ],
+  },
 };
+
+/** Commands that other databases have, and what to use instead. */
+const OTHER_NAMES: ReadonlyMap<string, string> = new Map([
+  [
+    "backup",
+    "balsa export FILE copies the database now, and balsa serve --archive URL backs it up continuously",
+  ],
+  ["dump", "echo .dump | balsa shell prints SQL, and balsa export FILE writes a SQLite file"],
+  ["start", "balsa serve starts one node, and balsa cluster starts three"],
+  ["version", "balsa --version prints the version"],
+]);
 
 const HELP_END = `
 Options can also be set by the variable named in their help (env: BALSA_…); the option wins.
 Exit status: 0 success, 1 failure, 2 wrong usage, 3 no node answers or none leads.`;
 
-/** Time without output after which a terminal shows that a command waits for the cluster. */
+/** Time without output after which a command on a terminal checks whether a node leads. */
 const SILENCE_MS = 1_500;
 
 /**
@@ -85,61 +106,100 @@ const SILENCE_MS = 1_500;
  */
 export async function runProgram(
   argv: readonly string[],
-  output: Output,
+  streams: Streams,
   isTerminal = false,
 ): Promise<ExitCode> {
   let status: ExitCode = EXIT.ok;
-  let notice: NodeJS.Timeout | undefined;
   let running: Command | undefined;
-  const program = new Command("balsa")
-    .description("Replicated SQLite for Node services")
-    .version(packageVersion(), "--version", "print the version")
-    .helpOption("--help", "show this help")
-    .commandsGroup("Help:")
-    .helpCommand("help [command]", "show the help of a command")
-    .exitOverride()
-    .configureHelp({ subcommandTerm: (command) => command.name() })
-    .configureOutput({ writeOut: output.out, writeErr: (text) => output.err(hideSecrets(text)) })
-    .showHelpAfterError("Run balsa --help for the commands, balsa COMMAND --help for its options.")
-    .addHelpText("after", HELP_END)
-    .hook("preAction", (_program, command) => {
-      running = command;
-      const { endpoints, deadlineMs } = command.opts();
-      if (!isTerminal || endpoints === undefined) return;
-      const text = `waiting for ${endpoints.join(", ")}; --deadline-ms is ${deadlineMs}\n`;
-      notice = setTimeout(() => output.err(text), SILENCE_MS);
-    });
+  let isSilent = true;
+  let timer: NodeJS.Timeout | undefined;
+  // Not from the parsed options: a usage error has none.
+  const isJson = argv.find((word) => word === "--json" || word === "--") === "--json";
+  const onShow = () => {
+    isSilent = false;
+  };
+  const output = openOutput(streams, { isJson, isTerminal, onShow });
+  const explainSilence = async (options: ConnectionOptions) => {
+    if (!isSilent || (await hasLeader(options)) || !isSilent) return;
+    const { endpoints, deadlineMs } = options;
+    output.err(`waiting for ${endpoints.join(", ")}; --deadline-ms is ${deadlineMs}\n`);
+  };
+  const program = newProgram(streams, isJson).hook("preAction", (_program, command) => {
+    running = command;
+    if (!isTerminal || command.opts()["endpoints"] === undefined) return;
+    timer = setTimeout(() => void explainSilence(command.opts()), SILENCE_MS);
+  });
   const finish: Finish = (code) => {
     status = code;
   };
-  const shown: Output = {
-    out(text) {
-      clearTimeout(notice);
-      output.out(text);
-    },
-    err(text) {
-      clearTimeout(notice);
-      output.err(text);
-    },
-  };
   try {
+    const isCompletion = argv[0] === "__complete";
+    const words = isCompletion ? argv.slice(1) : argv;
+    // `balsa NAME …` or `balsa help NAME`
+    const called = words[words[0] === "help" ? 1 : 0] ?? "";
     for (const [heading, commands] of Object.entries(COMMANDS)) {
       for (const [name, [summary, load]] of Object.entries(commands)) {
         const command = program.command(name).helpGroup(heading).description(summary);
-        // `balsa NAME …` or `balsa help NAME`
-        if (argv.slice(0, 2).includes(name)) (await load()).define(command, shown, finish);
+        if (name === called) (await load()).define(command, output, finish);
       }
     }
-    await program.parseAsync(argv, { from: "user" });
+    const instead = OTHER_NAMES.get(called);
+    if (isCompletion) {
+      output.out((await import("./commands/completion.ts")).completions(program, words));
+    } else if (instead !== undefined) {
+      throw new CliError(EXIT.usage, `there is no command ${called}: ${instead}`);
+    } else await program.parseAsync(argv, { from: "user" });
     return status;
   } catch (thrown) {
     const error = bindingFailure(thrown) ?? thrown;
-    if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-    output.err(`balsa: ${errorText(error)}${isUnreachable(error) ? startHint(running) : ""}\n`);
-    return exitCodeOf(error);
+    if (!(error instanceof CommanderError)) {
+      output.error(error, isUnreachable(error) ? startHint(running) : deadlineHint(error));
+      return exitCodeOf(error);
+    }
+    if (error.exitCode === 0) return EXIT.ok;
+    if (isJson) output.error(usageError(error));
+    return EXIT.usage;
   } finally {
-    clearTimeout(notice);
+    clearTimeout(timer);
+    output.progress(null);
   }
+}
+
+/** `isJson`: commander prints no errors. */
+function newProgram({ out, err }: Streams, isJson: boolean): Command {
+  return (
+    new Command("balsa")
+      .description("Replicated SQLite for Node services")
+      .version(packageVersion(), "-v, --version", "print the version")
+      // Else `balsa load -v FILE` would print the version, and succeed.
+      .enablePositionalOptions()
+      .helpOption("-h, --help", "show this help")
+      .commandsGroup("Help:")
+      .helpCommand("help [command]", "show the help of a command")
+      .exitOverride()
+      .configureHelp({ subcommandTerm: (command) => command.name() })
+      .configureOutput({
+        writeOut: out,
+        writeErr: isJson ? () => {} : (text) => err(hideSecrets(text)),
+      })
+      .showHelpAfterError(
+        "Run balsa --help for the commands, balsa COMMAND --help for its options.",
+      )
+      .addHelpText("after", HELP_END)
+  );
+}
+
+function usageError({ code, message }: CommanderError): CliError {
+  const text = code === "commander.help" ? "a command is missing: see --help" : message;
+  return new CliError(EXIT.usage, text.replace(/^error: /, ""));
+}
+
+async function hasLeader(options: ConnectionOptions): Promise<boolean> {
+  const { withAdmin } = await import("./connection-options.ts");
+  return withAdmin(options, (admin) => admin.status()).then(
+    ({ leader }) => leader !== null,
+    () => false,
+  );
 }
 
 function packageVersion(): string {

@@ -4,11 +4,19 @@ import type { Command } from "commander";
 import { BalsaError, SqlError } from "../sql/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
+import type { Progress } from "./progress-bar.ts";
 
 /** Data go to `out`, everything else to `err`. */
-export interface Output {
+export interface Streams {
   out(text: string): void;
   err(text: string): void;
+}
+
+export interface Output extends Streams {
+  /** Prints an error. `hint`: text that follows its message. */
+  error(error: unknown, hint?: string): void;
+  /** Shows a progress bar until the next output, if the error output is a terminal. Null removes it. */
+  progress(progress: Progress | null): void;
 }
 
 export const EXIT = {
@@ -38,6 +46,14 @@ export class CliError extends Error {
   }
 }
 
+/** Ctrl-C or another signal has stopped the command. */
+export class Interrupted extends CliError {
+  /** `kept`: what remains of the command's work. */
+  constructor(kept = "") {
+    super(EXIT.failed, kept === "" ? "interrupted" : `interrupted; ${kept}`);
+  }
+}
+
 /** How a user calls this program: a project's own installation is not in the shell's PATH. */
 export const PROGRAM = process.argv[1]?.includes("/node_modules/") ? "npx balsa" : "balsa";
 
@@ -59,6 +75,34 @@ export function errorText(error: unknown): string {
     return hideSecrets(`${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${error.message}`);
   }
   return hideSecrets(messageOf(error));
+}
+
+/** The error that a CliError explains, or the error itself. */
+export function causeOf(error: unknown): unknown {
+  return error instanceof CliError && error.cause !== undefined ? causeOf(error.cause) : error;
+}
+
+/** An error as `--json` prints it. Code and outcome are those of the cluster's error, if one is its cause. */
+export function errorJson(error: unknown, hint: string): object {
+  const cause = causeOf(error);
+  const message = errorText(error) + hint;
+  if (cause instanceof BalsaError || cause instanceof SqlError) {
+    const { code } = cause;
+    const outcome = cause instanceof BalsaError ? cause.outcome : "not-applied";
+    return { code, message: message.replace(`${code}: `, ""), outcome };
+  }
+  if (cause instanceof Interrupted) return { code: "INTERRUPTED", message };
+  const status = exitCodeOf(error);
+  const code =
+    status === EXIT.usage ? "USAGE" : status === EXIT.noCluster ? "UNAVAILABLE" : "FAILED";
+  return { code, message };
+}
+
+/** A line that names the flag for a deadline of the command's own client; empty for other errors. */
+export function deadlineHint(error: unknown): string {
+  const cause = causeOf(error);
+  const isLate = cause instanceof BalsaError && cause.code === "DEADLINE_EXCEEDED";
+  return isLate && !cause.message.includes("--") ? "\nTo wait longer, raise --deadline-ms" : "";
 }
 
 /** Whether no node could be reached until the deadline. */

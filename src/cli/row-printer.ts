@@ -47,14 +47,24 @@ const MEASURED_ROWS = 500;
 export class RowPrinter {
   readonly #mode: Mode;
   readonly #hasTitles: boolean;
-  readonly #output: Output;
+  readonly #output: Pick<Output, "out">;
+  readonly #style: (titles: string) => string;
   #isFirst = true;
   /** Rows of a table whose column widths are not known yet. */
   #waiting: string[][] = [];
   #widths: readonly number[] | null = null;
 
-  /** @param hasTitles print the names of the columns. Default: tables do, and lines such as CSV do not */
-  constructor(mode: Mode, output: Output, hasTitles = mode in TABLES) {
+  /**
+   * @param hasTitles print the names of the columns. Default: tables do, and lines such as CSV do not
+   * @param style highlights these names in a table
+   */
+  constructor(
+    mode: Mode,
+    output: Pick<Output, "out">,
+    hasTitles = mode in TABLES,
+    style = (titles: string) => titles,
+  ) {
+    this.#style = style;
     this.#mode = mode;
     this.#hasTitles = hasTitles;
     this.#output = output;
@@ -122,7 +132,8 @@ export class RowPrinter {
       const measured = this.#hasTitles ? [titles, ...this.#waiting] : this.#waiting;
       this.#widths = columnWidths(measured, titles.length);
       head = this.#rule(rules[0]);
-      if (this.#hasTitles) head += line(titles) + this.#rule(rules[1]);
+      if (this.#hasTitles)
+        head += `${this.#style(line(titles).slice(0, -1))}\n${this.#rule(rules[1])}`;
     }
     this.#output.out(head + this.#waiting.map(line).join(""));
     this.#waiting = [];

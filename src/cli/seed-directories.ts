@@ -8,7 +8,7 @@ import { DirectoryLock } from "../machine/data-dir/directory-lock.ts";
 import { copySeed, finishSeed } from "../machine/import-export/import-database.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { ClusterSettings } from "../sql/settings.ts";
-import { Progress, renameDurably } from "./files.ts";
+import { renameDurably } from "./files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { checkInterrupt, withInterrupt } from "./shutdown.ts";
 import { prepareDirectory } from "./start-checks.ts";
@@ -42,6 +42,7 @@ export async function seedDirectories(
   const places = new Map([...given].map(([id, dir]) => [id, resolve(dir)]));
   const begun: string[] = [];
   return withInterrupt(
+    "the data directories are empty",
     async (signal) => {
       const locks: DirectoryLock[] = [];
       try {
@@ -71,8 +72,7 @@ async function fill(
   const scratch = await mkdtemp(join(first, "seed-"));
   const { file, at, settings, check } = await source(scratch, signal);
   const copies = [...places.values()].map((dir) => join(dir, "import.db"));
-  const progress = new Progress(output);
-  const show = (done: number, total: number) => progress.show(done, total);
+  const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
   const digest = await copySeed(file, copies, show, signal);
   await rm(scratch, { recursive: true });
   if (copies[0] !== undefined) check?.(copies[0]);

@@ -1,6 +1,6 @@
 /** Ctrl-C and other reasons to stop a command. */
 
-import { CliError, EXIT } from "./result.ts";
+import { Interrupted } from "./result.ts";
 
 /** npm and make forward the Ctrl-C that the terminal sends too: signals within this time count as one. */
 const SAME_SIGNAL_MS = 500;
@@ -37,10 +37,11 @@ export function onInputEnd(stop: (why: string) => void): void {
 }
 
 /**
- * Runs a task that Ctrl-C aborts. `undo` removes partial results after any failure. SQLite's own steps cannot be interrupted:
- * the task ends after the current one.
+ * Runs a task that Ctrl-C aborts. `kept` tells the user what remains then. `undo` removes partial results after any failure.
+ * SQLite's own steps cannot be interrupted: the task ends after the current one.
  */
 export async function withInterrupt<T>(
+  kept: string | (() => string),
   run: (signal: AbortSignal) => Promise<T>,
   undo = async (): Promise<void> => {},
 ): Promise<T> {
@@ -51,10 +52,8 @@ export async function withInterrupt<T>(
     return await run(controller.signal);
   } catch (error) {
     await undo();
-    if (controller.signal.aborted) {
-      throw new CliError(EXIT.failed, "interrupted; no file was written", error);
-    }
-    throw error;
+    if (!controller.signal.aborted) throw error;
+    throw new Interrupted(typeof kept === "string" ? kept : kept());
   } finally {
     forget();
   }
@@ -63,5 +62,15 @@ export async function withInterrupt<T>(
 /** Handles signals that arrived while SQLite blocked the thread. @throws CliError */
 export async function checkInterrupt(signal: AbortSignal): Promise<void> {
   await new Promise((resolve) => setImmediate(resolve));
-  if (signal.aborted) throw new CliError(EXIT.failed, "interrupted");
+  if (signal.aborted) throw new Interrupted();
+}
+
+/** Stops waiting for a task that cannot be cancelled. @throws CliError */
+export function untilInterrupt<T>(signal: AbortSignal, task: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const stop = () => reject(new Interrupted());
+    if (signal.aborted) stop();
+    signal.addEventListener("abort", stop);
+    void task.then(resolve, reject).finally(() => signal.removeEventListener("abort", stop));
+  });
 }

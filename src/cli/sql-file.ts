@@ -6,6 +6,7 @@ import {
   nameOf,
   type PlacedStatement,
   placedStatements,
+  type SplitStatement,
   type Token,
 } from "../sql/tokenizer.ts";
 import { CliError, EXIT } from "./result.ts";
@@ -19,6 +20,8 @@ export interface FileStatement {
   readonly number: number;
   /** Line of its first word, from 1. */
   readonly line: number;
+  /** Position after it in the file. */
+  readonly endByte: number;
   /** Estimated size in a request. */
   readonly bytes: number;
   /** It follows a `PRAGMA foreign_keys = OFF`. Set by `balsa load`. */
@@ -67,6 +70,7 @@ export async function* readStatements(
   let text = "";
   let line = 1;
   let number = 0;
+  let endByte = 0;
   let enough = PIECE_CHARACTERS;
   const take = function* (isEnd: boolean): Generator<FileStatement, void> {
     let at = 0;
@@ -74,8 +78,9 @@ export async function* readStatements(
       if (placed.end === null && !isEnd) break;
       line += countLines(text, at, placed.start);
       number += 1;
-      yield toStatement(placed, number, line);
       const end = placed.end ?? text.length;
+      endByte += Buffer.byteLength(text.slice(at, end));
+      yield toStatement(placed, number, line, endByte);
       line += countLines(text, placed.start, end);
       at = end;
     }
@@ -119,12 +124,24 @@ function toStatement(
   { text: written, tokens }: PlacedStatement,
   number: number,
   line: number,
+  endByte: number,
 ): FileStatement {
   const text = written.replace(BLOB_TABLE, "$& IF NOT EXISTS");
+  const { input, effect, bytes } = toInput({ text, tokens });
+  return { text, input, effect, number, line, endByte, bytes };
+}
+
+/** Classifies a statement, and replaces the literals of its rows by parameters. */
+export function toInput({
+  text,
+  tokens,
+}: SplitStatement): Pick<FileStatement, "input" | "effect" | "bytes"> {
   const is = (word: string) => (token: Token) =>
     token.end - token.start === word.length && nameOf(text, token) === word;
   let effect = effectOf(text);
-  if (effect === "rows" && tokens.some(is("select"))) effect = "other";
+  // A parameter of its own would get the value of a literal.
+  if (effect === "rows" && (tokens.some(is("select")) || tokens.some(isParameter)))
+    effect = "other";
   const values = effect === "rows" ? tokens.slice(tokens.findIndex(is("values"))) : [];
   const { sql, args } = bindLiterals(text, values);
   const bytes = args.reduce(
@@ -132,7 +149,11 @@ function toStatement(
     0,
   );
   const size = STATEMENT_BYTES + Buffer.byteLength(sql) + bytes + VALUE_BYTES * args.length;
-  return { text, input: { sql, args }, effect, number, line, bytes: size };
+  return { input: { sql, args }, effect, bytes: size };
+}
+
+function isParameter({ kind }: Token): boolean {
+  return kind === "parameter";
 }
 
 /**

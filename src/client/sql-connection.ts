@@ -162,6 +162,12 @@ export class SqlConnection {
     await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
   }
 
+  /** Executes statements as one request, or as one step of the open transaction: all or nothing. */
+  async step(statements: readonly StatementInput[]): Promise<void> {
+    while (this.#transition !== null) await this.#transition;
+    await (this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements));
+  }
+
   /** Executes a whole transaction as one request: all or nothing. Rows are lists of values. */
   async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();

@@ -87,8 +87,14 @@ function objectsIn(from: JsonObject, name: string): readonly JsonObject[] {
   return value;
 }
 
+const EXAMPLES = {
+  requests: '{"requests": [{"type": "execute", "stmt": {"sql": "SELECT 1"}}, {"type": "close"}]}',
+  steps: '{"steps": [{"stmt": {"sql": "SELECT 1"}}]}',
+};
+
 /** The same for requests and steps: other clients wait while a list of them is examined. */
-function tasksIn(from: JsonObject, name: string): readonly JsonObject[] {
+function tasksIn(from: JsonObject, name: keyof typeof EXAMPLES): readonly JsonObject[] {
+  if (from[name] === undefined) throw invalid(`${name} is missing, as in ${EXAMPLES[name]}`);
   const tasks = objectsIn(from, name);
   if (tasks.length <= TASKS_MAX) return tasks;
   const message = `${tasks.length} ${name}, more than a request may have (${TASKS_MAX}): split it`;

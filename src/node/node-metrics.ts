@@ -28,9 +28,15 @@ export type WriterRestart = (typeof WRITER_RESTARTS)[number];
 
 /** Shorter requests are never reported as slow. */
 const SLOW_MS = 10;
+/** Failures of requests that were stopped because they took too long. */
+const STOPPED: ReadonlySet<string> = new Set([
+  "DEADLINE_EXCEEDED",
+  "CANCELLED",
+  "SNAPSHOT_TOO_OLD",
+]);
 
 export class NodeMetrics {
-  /** Called for each request that took 10 ms or more, unless it failed for another reason than time. */
+  /** Called for each request that took 10 ms or more, unless it failed for another reason than time or a cancellation. */
   onSlow: (request: SlowRequest) => void = () => {};
   /** From the arrival of a request to its answer. */
   readonly durations: { readonly [of in Consistency | "write" | "transaction"]: Histogram } = {
@@ -99,7 +105,7 @@ export class NodeMetrics {
     durationMs: number,
     why: Failure | null,
   ): void {
-    if (why !== null && why.code !== "DEADLINE_EXCEEDED") return;
+    if (why !== null && !STOPPED.has(why.code)) return;
     if (bytes !== undefined && bytes.length > 0) this.onSlow({ kind, bytes, durationMs });
   }
 }

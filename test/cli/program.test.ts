@@ -6,7 +6,9 @@ import { join } from "node:path";
 import { Command } from "commander";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import manifest from "../../package.json" with { type: "json" };
+import { completeOptions, define as defineServe } from "../../src/cli/commands/serve.ts";
 import { connectionOptions } from "../../src/cli/connection-options.ts";
+import { openOutput } from "../../src/cli/output.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { EXIT, startHint } from "../../src/cli/result.ts";
 
@@ -76,8 +78,13 @@ describe("help", () => {
     );
   });
 
-  test("balsa --version prints the version of the package", async () => {
-    const { status, out } = await run("--version");
+  test("-h is the same as --help", async () => {
+    expect(await run("-h")).toEqual(await run("--help"));
+    expect(await run("member", "add", "-h")).toEqual(await run("member", "add", "--help"));
+  });
+
+  test.each(["--version", "-v"])("balsa %s prints the version of the package", async (flag) => {
+    const { status, out } = await run(flag);
     expect({ status, out }).toEqual({ status: EXIT.ok, out: `${manifest.version}\n` });
   });
 });
@@ -86,6 +93,8 @@ describe("wrong usage", () => {
   test.each<[string[], RegExp]>([
     [[], /Usage: balsa/],
     [["stauts"], /unknown command 'stauts'[\s\S]*Did you mean status/],
+    [["backup"], /balsa export FILE .* balsa serve --archive/],
+    [["load", "-v", "dump.sql"], /unknown option '-v'/],
     [["status", "--jsn"], /unknown option '--jsn'[\s\S]*Did you mean --json/],
     [["status", "--endpoints", "here"], /'--endpoints <list>' .*"here" is not HOST:PORT/],
     [["status", "extra"], /too many arguments/],
@@ -113,10 +122,20 @@ describe("wrong usage", () => {
     async (flag) => {
       const { status, err } = await serveWith({ [flag]: null });
       expect(status).toBe(EXIT.usage);
-      const message = flag === "--peers" ? "--peers is missing" : `required option '${flag} `;
-      expect(err).toContain(message);
+      expect(err).toContain(`${flag} is missing`);
     },
   );
+
+  test.each([
+    ["BALSA_DIR", "/var/lib/balsa", "--id, --listen, --peers are missing"],
+    ["BALSA_INSECURE", "1", "--id, --dir, --listen, --peers are missing"],
+    ["BALSA_ARCHIVE", "s3://backup", "--id, --dir, --listen, --peers are missing"],
+  ])("balsa serve with only %s starts no development node", async (name, value, message) => {
+    vi.stubEnv(name, value);
+    const { status, err } = await run("serve");
+    expect(status).toBe(EXIT.usage);
+    expect(err).toContain(`${message}. Because ${name} is set`);
+  });
 
   test.each([
     ["--id", "zero", /"zero" is not a whole number from 1/],
@@ -140,6 +159,66 @@ describe("wrong usage", () => {
     expect(status).toBe(EXIT.usage);
     expect(err).toMatch(/no other node can connect to 0.0.0.0:4001: set --advertise/);
   });
+});
+
+test("balsa serve without options is a single node on loopback, and says so", () => {
+  const command = new Command();
+  const err = vi.fn();
+  defineServe(
+    command,
+    openOutput({ out: err, err }, { isJson: false, isTerminal: false, onShow() {} }),
+    () => {},
+  );
+  command.action(() => {}).parse(["--log-level", "warn"], { from: "user" });
+  expect(completeOptions(command, { err })).toMatchObject({
+    id: 1,
+    listen: "127.0.0.1:4001",
+    peers: new Map([[1, "127.0.0.1:4001"]]),
+    logLevel: "warn",
+  });
+  expect(err).toHaveBeenCalledWith(expect.stringMatching(/single development node.*balsa-data/));
+});
+
+test.each<[string[], string, RegExp]>([
+  [["status", "--nope"], "USAGE", /^unknown option '--nope'/],
+  [["stauts"], "USAGE", /^unknown command 'stauts'/],
+  [["sql"], "USAGE", /^missing required argument/],
+  [["restore"], "USAGE", /^give the moment/],
+  [["export", "/nonexistent/a.db"], "FAILED", /^the directory \/nonexistent does not exist/],
+  [["status", "--endpoints", "127.0.0.1:1"], "UNAVAILABLE", /^no node answers/],
+  [
+    ["sql", "SELECT 1", "--endpoints", "127.0.0.1:1", "--deadline-ms", "20"],
+    "DEADLINE_EXCEEDED",
+    /after 20 ms/,
+  ],
+])("balsa %j --json prints its error as one line of JSON", async (argv, code, message) => {
+  const { status, err } = await run(...argv, "--json");
+  expect(status).not.toBe(EXIT.ok);
+  expect(err.split("\n")).toHaveLength(2);
+  expect(JSON.parse(err)).toMatchObject({
+    error: { code, message: expect.stringMatching(message) },
+  });
+});
+
+test.each<[string[], string[]]>([
+  [["s"], ["serve", "shell", "sql", "status", "setting"]],
+  [["help", "va"], ["vacuum"]],
+  [["archive", "d"], ["drill"]],
+  [["member", "add", "--le"], ["--learner"]],
+  [
+    ["sql", "--consistency", "s"],
+    ["session", "stale"],
+  ],
+  [["sql", "--consistency", "=", "st"], ["stale"]],
+  [["sql", "--consistency=st"], ["--consistency=stale"]],
+  [
+    ["completion", ""],
+    ["bash", "zsh", "fish"],
+  ],
+  [["load", "--from", "3", ""], []],
+])("the words %j complete to %j", async (words, expected) => {
+  const { out } = await run("__complete", ...words);
+  expect(out.match(/^\S+/gm) ?? []).toEqual(expected);
 });
 
 describe("environment variables", () => {
@@ -213,14 +292,6 @@ describe("without a cluster", () => {
     expect(hintOf("--endpoints", "127.0.0.1:4001")).toBe("");
     vi.stubEnv("BALSA_ENDPOINTS", "127.0.0.1:4001");
     expect(hintOf()).toBe("");
-  });
-
-  test("a command on a terminal says that it waits for a node", async () => {
-    const query = ["sql", "SELECT 1", "--endpoints", "127.0.0.1:1", "--deadline-ms", "2000"];
-    const { err } = await runOn(true, ...query);
-    expect(err).toMatch(
-      /^waiting for 127.0.0.1:1; --deadline-ms is 2000\nbalsa: DEADLINE_EXCEEDED/,
-    );
   });
 });
 

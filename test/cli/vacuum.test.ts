@@ -51,6 +51,17 @@ test("a node that lags behind is compacted only when it has applied all committe
   expect(compactedAt).toEqual([11]);
 });
 
+test("after Ctrl-C the command names the node that may still be compacting", async () => {
+  const before = new Set(process.listeners("SIGINT"));
+  vi.spyOn(follower, "vacuum").mockImplementation(() => {
+    for (const listener of process.listeners("SIGINT"))
+      if (!before.has(listener)) listener("SIGINT");
+  });
+  const { code, text } = await vacuum(follower);
+  expect(text).toMatch(/interrupted; compacted nodes: none; node 2 may still be compacting/);
+  expect(code).toBe(1);
+});
+
 test("a leader is compacted although its first transfer of the leadership takes too long", async () => {
   leader.onTransfer = (_call, late) => {
     late.failed(failure("UNAVAILABLE", "no node took over in time"));

@@ -347,9 +347,17 @@ describe("other requests", () => {
     expect((await fetchText(address, "/livez")).status).toBe(200);
   });
 
+  test("/ shows the role of the node and the leader", async () => {
+    const node = new FakeNode();
+    node.become({ id: 1, role: "follower", leader: 2, leaderAddress: "db-2:4001" });
+    const { status, text } = await fetchText((await serve(node)).address, "/");
+    expect(status).toBe(200);
+    expect(text).toMatch(/^node +1\nrole +follower\nleader +node 2 at db-2:4001\n[\s\S]*\/readyz/);
+  });
+
   test("an unknown path is 404, and lists the paths that exist", async () => {
     const { address } = await serve(new FakeNode());
-    const { status, text } = await fetchText(address, "/");
+    const { status, text } = await fetchText(address, "/health");
     expect(status).toBe(404);
     for (const path of ["/livez", "/readyz", "/readyz?leader", "/metrics"])
       expect(text).toContain(path);

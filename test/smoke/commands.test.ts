@@ -359,6 +359,10 @@ test("balsa serve ends with one line that says why it cannot start", async () =>
   expect(await first.ended).toEqual({ code: 0, signal: null });
 });
 
+test("balsa completion prints a script for a shell", async () => {
+  expect((await balsa("completion", "bash")).out).toMatch(/^complete .* balsa$/m);
+});
+
 test("the tests in this file have run every command and subcommand", async () => {
   const hasRun = (command: string[]) =>
     commandLines.some((argv) => command.every((word, at) => argv[at] === word));

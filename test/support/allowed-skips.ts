@@ -26,6 +26,8 @@ export const ALLOWED_SKIPS = [
   },
   needsProgram("openssl", "to check certificates"),
   needsProgram("systemd-analyze", "to check the systemd unit"),
+  needsProgram("zsh", "to check its completion"),
+  needsProgram("fish", "to check its completion"),
   needsProgram("apt-get", "to download Prometheus"),
   needsProgram("micromamba", "to download an S3 server and actionlint"),
 ];

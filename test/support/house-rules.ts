@@ -133,7 +133,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "service",
     ],
     types: ["node"],
-    packages: ["commander"],
+    packages: ["commander", "cli-progress"],
   },
 };
 

@@ -520,6 +520,7 @@ test("a status is decoded as it was encoded", () => {
     settings: ["foreign_keys off"],
     archiveProblem: "the disk is full",
     archive: { archivedIndex: 5, lagMs: 6 },
+    caller: { user: "shop", role: "write" },
     problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
   };
   expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);

@@ -4,7 +4,7 @@ import type { Command } from "commander";
 import type { Activity } from "../../client/index.ts";
 import { cellText } from "../cell.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { EXIT, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Finish, type Output } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
 
 interface ActivityOptions extends ConnectionOptions {
@@ -33,7 +33,13 @@ export function define(command: Command, output: Output, finish: Finish): void {
       else if (missing.length === 0) output.err("no statement or transaction is running\n");
       if (omitted > 0) output.err(`${omitted} more requests are not shown\n`);
       for (const { node, error } of missing) {
-        output.err(`balsa: the requests of node ${node} are missing: ${error.message}\n`);
+        output.error(
+          new CliError(
+            EXIT.failed,
+            `the requests of node ${node} are missing: ${error.message}`,
+            error,
+          ),
+        );
       }
       finish(missing.length === 0 ? EXIT.ok : EXIT.failed);
     });

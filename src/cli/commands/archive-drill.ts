@@ -17,6 +17,7 @@ import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { extensionOption, parseWhole } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
 import { otherEngineOption, restoreCluster } from "./restore.ts";
 
@@ -45,7 +46,10 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
     )
     .addOption(extensionOption())
     .addOption(otherEngineOption())
-    .action(async (url: string | undefined, options) => finish(await drill(url, options, output)));
+    .action(async (url: string | undefined, options) => {
+      const kept = "the drill is incomplete, and its copies were removed";
+      finish(await withInterrupt(kept, (signal) => drill(url, options, output, signal)));
+    });
 }
 
 /** @returns `failed` if the restored content differs */
@@ -53,15 +57,17 @@ async function drill(
   url: string | undefined,
   options: DrillOptions,
   output: Output,
+  signal: AbortSignal,
 ): Promise<ExitCode> {
-  const { clusterId } = await withAdmin(options, (admin) => admin.leader());
+  const { clusterId } = await withAdmin(options, (admin) => untilInterrupt(signal, admin.leader()));
   const archive = await chooseArchive(url, { cluster: clusterId });
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   const dir = await mkdtemp(join(options.scratch, "balsa-drill-"));
   try {
     const [living, node] = [join(dir, "cluster.db"), join(dir, "node")];
+    await checkInterrupt(signal);
     const index = await exportFile(living, options, { ...output, out: () => {} });
-    await archived(archive, index, options.waitMs, output);
+    await archived(archive, index, options.waitMs, output, signal);
     const began = performance.now();
     const { allowOtherEngine = false } = options;
     const target = { kind: "index", index } as const;
@@ -69,6 +75,8 @@ async function drill(
     await restoreCluster(task, new Map([[1, node]]), output);
     const restored = join(node, "main.db");
     const tookMs = Math.round(performance.now() - began);
+    await checkInterrupt(signal);
+    output.progress({ step: "comparing the copies" });
     const contents = [living, restored].map((path) => readFileContent(path, extensions));
     const differing = contents[0]?.tables.filter(({ name, hash }) => {
       return contents[1]?.tables.find((table) => table.name === name)?.hash !== hash;
@@ -93,16 +101,18 @@ async function archived(
   index: number,
   waitMs: number,
   output: Output,
+  signal: AbortSignal,
 ): Promise<void> {
   const endMs = performance.now() + waitMs;
   for (;;) {
     const plan = await planRestore(archive, { kind: "latest" }).catch(failLocally);
+    await checkInterrupt(signal);
     if (plan.lastIndex >= index) return;
     if (performance.now() >= endMs) {
       const message = `the archive ends with entry ${plan.lastIndex}, and the cluster has ${index}: see the nodes' logs`;
       throw new CliError(EXIT.failed, message);
     }
-    output.err(`waiting until entry ${index} is archived\n`);
+    output.progress({ step: `waiting until entry ${index} is archived` });
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }

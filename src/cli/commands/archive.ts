@@ -15,7 +15,7 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine.ts";
-import type { ArchiveGap } from "../../archive/planner.ts";
+import type { ArchiveGap, EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import type { Extension, ExtensionOptions } from "../../sql/extension.ts";
@@ -39,8 +39,6 @@ interface ArchiveOptions extends ClusterOption {
 }
 
 type Url = string | undefined;
-
-const PROGRESS_MS = 1_000;
 
 export function define(archive: Command, output: Output, finish: Finish): void {
   archive.description("show and check a continuous backup (balsa serve --archive)");
@@ -164,15 +162,13 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
   const archives = await archivesOf(url, options);
   const extensions = readExtensions(options.extension ?? []);
   const dir = await mkdtemp(join(options.scratch ?? tmpdir(), "balsa-verify-"));
-  let shownMs = performance.now();
   let status: ExitCode = EXIT.ok;
   try {
-    await withInterrupt(async (signal) => {
-      const progress = async (index: number): Promise<void> => {
-        await checkInterrupt(signal);
-        if (performance.now() - shownMs < PROGRESS_MS) return;
-        shownMs = performance.now();
-        output.err(`read up to entry ${index}\n`);
+    await withInterrupt("the check is incomplete, and nothing was changed", async (signal) => {
+      const progress = (index: number, { first, last }: EntryRange): Promise<void> => {
+        const [done, total] = [index - first, last - first];
+        output.progress({ step: "reading the archive", done, total, unit: "entries" });
+        return checkInterrupt(signal);
       };
       const path = join(dir, "copy.db");
       for (const archive of archives) {

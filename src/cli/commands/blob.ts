@@ -49,12 +49,15 @@ async function putBlob(
 ): Promise<ExitCode> {
   const { type } = options;
   await withDatabase(options, (db) =>
-    withInterrupt(async (signal) => {
-      const source = file === STANDARD ? process.stdin : createReadStream(file);
-      const given = type === undefined ? { signal } : { signal, type };
-      const { id, size, sha256 } = await db.blob.write(name, source, given);
-      output.out(`${name}: id ${id}, ${size} bytes, SHA-256 ${sha256}\n`);
-    }),
+    withInterrupt(
+      "the blob is either unchanged or complete: see balsa blob list",
+      async (signal) => {
+        const source = file === STANDARD ? process.stdin : createReadStream(file);
+        const given = type === undefined ? { signal } : { signal, type };
+        const { id, size, sha256 } = await db.blob.write(name, source, given);
+        output.out(`${name}: id ${id}, ${size} bytes, SHA-256 ${sha256}\n`);
+      },
+    ),
   );
   return EXIT.ok;
 }
@@ -70,6 +73,7 @@ async function getBlob(
   const part = `${path}.part`;
   await withDatabase(options, (db) =>
     withInterrupt(
+      path === null ? "the output is incomplete" : "no file was written",
       async (signal) => {
         const bytes = db.blob.createReadStream(name);
         if (path === null) return pipeline(bytes, process.stdout, { signal, end: false });

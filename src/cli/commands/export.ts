@@ -19,7 +19,7 @@ import {
   securityOf,
   withAdmin,
 } from "../connection-options.ts";
-import { checkTarget, Progress, removeDatabase, renameDurably } from "../files.ts";
+import { checkTarget, removeDatabase, renameDurably } from "../files.ts";
 import { extensionOption, parseId } from "../options.ts";
 import { CliError, EXIT, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
@@ -78,9 +78,10 @@ export async function exportFile(
   const extensions = readExtensions(options.extension ?? []);
   const part = `${path}.${process.pid}.part`;
   const copy = await withInterrupt(
+    "no file was written",
     async (signal) => {
       const taken = await takeCopy(options, part, output, signal);
-      output.err("checking and compacting the copy\n");
+      output.progress({ step: "checking and compacting the copy" });
       makePlain(part, extensions);
       await checkInterrupt(signal);
       if (options.force === true) await removeLeftovers(path);
@@ -109,7 +110,7 @@ async function takeCopy(
   signal: AbortSignal,
 ): Promise<TakenCopy> {
   if (options.dir !== undefined) {
-    output.err(`copying the database in ${options.dir}\n`);
+    output.progress({ step: `copying the database in ${options.dir}` });
     const { index } = await copyStopped(options.dir, path, options.acceptChangedFile).catch(
       failLocally,
     );
@@ -117,16 +118,16 @@ async function takeCopy(
   }
   const endpoint = await chooseNode(options);
   const { stale = false, deadlineMs: silenceMs } = options;
-  output.err(`copying the database of the node at ${endpoint}\n`);
+  const step = `copying from ${endpoint}`;
+  output.progress({ step });
   const file = await open(path, "w", PRIVATE_FILE);
   try {
-    const progress = new Progress(output);
     let received = 0;
     const request = { endpoint, ...securityOf(options), stale, silenceMs, signal };
     const { index, node } = await exportDatabase(request, async (piece, { bytes }) => {
       await writeFully(file, piece, received);
       received += piece.length;
-      progress.show(received, bytes);
+      output.progress({ step, done: received, total: bytes });
     });
     return { index, from: `node ${node} at ${endpoint}` };
   } finally {

@@ -49,7 +49,7 @@ async function importFile(
   demandEmpty(places);
   const path = resolve(file);
   const check = (copy: string): void => {
-    output.err("checking the copy\n");
+    output.progress({ step: "checking the copy" });
     checkSeed(path, copy, extensions);
   };
   const seed = { file: path, ...BEGIN, check };

@@ -13,10 +13,17 @@ import { BalsaError, SqlError } from "../../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../../sql/limits.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
-import { Progress } from "../files.ts";
 import { parseWhole } from "../options.ts";
 import { PostponedStatements } from "../postponed-statements.ts";
-import { CliError, EXIT, type ExitCode, exitCodeOf, type Finish, type Output } from "../result.ts";
+import {
+  CliError,
+  EXIT,
+  type ExitCode,
+  exitCodeOf,
+  type Finish,
+  Interrupted,
+  type Output,
+} from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";
 import { type FileStatement, readStatements } from "../sql-file.ts";
 
@@ -52,12 +59,13 @@ async function loadFile(file: string, options: LoadOptions, output: Output): Pro
   const source = file === STANDARD ? process.stdin : createReadStream(file);
   const db = connect(clientOptions(options));
   const load = new Load(db, file);
+  load.onProgress = (done) => output.progress({ step: "loading", done, total: size });
   const forget = onStopSignals(
     () => load.stop(source),
     () => void db.close({ deadlineMs: 0 }),
   );
   try {
-    await load.run(readStatements(withProgress(source, size, output)), options.from);
+    await load.run(readStatements(source), options.from);
     output.out(`${load.executed} statements were executed\n`);
     if (load.hadStatistics) {
       output.err(
@@ -73,21 +81,12 @@ async function loadFile(file: string, options: LoadOptions, output: Output): Pro
   }
 }
 
-function sizeOf(file: string): number {
+/** Null for a pipe. */
+function sizeOf(file: string): number | null {
   const found = statSync(file, { throwIfNoEntry: false });
-  if (found?.isDirectory() === false) return found.size;
+  if (found?.isDirectory() === false) return found.isFile() ? found.size : null;
   const why = found === undefined ? "does not exist" : "is a directory";
   throw new CliError(EXIT.failed, `the file ${file} ${why}`);
-}
-
-async function* withProgress(source: Readable, size: number | null, output: Output) {
-  const progress = new Progress(output, "read");
-  let bytes = 0;
-  for await (const piece of source as AsyncIterable<Buffer>) {
-    bytes += piece.length;
-    yield piece;
-    progress.show(bytes, size);
-  }
 }
 
 interface PartSize {
@@ -126,6 +125,9 @@ class Load {
   executed = 0;
   /** The file contained statistics of the query planner, which were skipped. */
   hadStatistics = false;
+  /** Receives the position in the file up to which statements were sent, in bytes. */
+  onProgress: (bytes: number) => void = () => {};
+  #sentBytes = 0;
   readonly #db: Database;
   readonly #postponed = new PostponedStatements();
   /** The current file, and its first statement that was neither executed nor postponed. */
@@ -147,7 +149,7 @@ class Load {
   /** Stops after the current request. */
   stop(source: Readable): void {
     this.#isStopped = true;
-    source.on("error", () => {}).destroy(interrupted());
+    source.on("error", () => {}).destroy(new Interrupted());
   }
 
   async run(statements: AsyncIterable<FileStatement>, from: number): Promise<void> {
@@ -266,7 +268,7 @@ class Load {
     before: readonly FileStatement["input"][] = [],
     onError: "stop" | "continue" = "stop",
   ): Promise<readonly BatchStatementResult[]> {
-    if (this.#isStopped) throw interrupted();
+    if (this.#isStopped) throw new Interrupted();
     if (statements.length === 0) return [];
     const sent = before.map((input) => ({ input, of: statements[0] }));
     for (const [at, of] of statements.entries()) {
@@ -276,12 +278,15 @@ class Load {
       sent.push({ input: of.input, of });
     }
     const db = statements[0]?.isKeysOff === true ? this.#db.with(withKeysOff()) : this.#db;
+    this.onProgress(this.#sentBytes);
     try {
       const results = await db.batch(
         sent.map(({ input }) => input),
         { onError },
       );
       this.executed += statements.length;
+      this.#sentBytes = Math.max(this.#sentBytes, statements.at(-1)?.endByte ?? 0);
+      this.onProgress(this.#sentBytes);
       return results;
     } catch (error) {
       this.#failed = sent[isFromCluster(error) ? error.statementIndex : 0]?.of ?? null;
@@ -313,10 +318,6 @@ class Load {
 
 function isFromCluster(error: unknown): error is SqlError | BalsaError {
   return error instanceof SqlError || error instanceof BalsaError;
-}
-
-function interrupted(): CliError {
-  return new CliError(EXIT.failed, "interrupted");
 }
 
 /** True if the referenced row, table or key may still be created. */

@@ -88,7 +88,7 @@ function verifyLog(dir: string, output: Output): ExitCode {
 
 function reportDamages(damages: LogReport["damages"], output: Output): void {
   for (const { file, offset, reason } of damages) {
-    output.err(`balsa: ${file} at byte ${offset}: ${reason}\n`);
+    output.error(`${file} at byte ${offset}: ${reason}`);
   }
 }
 

@@ -22,7 +22,7 @@ import { makePlain, makePlainInPlace } from "../../machine/import-export/export-
 import type { ExtensionOptions, KnownExtension } from "../../sql/extension.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
-import { checkTarget, Progress, removeDatabase, renameDurably } from "../files.ts";
+import { checkTarget, removeDatabase, renameDurably } from "../files.ts";
 import { extensionOption, parseDirectories, parseTime, parseWhole } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { demandEmpty, type Places, seedDirectories } from "../seed-directories.ts";
@@ -40,7 +40,6 @@ interface RestoreOptions extends ClusterOption, AcceptedRisks {
   readonly extension?: readonly ExtensionOptions[];
 }
 
-const PROGRESS_MS = 1_000;
 /**
  * The log of a restored cluster begins this far behind the old one's archive: clients of the old cluster hold indexes of its last
  * writes, and would take older data for newer.
@@ -182,6 +181,7 @@ async function restoreFile(
 ): Promise<Restored> {
   const part = `${path}.${process.pid}.part`;
   return withInterrupt(
+    "no file was written",
     async (signal) => {
       const restored = await writePlain(task, part, output, signal);
       if (mayReplace) {
@@ -200,29 +200,27 @@ async function writePlain(
   output: Output,
   signal: AbortSignal,
 ): Promise<Restored> {
-  const copied = new Progress(output, "fetched");
-  let shownMs = performance.now();
-  let lastIndex = 0;
+  let plan: RestorePlan | undefined;
   const events = {
-    planned: (plan: RestorePlan) => {
-      lastIndex = plan.lastIndex;
-      output.err(`fetching the copy of ${formatTime(timeOfCopy(plan.base))}\n`);
+    planned: (chosen: RestorePlan) => {
+      plan = chosen;
     },
     fetched: async (done: number, total: number) => {
+      output.progress({ step: "fetching a copy of the database", done, total });
       await checkInterrupt(signal);
-      copied.show(done, total);
     },
     replayed: async (index: number) => {
+      const first = plan?.base.index ?? 0;
+      const total = (plan?.lastIndex ?? index) - first;
+      output.progress({ step: "replaying the log", done: index - first, total, unit: "entries" });
       await checkInterrupt(signal);
-      if (performance.now() - shownMs < PROGRESS_MS) return;
-      shownMs = performance.now();
-      output.err(`replayed up to entry ${index} of at most ${lastIndex}\n`);
     },
   };
+  output.progress({ step: "reading the archive" });
   const restored = await restoreDatabase(archive, { ...task, path, events }).catch(failLocally);
   if (restored.isDamaged) makePlainInPlace(path);
   else {
-    output.err("checking the file\n");
+    output.progress({ step: "checking the file" });
     makePlain(path, task.extensions);
   }
   await checkInterrupt(signal);

@@ -1,5 +1,6 @@
 /** `balsa serve`: runs one node in this process until a signal stops it. `service/serve-node.ts` has the node itself. */
 
+import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { type Command, Option } from "commander";
 import { LogMissingError } from "../../log/errors.ts";
@@ -25,7 +26,15 @@ import {
   tlsOf,
   tlsOptions,
 } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import {
+  CliError,
+  EXIT,
+  type ExitCode,
+  type Finish,
+  failLocally,
+  type Output,
+  PROGRAM,
+} from "../result.ts";
 import { onInputEnd, onStopSignals } from "../shutdown.ts";
 import { prepareDirectory } from "../start-checks.ts";
 
@@ -108,14 +117,9 @@ export function define(command: Command, output: Output, finish: Finish): void {
     command.addOption(option);
     return option;
   };
-  add("--id <id>", "id of this node, from 1", "BALSA_ID", parseId).makeOptionMandatory();
-  add("--dir <dir>", "data directory; created if missing", "BALSA_DIR").makeOptionMandatory();
-  add(
-    "--listen <host:port>",
-    "address to listen on",
-    "BALSA_LISTEN",
-    parseHostPort,
-  ).makeOptionMandatory();
+  add("--id <id>", "id of this node, from 1", "BALSA_ID", parseId);
+  add("--dir <dir>", "data directory; created if missing", "BALSA_DIR");
+  add("--listen <host:port>", "address to listen on", "BALSA_LISTEN", parseHostPort);
   const peers = "all first members of a new cluster: 1=HOST:PORT,2=HOST:PORT,…";
   add("--peers <list>", peers, "BALSA_PEERS", parsePeers);
   command.option("--join", "instead of --peers: wait for balsa member add");
@@ -164,7 +168,49 @@ export function define(command: Command, output: Output, finish: Finish): void {
     const max = LIMITS_MAX[name] ?? 2 ** 40;
     addWhole("Limits of requests:", limitOption(name), [what, DEFAULT_LIMITS[name], 1, max]);
   }
-  command.action(async (options) => finish(await serve(options, output)));
+  command.addHelpText("after", HELP_END);
+  command.action(async () => finish(await serve(completeOptions(command, output), output)));
+}
+
+const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0.1:4001" };
+/** Options that say nothing about which node this is. */
+const NEUTRAL: ReadonlySet<string> = new Set(["logLevel", "logFormat", "untilEof"]);
+
+const HELP_END = `
+Without options and variables, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
+With any other than those for its log, it needs --id, --dir, --listen, and --peers or --join.`;
+
+/**
+ * Defaults are for a node without any configuration: one that has lost a part of it must not become a new cluster.
+ *
+ * @throws CliError that names all missing options
+ */
+export function completeOptions(command: Command, output: Pick<Output, "err">): ServeOptions {
+  const options = command.opts<ServeOptions>();
+  const given = command.options.flatMap((option) => {
+    const name = option.attributeName();
+    const source = NEUTRAL.has(name) ? undefined : command.getOptionValueSource(name);
+    return source === undefined ? [] : [source === "env" ? option.envVar : option.long];
+  });
+  if (isYes("BALSA_INSECURE")) given.push("BALSA_INSECURE");
+  if (given.length === 0) {
+    const { id, dir, listen } = DEVELOPMENT;
+    output.err(
+      `starting a single development node, without replication or TLS; its data is in ${resolve(dir)}\n` +
+        `connect to balsa://${listen}, or run: ${PROGRAM} shell\n`,
+    );
+    return { ...options, ...DEVELOPMENT, peers: new Map([[id, listen]]) };
+  }
+  const { id, dir, listen, peers } = options;
+  const needed = { "--id": id, "--dir": dir, "--listen": listen, "--peers": peers ?? options.join };
+  const missing = Object.entries(needed).flatMap(([flag, value]) => (value ? [] : [flag]));
+  if (missing.length === 0) return options;
+  const message =
+    `${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing. Because ${given[0]} is set, there are no defaults: ` +
+    "a node needs --id, --dir, --listen, and either --peers with the first members of a new cluster " +
+    "(such as 1=127.0.0.1:4001), or --join to be added to a running cluster.\n" +
+    `For a development node with another port or directory, run: ${PROGRAM} cluster --nodes 1 --port PORT --dir DIR`;
+  throw new CliError(EXIT.usage, message);
 }
 
 /** `requestBytes` → `maxRequestBytes`. */
@@ -209,7 +255,7 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
     const why = await ending.promise;
     if (why instanceof Error) {
       logger.error({ error: why.message }, "the node has halted");
-      output.err(`balsa: node ${options.id} has halted: ${why.message}\n`);
+      output.error(`node ${options.id} has halted: ${why.message}`);
     } else {
       logger.info({ why }, "stopping");
     }
@@ -233,16 +279,6 @@ function isYes(variable: string): boolean {
   return ["1", "true", "yes"].includes((process.env[variable] ?? "").toLowerCase());
 }
 
-/** @throws CliError */
-function peersOf({ peers, join }: ServeOptions): ReadonlyMap<number, string> {
-  if (peers !== undefined) return peers;
-  if (join === true) return new Map();
-  const message =
-    "--peers is missing: give the first members of a new cluster, for example --peers 1=127.0.0.1:4001, " +
-    "or --join to add this node to a running cluster";
-  throw new CliError(EXIT.usage, message);
-}
-
 function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
   const given = options as unknown as { readonly [name: string]: unknown };
   /** Absent options must stay absent: the node has their defaults. */
@@ -263,7 +299,7 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
   return {
     id: options.id,
     dir: options.dir,
-    peers: peersOf(options),
+    peers: options.peers ?? new Map(),
     join: options.join === true,
     extensions: readExtensions(options.extension ?? []),
     limits: pick(Object.keys(LIMITS), limitOption),

@@ -1,25 +1,29 @@
 /** `balsa shell`: an interactive shell like sqlite3, on a running cluster. */
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { fstatSync, readFileSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Command } from "commander";
-import { BalsaError, type Database } from "../../client/index.ts";
+import { BalsaError, type ClusterStatus, type Database } from "../../client/index.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
-import { utf8Lines } from "../../std/utf8.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import {
   CliError,
+  causeOf,
+  deadlineHint,
   EXIT,
   type ExitCode,
   errorText,
   exitCodeOf,
   type Finish,
   type Output,
+  startHint,
 } from "../result.ts";
+import { colored } from "../shell/colors.ts";
 import { DOT_COMMANDS } from "../shell/dot-commands.ts";
-import { Shell } from "../shell/shell.ts";
+import { isInterruption, Shell } from "../shell/shell.ts";
+import { onStopSignals } from "../shutdown.ts";
 
 const HISTORY_LINES = 1_000;
 const KEYWORDS = [
@@ -32,27 +36,66 @@ const KEYWORDS = [
   "FROM",
 ];
 
+const HELP_HINT =
+  "Statements end with a semicolon. .help lists the commands, and .quit or Ctrl-D leaves.\n";
+/** What users of other shells type. It is no SQL, so the shell would wait for the rest of a statement. */
+const OF_OTHER_SHELLS = /^\s*(?:(?:help|exit|quit|\?)\s*;?\s*$|\\)/i;
+
 export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description("run SQL interactively; .help in the shell lists its commands")
     .addHelpText(
       "after",
-      "\nIf the input is not a terminal, the shell prints results only, and stops with status 1 at the first error.",
+      "\nIf the input is not a terminal, the shell prints results only, and stops with status 1 at the first error,\nas sqlite3 -bail does.",
     );
   connectionOptions(command, "for each statement", 60_000);
   command.action(async (options: ConnectionOptions) => {
     await withDatabase(options, async (db) => {
       const isInteractive = process.stdin.isTTY === true;
       const shell = new Shell(db, output, isInteractive);
+      if (isInteractive) output.err(greeting(await db.status(), command) + HELP_HINT);
       finish(isInteractive ? await converse(shell, db) : await runInput(shell));
     });
   });
 }
 
+/** Names the cluster and the user. */
+function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
+  const [status] = nodes.flatMap((node) => node.status ?? []);
+  if (status === undefined) {
+    const reasons = nodes.map(({ error }) => `${errorText(error)}\n`).join("");
+    return `${reasons}No node answers; each statement tries again.${startHint(command)}\n`;
+  }
+  const { version, clusterId, members, caller } = status;
+  const size = `${members.length} ${members.length === 1 ? "node" : "nodes"}`;
+  const leads = leader === null ? "no leader" : `leader ${leader.address}`;
+  const user = caller?.user ? `User ${caller.user}` : "No user";
+  const role = caller ? `, with the role ${caller.role}` : "";
+  return `Balsa ${version}, cluster ${clusterId || "not formed yet"}: ${size}, ${leads}\n${user}${role}\n`;
+}
+
 async function runInput(shell: Shell): Promise<ExitCode> {
-  await shell.lines(utf8Lines(process.stdin, "the input"), "line ");
-  await shell.close();
-  return EXIT.ok;
+  const found = fstatSync(process.stdin.fd);
+  const bytes = found.isFile() ? found.size : null;
+  const cancel = () => void shell.cancel();
+  const forget = onStopSignals(cancel, cancel);
+  try {
+    await shell.script({ pieces: process.stdin, name: "the input", place: "line ", bytes });
+    await shell.close();
+    return EXIT.ok;
+  } catch (error) {
+    const wasOpen = shell.isInTransaction;
+    // The first error is the one to report.
+    await shell.close().catch(() => {});
+    if (!wasOpen || !isInterruption(causeOf(error))) throw error;
+    throw new CliError(
+      EXIT.failed,
+      `${errorText(error)}, but the open transaction was rolled back`,
+      error,
+    );
+  } finally {
+    forget();
+  }
 }
 
 /** Reads lines from the terminal until `.quit` or Ctrl-D. Errors are shown, and the shell goes on. */
@@ -89,7 +132,8 @@ async function converse(shell: Shell, db: Database): Promise<ExitCode> {
   input.setPrompt(shell.prompt);
   input.prompt();
   for await (const line of input) {
-    await shell.line(line).catch((error: unknown) => showError(shell, error));
+    if (!shell.isPending && OF_OTHER_SHELLS.test(line)) shell.output.err(HELP_HINT);
+    else await shell.type(line).catch((error: unknown) => showError(shell, error));
     if (shell.isOver) break;
     input.setPrompt(shell.prompt);
     input.prompt();
@@ -103,11 +147,9 @@ async function converse(shell: Shell, db: Database): Promise<ExitCode> {
 }
 
 function showError(shell: Shell, thrown: unknown): void {
-  const isCancelled =
-    thrown instanceof BalsaError && thrown.code === "CANCELLED" && !("activity" in thrown.facts);
-  shell.output.err(isCancelled ? "\ninterrupted\n" : `${errorText(thrown)}\n`);
-  // An error in a file of .read has another one as its cause.
-  const error = thrown instanceof CliError ? (thrown.cause ?? thrown) : thrown;
+  const text = isInterruption(thrown) ? "interrupted" : errorText(thrown) + deadlineHint(thrown);
+  shell.output.err(`${shell.signal.aborted ? "\n" : ""}${colored("red", text, process.stderr)}\n`);
+  const error = causeOf(thrown);
   if (
     shell.isInTransaction &&
     error instanceof BalsaError &&

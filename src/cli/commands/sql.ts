@@ -15,6 +15,7 @@ import { decodeUtf8 } from "../../std/utf8.ts";
 import { jsonText } from "../cell.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
 import { DAY_MS, parseWhole } from "../options.ts";
+import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { RowPrinter } from "../row-printer.ts";
 
@@ -120,7 +121,9 @@ async function showRows(
 ): Promise<void> {
   const printer = printerOf(options, output);
   const statement = db.prepare(sql).raw();
-  if (routeOf(sql) === "returning") {
+  if (options.json !== true && isQueryPlan(sql)) {
+    output.out(queryPlanText(await statement.all()));
+  } else if (routeOf(sql) === "returning") {
     const { columns, rows } = await statement.query();
     printer.all(columns, rows);
   } else {

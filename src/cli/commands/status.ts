@@ -18,7 +18,7 @@ import {
   withDatabase,
 } from "../connection-options.ts";
 import { healthExitCode, healthText } from "../health-text.ts";
-import { EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
+import { CliError, EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
 
 interface StatusOptions extends ConnectionOptions {
@@ -51,7 +51,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
     output.out(machineText(status) + settingsText(status) + backupText(status));
     output.out(healthText(status));
   }
-  if (!isAnswered) output.err(noAnswerText(status, options, command));
+  if (!isAnswered) reportNoAnswer(status, options, output, command);
   return healthExitCode(status);
 }
 
@@ -68,15 +68,23 @@ function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
   );
 }
 
-function noAnswerText({ problems }: ClusterStatus, options: StatusOptions, command: Command) {
+function reportNoAnswer(
+  { problems }: ClusterStatus,
+  options: StatusOptions,
+  output: Output,
+  command: Command,
+): void {
   const refusals = problems.filter(({ code }) => code === "CLIENTS_REFUSED");
-  const lines = refusals.map(({ message }) => `balsa: ${message}\n`).join("");
+  for (const { message } of refusals) output.error(message);
   const tlsHint =
     options.tlsCa === undefined
       ? "\nOn the machine of a node, load its variables first: set -a; . /etc/balsa/node.env"
       : "";
   const hint = refusals.length > 0 ? tlsHint : startHint(command);
-  return `${lines}balsa: no node answers at ${options.endpoints.join(", ")}${hint}\n`;
+  output.error(
+    new CliError(EXIT.noCluster, `no node answers at ${options.endpoints.join(", ")}`),
+    hint,
+  );
 }
 
 /** The age of the continuous backup, by the node that knows its newest entry. */
@@ -195,7 +203,8 @@ async function showSlowStatements(options: StatusOptions, output: Output): Promi
         answers += 1;
         for (const one of statements) add(byText, one, status?.id ?? 0);
       } catch (error) {
-        output.err(`balsa: no slow statements from ${endpoint}: ${messageOf(error)}\n`);
+        const message = `no slow statements from ${endpoint}: ${messageOf(error)}`;
+        output.error(new CliError(EXIT.failed, message, error));
       }
     }
     const slowest = [...byText.values()].sort((one, other) => other.slowestMs - one.slowestMs);

@@ -10,6 +10,7 @@ import { BalsaError } from "../../sql/errors.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { parseId } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { untilInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface VacuumOptions extends ConnectionOptions {
   /** Absent: all nodes. */
@@ -34,34 +35,64 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .action(async (options) => finish(await vacuumNodes(options, output)));
 }
 
-async function vacuumNodes(options: VacuumOptions, output: Output): Promise<ExitCode> {
+/** For the message after Ctrl-C. */
+interface VacuumState {
+  readonly compacted: number[];
+  /** The node that is compacting its database. */
+  current: number | null;
+}
+
+function vacuumNodes(options: VacuumOptions, output: Output): Promise<ExitCode> {
+  const state: VacuumState = { compacted: [], current: null };
+  const kept = () => {
+    const { compacted, current } = state;
+    const busy = current === null ? "" : `; node ${current} may still be compacting`;
+    return `compacted nodes: ${compacted.join(", ") || "none"}${busy}; no data was changed`;
+  };
+  return withInterrupt(kept, (signal) =>
+    withAdmin({ ...options, deadlineMs: LEADER_MS_MAX }, (admin) =>
+      untilInterrupt(signal, compactAll(admin, options, output, state)),
+    ),
+  );
+}
+
+async function compactAll(
+  admin: ClusterAdmin,
+  options: VacuumOptions,
+  output: Output,
+  state: VacuumState,
+): Promise<ExitCode> {
   const { deadlineMs, node } = options;
-  return withAdmin({ ...options, deadlineMs: LEADER_MS_MAX }, async (admin) => {
-    const { id: leader, members } = await admin.leader();
-    const chosen = members.filter(({ id }) => node === undefined || id === node);
-    if (chosen.length === 0)
-      throw new CliError(EXIT.failed, `node ${node} is not a member; see balsa member list`);
-    // The leader last: the leadership moves once.
-    chosen.sort((a, b) => Number(a.id === leader) - Number(b.id === leader));
-    let status: ExitCode = EXIT.ok;
-    for (const { id, address } of chosen) {
-      await untilCaughtUp(admin, id, deadlineMs, "while it serves");
-      try {
-        if (members.length > 1) await stepDown(admin, id);
-        output.err(`compacting the database of node ${id}\n`);
-        const { before, after } = await withAdmin(options, (patient) => patient.vacuum(address));
-        output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
-      } catch (error) {
-        // After another error, such as a timeout, the node may still be compacting.
-        if (!(error instanceof BalsaError) || error.code !== "UNAVAILABLE") throw error;
-        output.err(`node ${id} at ${address} was not compacted: ${error.message}\n`);
-        status = EXIT.failed;
-        continue;
-      }
-      await untilCaughtUp(admin, id, deadlineMs, "always");
+  const { id: leader, members } = await admin.leader();
+  const chosen = members.filter(({ id }) => node === undefined || id === node);
+  if (chosen.length === 0)
+    throw new CliError(EXIT.failed, `node ${node} is not a member; see balsa member list`);
+  // The leader last: the leadership moves once.
+  chosen.sort((a, b) => Number(a.id === leader) - Number(b.id === leader));
+  let status: ExitCode = EXIT.ok;
+  for (const [done, { id, address }] of chosen.entries()) {
+    const progress = { done, total: chosen.length, unit: "nodes" };
+    output.progress({ ...progress, step: `compacting node ${id}` });
+    await untilCaughtUp(admin, id, deadlineMs, "while it serves");
+    try {
+      if (members.length > 1) await stepDown(admin, id);
+      state.current = id;
+      const { before, after } = await withAdmin(options, (patient) => patient.vacuum(address));
+      state.compacted.push(id);
+      output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
+    } catch (error) {
+      // After another error, such as a timeout, the node may still be compacting.
+      if (!(error instanceof BalsaError) || error.code !== "UNAVAILABLE") throw error;
+      output.err(`node ${id} at ${address} was not compacted: ${error.message}\n`);
+      status = EXIT.failed;
+      continue;
+    } finally {
+      state.current = null;
     }
-    return status;
-  });
+    output.progress({ ...progress, done: done + 1, step: `node ${id} catches up` });
+    await untilCaughtUp(admin, id, deadlineMs, "always");
+  }
+  return status;
 }
 
 /** Makes sure that another node leads. */

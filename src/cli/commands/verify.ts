@@ -1,7 +1,12 @@
 /** `balsa verify`: compares the content of all nodes at one log index, table by table. */
 
 import type { Command } from "commander";
-import { compareContents, differenceText, readContents } from "../../client/admin/compare-nodes.ts";
+import {
+  compareContents,
+  differenceText,
+  type ReadProgress,
+  readContents,
+} from "../../client/admin/compare-nodes.ts";
 import type { NodeContent } from "../../client/admin/content-digest.ts";
 import { type ConnectionOptions, connectionOptions, securityOf } from "../connection-options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
@@ -11,8 +16,6 @@ interface VerifyOptions extends ConnectionOptions {
   readonly deep?: boolean;
   readonly json?: boolean;
 }
-
-const PROGRESS_MS = 1_000;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
@@ -26,30 +29,19 @@ export function define(command: Command, output: Output, finish: Finish): void {
 }
 
 async function verifyNodes(options: VerifyOptions, output: Output): Promise<ExitCode> {
-  const contents = await withInterrupt((signal) => readAll(options, output, signal));
-  return report(contents, options, output);
-}
-
-async function readAll(
-  options: VerifyOptions,
-  output: Output,
-  signal: AbortSignal,
-): Promise<NodeContent[]> {
-  const reading = new Map<number, string>();
-  const timer = setInterval(() => {
-    if (reading.size > 0) output.err(`reading: ${[...reading.values()].join("; ")}\n`);
-  }, PROGRESS_MS);
-  const onProgress = (node: number, progress: string | null) => {
-    if (progress === null) reading.delete(node);
-    else reading.set(node, `node ${node}: ${progress}`);
-  };
   const { endpoints, deep = false, deadlineMs: silenceMs } = options;
-  try {
-    const how = { endpoints, deep, silenceMs, signal, onProgress, ...securityOf(options) };
-    return await readContents(how);
-  } finally {
-    clearInterval(timer);
-  }
+  const onProgress = ({ node, table, rows, done, total }: ReadProgress) => {
+    output.progress({
+      step: `node ${node}: ${rows} rows of ${table}`,
+      done,
+      total,
+      unit: "tables",
+    });
+  };
+  const how = { endpoints, deep, silenceMs, onProgress, ...securityOf(options) };
+  const kept = "the comparison is incomplete, and nothing was changed";
+  const contents = await withInterrupt(kept, (signal) => readContents({ ...how, signal }));
+  return report(contents, options, output);
 }
 
 function report(

@@ -1,20 +1,32 @@
 /** The dot commands of `balsa shell`, named as in sqlite3. */
 
-import { open, readFile } from "node:fs/promises";
-import { type Database, SqlError, type StatementInput } from "../../client/index.ts";
+import { open } from "node:fs/promises";
+import type { Database } from "../../client/index.ts";
 import { CONSISTENCIES, type Consistency } from "../../sql/statement.ts";
-import { quoteName } from "../../sql/tokenizer.ts";
-import { messageOf } from "../../std/error-message.ts";
-import { decodeUtf8, utf8Lines } from "../../std/utf8.ts";
 import { formatNodes } from "../commands/status.ts";
-import { parseCsv } from "../csv.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { MODES, type Mode } from "../row-printer.ts";
 import { dumpDatabase } from "./dump.ts";
+import { importCsv } from "./import-csv.ts";
+
+/** A file or the standard input, with statements and dot commands. */
+export interface Script {
+  readonly pieces: AsyncIterable<Buffer>;
+  readonly name: string;
+  /** Before the number of a line in errors, such as `line ` or `script.sql:`. */
+  readonly place: string;
+  /** Null for a pipe. */
+  readonly bytes: number | null;
+}
 
 /** What the commands read and change in the shell. */
 export interface ShellState {
+  /** Aborted by Ctrl-C. */
+  readonly signal: AbortSignal;
+  /** With the chosen consistency, and cancelled by Ctrl-C. */
   readonly db: Database;
+  /** Cancelled only by a second Ctrl-C, so that the outcome of a write is known after the first. */
+  readonly patientDb: Database;
   readonly output: Output;
   /** A person reads the output. */
   readonly isInteractive: boolean;
@@ -26,8 +38,7 @@ export interface ShellState {
   /** Set by `.quit`. */
   isOver: boolean;
   readonly isInTransaction: boolean;
-  /** Executes a file. */
-  lines(input: AsyncIterable<string>, place: string): Promise<void>;
+  script(script: Script): Promise<void>;
   /** Sends results to a new file; null: to where they went before. `isOnce`: only the next result. */
   redirect(path: string | null, isOnce?: boolean): void;
 }
@@ -38,9 +49,6 @@ interface DotCommand {
   readonly help: string;
   readonly run: (shell: ShellState, args: readonly string[]) => Promise<void> | void;
 }
-
-/** Rows that `.import` sends in one request. */
-const IMPORT_ROWS = 1_000;
 
 export const DOT_COMMANDS: readonly DotCommand[] = [
   {
@@ -92,7 +100,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     names: [".import"],
     usage: "?--skip N? FILE TABLE",
     help: "insert a CSV file; a new table gets the names in its first line",
-    run: importCsv,
+    run: runImport,
   },
   {
     names: [".indexes"],
@@ -133,7 +141,12 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     help: "execute a file",
     run: async (shell, [name = ""]) => {
       const file = await open(needed(name, "a file"));
-      await shell.lines(utf8Lines(file.createReadStream(), name), `${name}:`);
+      const found = await file.stat();
+      const pieces = file.createReadStream();
+      const bytes = found.isFile() ? found.size : null;
+      await shell
+        .script({ pieces, name, place: `${name}:`, bytes })
+        .finally(() => pieces.destroy());
     },
   },
   {
@@ -198,66 +211,20 @@ function demandNoTransaction({ isInTransaction }: ShellState): void {
   throw new CliError(EXIT.failed, "a transaction is open: end it first with COMMIT or ROLLBACK");
 }
 
-async function importCsv(shell: ShellState, given: readonly string[]): Promise<void> {
+async function runImport(shell: ShellState, given: readonly string[]): Promise<void> {
   demandNoTransaction(shell);
   const skipAt = given.indexOf("--skip");
   const skipped = skipAt < 0 ? 0 : Number(given[skipAt + 1]);
-  if (!Number.isInteger(skipped)) throw new CliError(EXIT.usage, "--skip needs a number of lines");
+  if (!Number.isInteger(skipped) || skipped < 0)
+    throw new CliError(EXIT.usage, "--skip needs a number of lines");
   // sqlite3 has other formats too.
   const [file = "", table = ""] = given.filter((word, at) => {
     return word !== "--csv" && (skipAt < 0 || (at !== skipAt && at !== skipAt + 1));
   });
-  const text = decodeUtf8(await readFile(needed(file, "a file")), file);
-  const target = quoteName(needed(table, "a table"));
-  const { db, output } = shell;
-  // A syntax error must not leave half of the file imported.
-  for (const _ of readRecords(file, text));
-  const records = readRecords(file, text);
-  for (let line = 0; line < skipped; line += 1) records.next();
-  const countColumns = db.prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");
-  let width = (await countColumns.get(table))?.n ?? 0;
-  if (width === 0) {
-    // Columns without a type keep 007 as it is.
-    const names = records.next().value?.fields ?? [];
-    await db.exec(`CREATE TABLE ${target} (${names.map(quoteName).join(", ")})`);
-    width = names.length;
-  }
-  const sql = `INSERT INTO ${target} VALUES (${new Array(width).fill("?").join(", ")})`;
-  let count = 0;
-  let rows: StatementInput[] = [];
-  let lines: number[] = [];
-  const send = async () => {
-    try {
-      if (rows.length > 0) await db.batch(rows);
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      const where = `${file}:${lines[error.statementIndex]}`;
-      const done = `${count} rows were inserted, those before line ${lines[0]}`;
-      throw new CliError(EXIT.failed, `${where}: ${error.message}; ${done}`, error);
-    }
-    count += rows.length;
-    rows = [];
-    lines = [];
-  };
-  for (const { line, fields } of records) {
-    if (fields.length !== width) {
-      const what = fields.length < width ? "the others are NULL" : "the last ones are ignored";
-      output.err(`${file}:${line}: ${fields.length} fields for ${width} columns: ${what}\n`);
-    }
-    rows.push({ sql, args: Array.from({ length: width }, (_, at) => fields[at] ?? null) });
-    lines.push(line);
-    if (rows.length === IMPORT_ROWS) await send();
-  }
-  await send();
+  const { patientDb: db, output, signal } = shell;
+  const names = { file: needed(file, "a file"), table: needed(table, "a table") };
+  const count = await importCsv({ ...names, skipped, db, output, signal });
   if (shell.isInteractive) output.err(`${count} rows inserted\n`);
-}
-
-function* readRecords(file: string, text: string): ReturnType<typeof parseCsv> {
-  try {
-    yield* parseCsv(text);
-  } catch (error) {
-    throw new CliError(EXIT.failed, `${file}: ${messageOf(error)}`);
-  }
 }
 
 function needed(argument: string | undefined, what: string): string {

@@ -17,8 +17,18 @@ export interface ReadContentsOptions extends SecurityOptions {
   /** Also check each database file for damage. Default false. */
   readonly deep?: boolean;
   readonly signal?: AbortSignal;
-  /** Receives the rows read so far of the table that a node reads; null: it has read all. */
-  readonly onProgress?: (node: number, progress: string | null) => void;
+  /** Called after each table, and every second within one. */
+  readonly onProgress?: (progress: ReadProgress) => void;
+}
+
+export interface ReadProgress {
+  readonly node: number;
+  /** The table that this node reads, and the rows read so far. */
+  readonly table: string;
+  readonly rows: number;
+  /** Tables that all nodes together have read, and an estimate of all that they will read. */
+  readonly done: number;
+  readonly total: number;
 }
 
 /** Time limit for finding the leader and starting a transaction there. */
@@ -50,8 +60,11 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
       signal?.addEventListener("abort", cancel, { once: true });
       try {
         if (signal?.aborted === true) cancel();
+        if (onProgress !== undefined) await reportProgress(db, nodes, onProgress);
         const indexes = await openAtOnce(db, nodes);
-        if (new Set(indexes).size === 1) return await contentsOf(nodes, onProgress);
+        if (new Set(indexes).size === 1) {
+          return await Promise.all(nodes.map((node) => node.of(node.digest.content)));
+        }
         const all = indexes.map((index, at) => `node ${members[at]?.id} at ${index}`).join(", ");
         if (attempt < ATTEMPTS_MAX) continue;
         throw new Error(`the nodes could not be read at one log index (${all}); try again`);
@@ -104,19 +117,26 @@ async function openAtOnce(db: Database, nodes: readonly NamedDigest[]): Promise<
   return db.transaction(hold, { locking: "pessimistic", idleMs: HOLD_MS_MAX });
 }
 
-function contentsOf(
+async function reportProgress(
+  db: Database,
   nodes: readonly NamedDigest[],
-  onProgress: ReadContentsOptions["onProgress"] = () => {},
-): Promise<NodeContent[]> {
-  for (const { digest, id } of nodes) {
-    digest.onProgress = (table, rows) => onProgress(id, `${table} ${rows} rows`);
+  onProgress: (progress: ReadProgress) => void,
+): Promise<void> {
+  const count = db.prepare<{ n: number }>(
+    "SELECT count(*) AS n FROM sqlite_schema WHERE type = 'table'",
+  );
+  // The schema counts as a table. A damaged one is for the comparison to report.
+  const tables = 1 + ((await count.get().catch(() => undefined))?.n ?? 0);
+  let done = 0;
+  for (const { digest, id: node } of nodes) {
+    digest.onProgress = (table, rows) => {
+      onProgress({ node, table, rows, done, total: tables * nodes.length });
+    };
+    digest.onTable = (table, rows) => {
+      done += 1;
+      digest.onProgress(table, rows);
+    };
   }
-  const done = nodes.map(async (node) => {
-    const content = await node.of(node.digest.content);
-    onProgress(node.id, null);
-    return content;
-  });
-  return Promise.all(done);
 }
 
 export interface ComparedTable {

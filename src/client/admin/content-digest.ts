@@ -46,6 +46,8 @@ export class ContentDigest {
   readonly content: Promise<NodeContent>;
   /** Rows read so far of the current table. */
   onProgress: (table: string, rows: number) => void = () => {};
+  /** A table is complete. */
+  onTable: (table: string, rows: number) => void = () => {};
   readonly #client: Client;
   readonly #call: ClientDuplexStream<Buffer, Buffer>;
   readonly #options: ContentDigestOptions;
@@ -103,8 +105,10 @@ export class ContentDigest {
         node = response.node;
         if (kind === "ready") ready();
         else if (kind === "progress") this.onProgress(name, rows);
-        else if (kind === "table") tables.push({ name, rows, hash });
-        else if (kind === "damage") damage.push(response.damage);
+        else if (kind === "table") {
+          tables.push({ name, rows, hash });
+          this.onTable(name, rows);
+        } else if (kind === "damage") damage.push(response.damage);
         else if (kind === "done") isDone = true;
         else if (kind === "opened") {
           at = response.index;

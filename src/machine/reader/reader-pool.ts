@@ -313,8 +313,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     const { deadlineMs } = query;
     const ran = Math.round(ranMs);
     const message =
-      `the read was stopped after it had run for ${ran} ms; its deadline is ${deadlineMs} ms ` +
-      "(the request's timeoutMs, at most the node's readDeadlineMs)";
+      `the read was stopped after it had run for ${ran} ms; its deadline is ${deadlineMs} ms, the lower of ` +
+      "the client's (deadlineMs, --deadline-ms) and the node's (readDeadlineMs, balsa serve --read-deadline-ms)";
     const facts = { ranMs: String(ran), deadlineMs: String(deadlineMs) };
     query.fail(failure("DEADLINE_EXCEEDED", message, "not-applied", facts));
     this.#stop(reader, "deadline", "its query ran past the deadline");
@@ -423,7 +423,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#pressedSinceMs = nowMs;
     const message =
       `the stream was not read for more than ${PAUSED_MS_MAX} ms while other reads waited for a reader ` +
-      "(option readersMax); read faster, in pages by key, or all at once";
+      "(readersMax, --readers-max); read faster, in pages by key, or all at once";
     this.#endStream(longest, failure("SNAPSHOT_TOO_OLD", message));
   }
 
@@ -432,7 +432,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     const old = [...this.#readers].find((reader) => reader.snapshotMs(nowMs) > snapshotMsMax);
     if (old === undefined || nowMs - this.#pressedSinceMs < GROW_MS) return;
     this.#pressedSinceMs = nowMs;
-    const why = `the stream held it for more than ${snapshotMsMax} ms (option snapshotMsMax) while other reads waited`;
+    const why = `the stream held it for more than ${snapshotMsMax} ms (snapshotMsMax, --snapshot-ms-max) while other reads waited`;
     this.#endStream(old, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
   }
 

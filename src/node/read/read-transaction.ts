@@ -197,6 +197,7 @@ function bytesOf({ batch }: { readonly batch: Uint8Array }): number {
 
 function timeout(limit: "idleMs" | "totalMs", value: number): Failure {
   const what = limit === "idleMs" ? "no request came for" : "it was open for";
-  const message = `the transaction has ended: ${what} ${value} ms (${limit})`;
+  const flag = limit === "idleMs" ? "--transaction-idle-ms" : "--transaction-total-ms";
+  const message = `the transaction has ended: ${what} ${value} ms (${limit}, at most ${flag})`;
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", { limit, value: `${value}` });
 }

@@ -240,7 +240,7 @@ const NO_SINK: ExecuteSink = { done() {}, failed() {} };
 
 function tooIdle(idleMs: number): Failure {
   const message =
-    `the transaction was rolled back: no request came for ${idleMs} ms (idleMs); ` +
+    `the transaction was rolled back: no request came for ${idleMs} ms (idleMs, at most --transaction-idle-ms); ` +
     "if it was waiting for another write, make that write a part of it";
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", {
     limit: "idleMs",
@@ -249,7 +249,8 @@ function tooIdle(idleMs: number): Failure {
 }
 
 function tooLong(totalMs: number): Failure {
-  const message = `the transaction was rolled back: it was open for ${totalMs} ms (totalMs); split it up`;
+  const limit = "totalMs, at most --transaction-total-ms";
+  const message = `the transaction was rolled back: it was open for ${totalMs} ms (${limit}); split it up`;
   const facts = { limit: "totalMs", value: `${totalMs}` };
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", facts);
 }

@@ -152,7 +152,7 @@ export function lateInLine(): Failure {
 }
 
 export function stoppedAfter(ranMs: number, limitMs: number): Failure {
-  const limit = `the node's limit is ${limitMs} ms (writeDeadlineMs)`;
+  const limit = `the node's limit is ${limitMs} ms (writeDeadlineMs, balsa serve --write-deadline-ms)`;
   const message = `the write was stopped after ${Math.round(ranMs)} ms; ${limit}`;
   return failure("DEADLINE_EXCEEDED", message);
 }

@@ -71,9 +71,15 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
   const { node, monitor, access, files, archiver } = parts;
   const version = packageVersion();
   return {
-    status: (_call: UnaryCall, callback: UnaryCallback) => {
+    status: (call: UnaryCall, callback: UnaryCallback) => {
+      const { user, role } = access.callerOf(call);
       const status = node.status();
-      const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
+      const own = {
+        lagMs: lagOnWire(status.lagMs),
+        version,
+        pid: process.pid,
+        caller: { user, role },
+      };
       const problems = node.problems();
       const shown = { ...status, ...own, problems, ...archiveFacts(archiver, problems) };
       callback(null, StatusResponseCodec.encode(shown));

@@ -32,12 +32,14 @@ interface Answer {
 }
 
 const PATHS = `This is a Balsa node. It answers GET and HEAD of:
+/               its role, and the leader
 /livez          the process runs
 /readyz         clients can use this node
 /readyz?leader  the cluster has a leader: a linearizable read succeeds
 /metrics        metrics for Prometheus
 
 It answers clients of libSQL, too: createClient({ url: "http://HOST:PORT" })
+Or POST SQL as JSON to /v1/execute: {"stmt": {"sql": "SELECT 1"}}
 `;
 
 const UNKNOWN_HOST: Answer = {
@@ -58,6 +60,7 @@ export interface HttpServiceParts {
 
 export class HttpService {
   readonly #server: Server;
+  readonly #node: NodeService;
   readonly #health: HealthChecks;
   readonly #monitor: Pick<Monitor, "metrics">;
   readonly #access: Pick<Access, "http">;
@@ -70,6 +73,7 @@ export class HttpService {
 
   constructor({ node, monitor, access, logger, handler, allowedHosts }: HttpServiceParts) {
     this.#allowedHosts = allowedHosts;
+    this.#node = node;
     this.#monitor = monitor;
     this.#access = access;
     this.#handler = handler;
@@ -158,6 +162,11 @@ export class HttpService {
   async #get(request: IncomingMessage): Promise<Answer> {
     const path = pathOf(request);
     switch (path) {
+      case "/": {
+        const caller = await this.#access.http(request);
+        if (!("role" in caller)) return { status: 401, body: `${caller.message}\n\n${PATHS}` };
+        return { status: 200, body: `${roleText(this.#node)}\n${PATHS}` };
+      }
       case "/livez":
         return healthAnswer(this.#health.live());
       case "/readyz": {
@@ -188,6 +197,12 @@ function respond(response: ServerResponse, { status, body }: Answer): void {
     Connection: "close",
   });
   response.end(body);
+}
+
+function roleText(node: NodeService): string {
+  const { id, role, leader, leaderAddress } = node.status();
+  const known = leader === 0 ? "unknown" : `node ${leader} at ${leaderAddress}`;
+  return `node    ${id}\nrole    ${role}\nleader  ${known}\n`;
 }
 
 /** One line for each check, as Kubernetes and etcd write them. */

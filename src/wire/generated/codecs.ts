@@ -107,6 +107,8 @@ function StatusResponse$encode(m,w,q){
     w.uint32(178).string(m.archiveProblem)
   if(m.archive!==undefined)
     ArchiveProgress$encode(m.archive,w.uint32(186).fork(),q+1).ldelim()
+  if(m.caller!==undefined)
+    StatusCaller$encode(m.caller,w.uint32(194).fork(),q+1).ldelim()
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -123,7 +125,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined,caller:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -225,6 +227,10 @@ function StatusResponse$decode(r,l,e,n){
         m.archive=ArchiveProgress$decode(r,r.uint64(),undefined,n+1)
         break
       }
+      case 194:{
+        m.caller=StatusCaller$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -237,6 +243,56 @@ function StatusResponse$decode(r,l,e,n){
   }
   if(m.role===undefined)
     throw missing("StatusResponse.role")
+  return m
+}
+
+export const StatusCallerCodec: Codec<messages.StatusCaller> = new Codec(StatusCaller$encode, StatusCaller$decode);
+function StatusCaller$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.user)
+    w.uint32(10).string(m.user)
+  if(m.role)
+    w.uint32(18).string(m.role)
+  return w
+}
+function StatusCaller$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={user:"",role:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.user=r.string()
+        break
+      }
+      case 18:{
+        m.role=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 

@@ -74,6 +74,16 @@ export interface StatusResponse {
   readonly archiveProblem: string;
   /** absent: the node has no archive */
   readonly archive?: ArchiveProgress | undefined;
+  /** who has asked */
+  readonly caller?: StatusCaller | undefined;
+}
+
+/** A caller, as the node has authenticated it. */
+export interface StatusCaller {
+  /** empty: it is a node, or needed no credentials */
+  readonly user: string;
+  /** read, write or admin */
+  readonly role: string;
 }
 
 /** How far the continuous backup is, as one node knows it. */

@@ -1,7 +1,8 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
 // The tag of each field: its number × 8 + its wire type.
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, machineVersion: 146, ownMachineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, machineVersion: 146, ownMachineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194 } as const;
+export const STATUS_CALLER = { user: 10, role: 18 } as const;
 export const ARCHIVE_PROGRESS = { archivedIndex: 8, lagMs: 16 } as const;
 export const PROBLEM = { code: 10, severity: 16, message: 26, fix: 34, runbook: 42 } as const;
 export const MEMBER_STATUS = { id: 8, address: 18, role: 24, awaitsVote: 32, connected: 40, matchIndex: 48, caughtUp: 56, machineVersion: 66, stuck: 72 } as const;

@@ -61,7 +61,7 @@ describe("a running cluster", () => {
     const done = await balsa("export", path, ...endpoints());
     expect(done).toMatchObject({ code: 0 });
     expect(done.out).toMatch(/copy of node \d at .* at log index \d+, \d+ bytes/);
-    expect(done.err).toMatch(/copied (\d+) of \1 bytes \(100 %\)/);
+    expect(done.err).toBe("");
     expect(namesIn(path)).toEqual(["delete"]);
     expect(readFileContent(path)).toEqual(expected);
     expect(leftovers()).toEqual([]);
@@ -143,15 +143,14 @@ describe("a running cluster", () => {
     const path = join(home, "interrupted.db");
     const node = cluster.node(((await cluster.leader()).id % 3) + 1);
     const run = new RunningCommand(["export", path, "--node", `${node.id}`, ...endpoints()]);
-    await run.prints(/copying the database/);
+    await until(
+      () => leftovers().length > 0 || existsSync(path),
+      () => `the export has not begun: ${run.err}`,
+    );
     run.child.kill("SIGINT");
-    const { code } = await run.ended;
+    await run.ended;
     // The export may end before the signal.
-    if (code === 0) expect(existsSync(path)).toBe(true);
-    else {
-      expect(run.err).toMatch(/interrupted; no file was written/);
-      expect(existsSync(path)).toBe(false);
-    }
+    expect(run.err).toBe(existsSync(path) ? "" : "balsa: interrupted; no file was written\n");
     expect(leftovers()).toEqual([]);
   });
 });

@@ -91,7 +91,7 @@ describe("a cluster with an imported file", () => {
     const done = await balsa("import", file, ...nodes(3));
     expect(done).toMatchObject({ code: 0 });
     expect(done.out).toContain(createHash("sha256").update(bytes).digest("hex"));
-    expect(done.err).toMatch(/copied (\d+) of \1 bytes/);
+    expect(done.err).toBe("");
     expect(readFileSync(file).equals(bytes)).toBe(true);
 
     cluster = await TestCluster.start({ dir: join(home, "data") });

@@ -1,13 +1,12 @@
-/** `balsa shell` with a file as its input, and on a terminal. */
+/** `balsa shell` with a file as its input. */
 
-import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { MAIN, RunningCommand } from "../../cli/command.ts";
+import { RunningCommand, until } from "../../cli/command.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-shell-"));
 let cluster: TestCluster;
@@ -22,7 +21,8 @@ afterAll(() => cluster?.stop());
 async function shell(input: string | Buffer) {
   const argv = ["shell", "--endpoints", cluster.endpoints.join(",")];
   const command = new RunningCommand(argv, "pipe");
-  command.child.stdin?.end(input);
+  // The shell reads no further after an error.
+  command.child.stdin?.on("error", () => {}).end(input);
   const { code } = await command.ended;
   return { code, out: command.out, err: command.err };
 }
@@ -172,34 +172,104 @@ test(".import keeps leading zeros, fits rows to the table, and names the line of
   expect(failed.err).toMatch(/codes\.csv:3: UNIQUE constraint failed: codes2\.a; 0 rows were/);
 });
 
-test("on a terminal an error does not end the shell, and Ctrl-C forgets an incomplete statement", async () => {
-  // Python gives the shell a terminal.
-  const program = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)";
-  const argv = [MAIN, "shell", "--endpoints", cluster.endpoints.join(",")];
-  const env = { ...process.env, HOME: home, TERM: "dumb" };
-  const terminal = spawn("python3", ["-c", program, process.execPath, ...argv], { env });
-  let seen = "";
-  terminal.stdout.on("data", (text) => {
-    seen += text;
-  });
-  const shows = (pattern: RegExp) =>
-    vi.waitFor(() => expect(seen).toMatch(pattern), { timeout: 30_000, interval: 20 });
-  const type = (text: string) => terminal.stdin.write(text);
-  const ended = new Promise((resolve) => terminal.once("exit", resolve));
-  await shows(/balsa> $/);
-  type("SELECT nope;\n");
-  await shows(/no such column: nope[\s\S]*balsa> $/);
-  type("WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n;\n");
-  await shows(/FROM n;\s*$/);
-  type("\x03");
-  await shows(/interrupted\s+balsa> $/);
-  type("SELECT 'unfinished\n");
-  await shows(/\.\.\.> $/);
-  type("\x03");
-  await shows(/\.\.\.> [\s\S]*balsa> $/);
-  type("SELECT 6 * 7 AS answer;\n");
-  await shows(/answer\s+42/);
-  type(".quit\n");
-  expect(await ended).toBe(0);
-  expect(readFileSync(join(home, ".balsa_history"), "utf8")).toContain("SELECT 6 * 7 AS answer;");
+const inserts = (table: string, count: number, value = (at: number) => `${at}`) =>
+  Array.from({ length: count }, (_, at) => `INSERT INTO ${table} VALUES(${value(at + 1)});`);
+
+test("consecutive inserts share requests", async () => {
+  const before = (await cluster.admin.leader()).lastIndex;
+  const done = await shell(["CREATE TABLE many (n);", ...inserts("many", 5_000)].join("\n"));
+  expect(done).toEqual({ code: 0, out: "", err: "" });
+  expect((await cluster.admin.leader()).lastIndex - before).toBeLessThan(100);
+  expect((await shell("SELECT count(*), sum(n = rowid) FROM many;")).out).toBe("5000|5000\n");
+});
+
+test.each<[string, string[]]>([
+  ["a duplicate", ["CREATE TABLE c (a UNIQUE);", ...inserts("c", 99, (at) => `${at % 70}`)]],
+  [
+    "a syntax error",
+    ["CREATE TABLE c (a);", ...inserts("c", 9, (at) => (at === 5 ? "1 2" : "'a'"))],
+  ],
+  [
+    "a deferred key whose parent comes later",
+    [
+      "CREATE TABLE c (a PRIMARY KEY, up REFERENCES c DEFERRABLE INITIALLY DEFERRED);",
+      ...inserts("c", 4, (at) => `${at}, ${at === 2 ? 3 : "NULL"}`),
+    ],
+  ],
+  [
+    "INSERT OR ROLLBACK in a transaction",
+    [
+      "CREATE TABLE c (a UNIQUE);",
+      "BEGIN;",
+      ...inserts("c", 5),
+      "INSERT OR ROLLBACK INTO c VALUES(2);",
+      "INSERT INTO c VALUES(9);",
+      "COMMIT;",
+    ],
+  ],
+  [
+    "a duplicate after last_insert_rowid()",
+    [
+      "CREATE TABLE c (a UNIQUE);",
+      ...inserts("c", 3, (at) => `${at + 9}`),
+      "INSERT INTO c VALUES(last_insert_rowid());",
+      ...inserts("c", 4),
+    ],
+  ],
+])("a script with %s leaves what SQLite leaves, and names the line", async (_what, lines) => {
+  const control = new Sqlite();
+  let expected = "";
+  for (const [at, line] of lines.entries()) {
+    try {
+      control.exec(line);
+    } catch (error) {
+      const { code, message } = error as InstanceType<typeof Sqlite.SqliteError>;
+      expected = `balsa: line ${at + 1}: ${code}: ${message}\n`;
+      break;
+    }
+  }
+  expect(await shell(lines.join("\n"))).toMatchObject({ code: 1, err: expected });
+  const rows = control.prepare("SELECT a FROM c ORDER BY rowid").pluck().all();
+  const { out } = await shell("SELECT a FROM c ORDER BY rowid; DROP TABLE c;");
+  expect(out).toBe(rows.map((a) => `${a}\n`).join(""));
+});
+
+test("a dump that exceeds a log entry takes effect as a whole, or leaves nothing", async () => {
+  const rows = inserts("huge", 100, (at) => `${at}, '${"x".repeat(90_000)}'`).join("\n");
+  const table = "CREATE TABLE IF NOT EXISTS huge (id INTEGER PRIMARY KEY, text);";
+  const dump = (end: string) =>
+    shell(`PRAGMA foreign_keys=OFF;\nBEGIN;\n${table}\n${rows}\n${end}`);
+  for (const end of ["INSERT INTO huge VALUES(1, 'twice');\nCOMMIT;", "ROLLBACK;"]) {
+    expect((await dump(end)).err).toMatch(/new tables in parts/);
+    expect((await shell(".tables huge")).out).toBe("");
+  }
+  expect(await dump("CREATE VIEW ids AS SELECT id FROM huge;\nCOMMIT;")).toMatchObject({ code: 0 });
+  const moved = await shell("UPDATE huge SET id = -id, text = ''; SELECT count(*) FROM ids;");
+  expect(moved.out).toBe("100\n");
+  // Dropping a table that was there before would lose its rows.
+  expect((await dump("COMMIT;")).err).toMatch(/^balsa: line \d+: LIMIT_EXCEEDED.*Use balsa load/);
+  expect((await shell("SELECT count(*) FROM huge; DROP VIEW ids; DROP TABLE huge;")).out).toBe(
+    "100\n",
+  );
+});
+
+test("inserts from an open pipe are executed, and Ctrl-C says how many statements were", async () => {
+  const command = new RunningCommand(["shell", "--endpoints", cluster.endpoints.join()], "pipe");
+  command.child.stdin?.write(["CREATE TABLE piped (n);", ...inserts("piped", 3), ""].join("\n"));
+  await until(
+    async () => (await shell("SELECT count(*) FROM piped;")).out === "3\n",
+    () => `the rows have not arrived: ${command.err}`,
+  );
+  command.child.kill("SIGINT");
+  expect((await command.ended).code).toBe(1);
+  expect(command.err).toBe(
+    "balsa: line 5: interrupted; the 4 statements before this one were executed\n",
+  );
+});
+
+test("a query plan is printed as a tree", async () => {
+  const { out } = await shell("EXPLAIN QUERY PLAN SELECT 1 UNION ALL SELECT 2;");
+  expect(out).toBe(
+    "QUERY PLAN\n`--COMPOUND QUERY\n   |--LEFT-MOST SUBQUERY\n   |  `--SCAN CONSTANT ROW\n   `--UNION ALL\n      `--SCAN CONSTANT ROW\n",
+  );
 });

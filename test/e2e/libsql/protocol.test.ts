@@ -246,6 +246,13 @@ describe("refusals", () => {
       text: expect.stringContaining("not JSON"),
     });
     expect(await post("/v2/pipeline", { requests: 1 })).toMatchObject({ status: 400 });
+    for (const [path, body, missing] of [
+      ["/v2/pipeline", { sql: "SELECT 1" }, "requests"],
+      ["/v1/batch", { batch: { sql: "SELECT 1" } }, "steps"],
+    ] as const) {
+      const text = expect.stringContaining(`${missing} is missing`);
+      expect(await post(path, body)).toMatchObject({ status: 400, text });
+    }
     expect((await fetch(`${url}/v3`)).status).toBe(200);
     expect((await fetch(`${url}/v3-protobuf`)).status).toBe(404);
   });

@@ -1,0 +1,38 @@
+/** Where a command prints: data, messages, errors and progress. With `--json`, messages and errors are JSON too. */
+
+import { ProgressBar } from "./progress-bar.ts";
+import { errorJson, errorText, type Output, type Streams } from "./result.ts";
+
+export interface OutputOptions {
+  readonly isJson: boolean;
+  /** The error output is a terminal. */
+  readonly isTerminal: boolean;
+  /** Called before anything is shown. */
+  onShow(): void;
+}
+
+export function openOutput(streams: Streams, options: OutputOptions): Output {
+  const { isJson, isTerminal, onShow } = options;
+  const bar = new ProgressBar();
+  const print = (stream: keyof Streams, text: string) => {
+    onShow();
+    bar.hide();
+    streams[stream](text);
+  };
+  const line = (value: object) => `${JSON.stringify(value)}\n`;
+  return {
+    out: (text) => print("out", text),
+    err: (text) => print("err", isJson ? line({ notice: text.trimEnd() }) : text),
+    error(error, hint = "") {
+      const text = isJson
+        ? line({ error: errorJson(error, hint) })
+        : `balsa: ${errorText(error)}${hint}\n`;
+      print("err", text);
+    },
+    progress(progress) {
+      onShow();
+      if (progress === null) bar.hide();
+      else if (isTerminal) bar.show(progress);
+    },
+  };
+}

@@ -1,0 +1,24 @@
+/** Prints the rows of EXPLAIN QUERY PLAN as a tree, as sqlite3 does. */
+
+import { tokenize, wordOf } from "../sql/tokenizer.ts";
+import type { Value } from "../sql/value.ts";
+import { cellText } from "./cell.ts";
+
+export function isQueryPlan(sql: string): boolean {
+  if (!/explain/i.test(sql)) return false;
+  const words = tokenize(sql).slice(0, 3);
+  return words.map((token) => wordOf(sql, token)).join(" ") === "explain query plan";
+}
+
+/** `rows`: id, id of the parent, an unused value, and the text. */
+export function queryPlanText(rows: readonly (readonly Value[])[]): string {
+  const below = (parent: number, indent: string): string => {
+    const children = rows.filter((row) => Number(row[1]) === parent && Number(row[0]) > parent);
+    const lines = children.map(([id, , , detail = null], at) => {
+      const [branch, more] = at === children.length - 1 ? ["`--", "   "] : ["|--", "|  "];
+      return `${indent}${branch}${cellText(detail)}\n${below(Number(id), indent + more)}`;
+    });
+    return lines.join("");
+  };
+  return rows.length === 0 ? "" : `QUERY PLAN\n${below(0, "")}`;
+}

@@ -1,0 +1,11 @@
+/** Colors of the interactive shell. Node decides whether a terminal has them, by NO_COLOR, FORCE_COLOR and TERM. */
+
+const CODES = { bold: 1, red: 31, green: 32, yellow: 33 } as const;
+
+export function colored(
+  color: keyof typeof CODES,
+  text: string,
+  stream: NodeJS.WriteStream = process.stdout,
+): string {
+  return stream.isTTY && stream.hasColors() ? `\x1b[${CODES[color]}m${text}\x1b[0m` : text;
+}

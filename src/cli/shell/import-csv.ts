@@ -1,0 +1,100 @@
+/** `.import`: inserts the records of a CSV file, in requests that each take effect as a whole. */
+
+import { readFile } from "node:fs/promises";
+import { BalsaError, type Database, SqlError } from "../../client/index.ts";
+import { quoteName } from "../../sql/tokenizer.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { decodeUtf8 } from "../../std/utf8.ts";
+import { parseCsv } from "../csv.ts";
+import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
+
+export interface CsvImport {
+  readonly file: string;
+  readonly table: string;
+  /** Records at the beginning that are left out. */
+  readonly skipped: number;
+  readonly db: Database;
+  readonly output: Output;
+  /** Stops it after the current request. */
+  readonly signal: AbortSignal;
+}
+
+/** Rows of one request. */
+const ROWS_MAX = 1_000;
+
+/** @returns the number of rows inserted @throws CliError that says which rows stay, and how to continue */
+export async function importCsv(task: CsvImport): Promise<number> {
+  const { file, table, db, output, signal } = task;
+  output.progress({ step: `reading ${file}` });
+  const text = decodeUtf8(await readFile(file), file);
+  // A syntax error must not leave half of the file imported.
+  let total = countRecords(file, text);
+  const records = parseCsv(text);
+  let { skipped } = task;
+  for (let at = 0; at < Math.min(skipped, total); at += 1) records.next();
+  const countColumns = db.prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");
+  let width = (await countColumns.get(table))?.n ?? 0;
+  if (width === 0) {
+    if (signal.aborted) throw new Interrupted("no row was inserted");
+    // Columns without a type keep 007 as it is.
+    const names = records.next().value?.fields ?? [];
+    await db.exec(`CREATE TABLE ${quoteName(table)} (${names.map(quoteName).join(", ")})`);
+    width = names.length;
+    skipped += 1;
+  }
+  total -= skipped;
+  const sql = `INSERT INTO ${quoteName(table)} VALUES (${new Array(width).fill("?").join(", ")})`;
+  let count = 0;
+  while (count < total) {
+    const part = Array.from({ length: ROWS_MAX }).flatMap(() => records.next().value ?? []);
+    const rows = part.map(({ line, fields }) => {
+      if (fields.length !== width) {
+        const what = fields.length < width ? "the others are NULL" : "the last ones are ignored";
+        output.err(`${file}:${line}: ${fields.length} fields for ${width} columns: ${what}\n`);
+      }
+      return { sql, args: Array.from({ length: width }, (_, at) => fields[at] ?? null) };
+    });
+    output.progress({ step: `importing ${file}`, done: count, total, unit: "rows" });
+    try {
+      if (signal.aborted) throw new Interrupted();
+      await db.batch(rows);
+    } catch (error) {
+      const lines = part.map(({ line }) => line);
+      throw explain(error, task, lines, count, skipped + count);
+    }
+    count += rows.length;
+  }
+  return count;
+}
+
+/** `lines`: those of the rows that failed. `count`: rows inserted. `skip`: records before the rows that failed. */
+function explain(
+  error: unknown,
+  { file, table }: CsvImport,
+  lines: readonly number[],
+  count: number,
+  skip: number,
+): CliError {
+  const why =
+    error instanceof SqlError
+      ? `${file}:${lines[error.statementIndex]}: ${error.message}`
+      : errorText(error);
+  const done = `${count} rows were inserted, those before line ${lines[0]}`;
+  const isUnknown = error instanceof BalsaError && error.outcome !== "not-applied";
+  const doubt = isUnknown
+    ? `\nFirst check whether the next ${lines.length} rows were inserted too; if so, use --skip ${skip + lines.length}.`
+    : "";
+  const names = [file, table].map((name) => (/[\s']/.test(name) ? `"${name}"` : name)).join(" ");
+  const message = `${why}; ${done}.${doubt}\nTo continue: .import --skip ${skip} ${names}`;
+  return new CliError(exitCodeOf(error), message, error);
+}
+
+function countRecords(file: string, text: string): number {
+  let count = 0;
+  try {
+    for (const _ of parseCsv(text)) count += 1;
+  } catch (error) {
+    throw new CliError(EXIT.failed, `${file}: ${messageOf(error)}`);
+  }
+  return count;
+}

@@ -1,0 +1,49 @@
+/** A program on a pseudo-terminal, which Python provides. */
+
+import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { until } from "./command.ts";
+
+const PYTHON = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)";
+// biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern finds escape sequences
+const ESCAPES = /\x1b(?:\[[\d;?]*[A-Za-z]|[78])|\r/g;
+
+export class Terminal {
+  /** All that the program has written, with its escape sequences. */
+  screen = "";
+  readonly ended: Promise<number | null>;
+  readonly #child: ChildProcessWithoutNullStreams;
+  #shownAt = 0;
+
+  /** Of this process's variables it gets only PATH: others, such as CI and NO_COLOR, change what it prints. */
+  constructor(argv: readonly string[], env: NodeJS.ProcessEnv) {
+    const { PATH } = process.env;
+    this.#child = spawn("python3", ["-c", PYTHON, ...argv], {
+      env: { PATH, TERM: "xterm", ...env },
+    });
+    this.#child.stdout.setEncoding("utf8").on("data", (text) => {
+      this.screen += text;
+    });
+    this.ended = new Promise((resolve) => this.#child.once("close", resolve));
+  }
+
+  type(text: string): void {
+    this.#child.stdin.write(text);
+  }
+
+  /** Waits for a match after the last one, in the text without escape sequences. */
+  async shows(pattern: RegExp): Promise<RegExpExecArray> {
+    const rest = () => this.screen.replace(ESCAPES, "").slice(this.#shownAt);
+    await until(
+      () => pattern.test(rest()),
+      () => `${pattern} was not shown:\n${rest()}`,
+    );
+    const found = pattern.exec(rest()) as RegExpExecArray;
+    this.#shownAt += found.index + found[0].length;
+    return found;
+  }
+
+  /** The program gets SIGHUP. */
+  close(): void {
+    this.#child.kill("SIGKILL");
+  }
+}

@@ -1,0 +1,189 @@
+/** The command line on a terminal: the interactive shell, progress bars, Ctrl-C and completion. */
+
+import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { tlsFlags } from "../../../src/cli/options.ts";
+import type { Database } from "../../../src/client/index.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { MAIN, until } from "../../cli/command.ts";
+import { Terminal } from "../../cli/terminal.ts";
+
+const ENDLESS =
+  "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n";
+const BAR = /\[[=-]{20}\] \d+% /;
+
+const home = mkdtempSync(join(tmpdir(), "balsa-terminal-"));
+const archive = `file://${join(home, "archive")}`;
+const terminals: Terminal[] = [];
+let cluster: TestCluster;
+let db: Database;
+let flags: string[];
+
+beforeAll(async () => {
+  mkdirSync(join(home, "archive"));
+  const dir = join(home, "data");
+  const args = [
+    "--archive",
+    archive,
+    "--archive-interval-ms",
+    "200",
+    "--read-deadline-ms",
+    "60000",
+  ];
+  cluster = await TestCluster.start({ dir, tls: true, args });
+  await cluster.ready();
+  db = cluster.connect();
+  flags = [
+    "--endpoints",
+    cluster.endpoints.join(),
+    ...tlsFlags(join(dir, "certs"), "client-admin"),
+  ];
+});
+
+afterEach(() => {
+  for (const terminal of terminals.splice(0)) terminal.close();
+});
+
+afterAll(async () => {
+  await cluster?.stop();
+  removeDirectory(home);
+});
+
+function open(argv: readonly string[], env: NodeJS.ProcessEnv = {}): Terminal {
+  const terminal = new Terminal(argv, { HOME: home, ...env });
+  terminals.push(terminal);
+  return terminal;
+}
+
+const balsa = (argv: readonly string[], env: NodeJS.ProcessEnv = {}) =>
+  open([process.execPath, MAIN, ...argv], env);
+
+test("the shell greets, gives hints, and goes on after an error and after Ctrl-C", async () => {
+  const shell = balsa(["shell", ...flags]);
+  await shell.shows(
+    /^Balsa \S+, cluster \S+: 3 nodes, .*\nUser admin, with the role admin\n.*\nbalsa> $/,
+  );
+  for (const word of ["help", "exit;", "\\dt"]) {
+    shell.type(`${word}\n`);
+    await shell.shows(/\.help lists the commands.*\nbalsa> $/);
+  }
+  shell.type("SELECT nope;\n");
+  await shell.shows(/no such column: nope\nbalsa> $/);
+  expect(shell.screen).toContain("\x1b[31mSQLITE_ERROR");
+  shell.type("SELECT 'unfinished\n");
+  await shell.shows(/\.\.\.> $/);
+  shell.type("\x03");
+  await shell.shows(/balsa> $/);
+  shell.type("SELECT 6 * 7 AS answer;\n");
+  await shell.shows(/answer\n42\n/);
+  shell.type(".quit\n");
+  expect(await shell.ended).toBe(0);
+  expect(readFileSync(join(home, ".balsa_history"), "utf8")).toContain("SELECT 6 * 7 AS answer;");
+});
+
+test("a read that Ctrl-C has cancelled is listed as slow, and NO_COLOR turns colors off", async () => {
+  const shell = balsa(["shell", ...flags], { NO_COLOR: "1" });
+  await shell.shows(/balsa> $/);
+  shell.type(`${ENDLESS};\n`);
+  await until(
+    async () =>
+      (await cluster.admin.activity()).requests.some(
+        ({ kind, ageMs }) => kind === "read" && ageMs > 50,
+      ),
+    () => "the read has not begun",
+  );
+  shell.type("\x03");
+  await shell.shows(/interrupted\nbalsa> $/);
+  expect(shell.screen).not.toMatch(/\[\d+m/);
+  const slow = () =>
+    Promise.all(cluster.endpoints.map((each) => cluster.admin.slowStatements(each)));
+  await until(
+    async () => (await slow()).flat().some(({ text }) => text.startsWith("WITH RECURSIVE n")),
+    () => "the read is not listed",
+  );
+});
+
+test("after Ctrl-C, .import says how many rows stay, and its advice imports the others", async () => {
+  const file = join(home, "numbers.csv");
+  const total = 100_000;
+  writeFileSync(file, `n\n${Array.from({ length: total }, (_, at) => `${at}\n`).join("")}`);
+  await db.exec("CREATE TABLE numbers (n)");
+  const shell = balsa(["shell", ...flags]);
+  await shell.shows(/balsa> $/);
+  shell.type(`.import --skip 1 ${file} numbers\n`);
+  await shell.shows(BAR);
+  shell.type("\x03");
+  const [, rows, advice] = await shell.shows(
+    /interrupted; (\d+) rows were inserted.*\nTo continue: (.*)\n/,
+  );
+  const count = db.prepare("SELECT count(*) AS n, count(DISTINCT n) AS different FROM numbers");
+  expect(await count.get()).toMatchObject({ n: Number(rows) });
+  await shell.shows(/balsa> $/);
+  shell.type(`${advice}\n`);
+  await shell.shows(/rows inserted\n/);
+  expect(await count.get()).toEqual({ n: total, different: total });
+  await db.exec("DROP TABLE numbers");
+});
+
+test("every long command shows a progress bar", async () => {
+  const script = join(home, "script.sql");
+  writeFileSync(script, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1);\n");
+  const exported = join(home, "exported.db");
+  for (const argv of [
+    ["load", script, ...flags],
+    ["export", exported, ...flags],
+    ["import", exported, "--node", `1=${join(home, "imported")}`],
+    ["verify", ...flags],
+    ["restore", archive, join(home, "restored.db"), "--latest"],
+    ["archive", "verify", archive],
+    ["archive", "drill", archive, ...flags],
+    ["vacuum", "--node", `${((await cluster.leader()).id % 3) + 1}`, ...flags],
+  ]) {
+    if (argv[0] === "restore")
+      await db.archived((await db.exec("INSERT INTO loaded VALUES (2)")).index);
+    const command = balsa(argv);
+    expect(await command.ended, command.screen).toBe(0);
+    expect(command.screen, argv.join(" ")).toMatch(BAR);
+  }
+});
+
+test("a command says that it waits if no node leads", async () => {
+  const command = balsa([
+    "sql",
+    "SELECT 1",
+    "--endpoints",
+    "127.0.0.1:1",
+    "--deadline-ms",
+    "60000",
+  ]);
+  await command.shows(/^waiting for 127.0.0.1:1; --deadline-ms is 60000\n/);
+});
+
+async function expectCompletion(argv: readonly string[], setup: string): Promise<void> {
+  const bin = mkdtempSync(join(home, "bin-"));
+  const program = `#!/bin/sh\nexec "${process.execPath}" "${MAIN}" "$@"\n`;
+  writeFileSync(join(bin, "balsa"), program, { mode: 0o755 });
+  writeFileSync(join(bin, "unusual.sql"), "");
+  const shell = open(argv, { PATH: `${bin}:${process.env["PATH"]}`, TERM: "dumb" });
+  shell.type(`${setup}; cd ${bin}; echo ready $HOME\n`);
+  await shell.shows(/ready \//);
+  // Ctrl-A goes to the beginning of the line.
+  shell.type("balsa arch\tdri\t--scr\tunus\t--allow-o\t\x01echo words: \n");
+  await shell.shows(/\nwords: balsa archive drill --scratch unusual.sql --allow-other-engine\n/);
+}
+
+test("bash completes commands, options and files", async () => {
+  await expectCompletion(["bash", "--norc"], "source <(balsa completion bash)");
+});
+
+test("zsh completes commands, options and files", { tags: ["zsh"] }, async () => {
+  const setup = "bindkey -e; autoload compinit; compinit -u -D; source <(balsa completion zsh)";
+  await expectCompletion(["zsh", "-f"], setup);
+});
+
+test("fish completes commands, options and files", { tags: ["fish"] }, async () => {
+  await expectCompletion(["fish", "--no-config"], "balsa completion fish | source");
+});
