@@ -242,8 +242,8 @@ export function abortedBy(error: BalsaError | SqlError): BalsaError {
 export function endingError(ended: BalsaError | null): SqlError | null {
   if (ended?.facts["reason"] !== "statement") return null;
   if (ended.cause instanceof SqlError) return ended.cause;
-  const { code = "", message = ended.message } = ended.facts;
-  return code.startsWith("SQLITE_") ? new SqlError(code as SqlError["code"], message) : null;
+  const { code = "", message = ended.message, statementIndex = 0 } = ended.facts;
+  return code.startsWith("SQLITE_") ? new SqlError(code, message, Number(statementIndex)) : null;
 }
 
 function ignore(): void {

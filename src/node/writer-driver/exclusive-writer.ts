@@ -119,12 +119,13 @@ export class ExclusiveWriter {
 }
 
 /** Clients do not retry such a transaction: it would fail again. */
-function endedByStatement({ code, message }: Failure): Failure {
+function endedByStatement({ code, message, statementIndex }: Failure): Failure {
   const text = `the transaction was rolled back by a statement that failed: ${message}`;
   return failure("TRANSACTION_ABORTED", text, "not-applied", {
     reason: "statement",
     code,
     message,
+    ...(statementIndex > 0 && { statementIndex: `${statementIndex}` }),
   });
 }
 
