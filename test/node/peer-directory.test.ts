@@ -297,3 +297,10 @@ describe("a node's address", () => {
     expect(dialed.get(2)).toEqual(["n2:1", "new:1"]);
   });
 });
+
+test("an id that is added again is dialed at its new address", () => {
+  directory.hello(hello(7, "old"), "n7:1");
+  directory.gone(7);
+  directory.invite(7, "other:1");
+  expect(dialed.get(7)).toEqual(["other:1"]);
+});

@@ -230,6 +230,8 @@ export class PeerDirectory {
 
   invite(id: NodeId, address: string): void {
     this.#invited.set(id, address);
+    // A removed node with this id may have had another address.
+    if (!this.#views.has(id)) this.#addresses.delete(id);
     this.#dial();
   }
 
