@@ -54,7 +54,11 @@ export interface WriteResponse extends ExecuteResponse {
 }
 
 export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueueOwner {
+  /** Called with each new client. A test cluster finds those of a service this way. */
+  static readonly observers = new Set<(client: Client) => void>();
   readonly options: ClientOptions;
+  /** The last `interrupt`, as a new object each time; null: there was none. */
+  interruption: { readonly message: string } | null = null;
   /** In the form that the encoders need. */
   readonly requestLimits: Limits;
   readonly #router: Router;
@@ -80,6 +84,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.requestLimits = { ...DEFAULT_LIMITS, ...options.limits };
     this.#router = new Router(this, options);
     this.#deadlines = new Deadlines(this, options.silenceMs);
+    for (const observe of Client.observers) observe(this);
   }
 
   get isForwarding(): boolean {
@@ -130,6 +135,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     };
     return write(encodeScript(BLOB_TABLES, this.requestLimits)).then(() => write(batch));
   };
+
+  /** Only the client of an embedded node has it: waits until that node has applied `seenIndex`. */
+  awaitLocal?(options: ResolvedCallOptions): Promise<void>;
 
   /** Begins a transaction. `batch`: its first step, or empty. `endTransaction` must follow in any case. */
   begin(
@@ -588,6 +596,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     const result = run(steps);
     result.then(end, end);
     return result;
+  }
+
+  /** Fails pending calls with CANCELLED, and open transactions when their function returns. The client stays usable. */
+  interrupt(message: string): void {
+    this.interruption = { message };
+    for (const call of this.#deadlines.calls()) {
+      if (call.settled) continue;
+      const { outcome } = this.#withdraw(call, () => cancelledError(call));
+      call.fail(new BalsaError("CANCELLED", message, { outcome }));
+    }
   }
 
   /** Refuses new calls, and waits for the others. Then fails those that are left with CLOSED, and ends all connections. */

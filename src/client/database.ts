@@ -184,6 +184,7 @@ export class Database {
     await new Statement(this.#client, "SELECT 1", resolved)
       .with({ consistency: "linearizable" })
       .get();
+    await this.#client.awaitLocal?.(resolved);
   }
 
   /**

@@ -3,6 +3,7 @@
 import { Worker } from "node:worker_threads";
 import type { ConnectOptions } from "../client/index.ts";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
+import { threadOptions } from "../std/own-environment.ts";
 import { combined } from "./combined.ts";
 import type { FromThread, ToThread } from "./thread-main.ts";
 
@@ -98,8 +99,7 @@ class LibsqlThread {
       workerData: this.#options,
       name: "balsa libSQL",
       resourceLimits: { maxOldGenerationSizeMb: MEMORY_MIB_MAX },
-      // Some flags of an app with a node inside would keep the thread from starting.
-      ...(IS_SOURCE ? {} : { execArgv: [] }),
+      ...threadOptions(MAIN),
     });
     thread.on("message", (messages: FromThread[]) => {
       for (const { id, answer } of messages) {

@@ -77,11 +77,14 @@ async function applyPending(
   const done: string[] = [];
   for (;;) {
     const [next] = pendingOf(migrations, await readApplied(db));
-    if (next === undefined) return done;
+    if (next === undefined) break;
     if (!(await apply(db.with({ deadlineMs }), next))) continue;
     done.push(next.name);
     onApplied(next.name);
   }
+  // With `node.db`, this waits until the node also has the migrations that another instance has applied.
+  await db.ready({ deadlineMs });
+  return done;
 }
 
 /**

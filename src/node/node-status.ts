@@ -84,7 +84,9 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       address: peers.addressOf(id),
       role: isIn ? "voter" : isVoter(configuration, id) ? "leaving" : "learner",
       awaitsVote: records.find((record) => record.id === id)?.awaitsVote === true,
-      connected: id === config.id || peers.isConnected(id),
+      // The peers of a new cluster are not formed either.
+      connected:
+        id === config.id || (phase === "waiting" ? peers.view(id) !== null : peers.isConnected(id)),
       matchIndex: peer?.matchIndex ?? 0,
       caughtUp: peer?.isCaughtUp === true,
       stuck: stuck.has(id),

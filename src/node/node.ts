@@ -618,7 +618,7 @@ export class Node implements NodeService {
   /** @returns why this node serves no reads now; null: it does */
   #refuseRead(): Failure | null {
     if (this.#isOutOfService || this.#membership.isRemoved) return this.#notServing();
-    return this.#raft.isStarted ? null : notReady(this.#unavailableReason);
+    return this.#raft.isStarted ? null : notReady(this.#unavailableReason, this.status());
   }
 
   get #isOutOfService(): boolean {
@@ -641,7 +641,7 @@ export class Node implements NodeService {
   }
 
   #notLeader(): Failure {
-    if (!this.#raft.isStarted) return notReady(this.#unavailableReason);
+    if (!this.#raft.isStarted) return notReady(this.#unavailableReason, this.status());
     return notLeader(this.#raft.status(), (id) => this.#peers.addressOf(id));
   }
 

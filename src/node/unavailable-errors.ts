@@ -1,15 +1,32 @@
 /** Errors for requests that this node cannot serve. */
 
+import type { NodeStatus } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId } from "../raft/entry.ts";
 import { isSingleton } from "../raft/quorum.ts";
 import type { Failure } from "../sql/errors.ts";
 import { failure } from "../sql/errors.ts";
 
-export function notReady(reason: string): Failure {
-  return reason === ""
-    ? failure("UNAVAILABLE", "the node is starting")
-    : failure("NOT_SERVING", reason);
+export function notReady(reason: string, status: NodeStatus): Failure {
+  if (reason !== "") return failure("NOT_SERVING", reason);
+  return failure("UNAVAILABLE", `the node is ${waitingText(status) || "starting"}`);
+}
+
+/** Describes the nodes without which this one finds no leader; empty: none is missing. */
+export function waitingText({ id, address, clusterId, leader, members }: NodeStatus): string {
+  if (leader !== NO_NODE) return "";
+  const isFormed = clusterId !== "";
+  const voters = members.filter(({ role }) => role === "voter");
+  if (!isFormed && voters.length === 0) {
+    return `waiting until a cluster adds it: run balsa member add --id ${id} --address ${address}`;
+  }
+  const missing = voters.filter(({ connected }) => !connected);
+  if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return "";
+  const names = missing.map((peer) => `node ${peer.id} at ${peer.address}`).join(" and ");
+  const why = isFormed
+    ? `a leader needs ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voters`
+    : "a new cluster forms when all its peers are running";
+  return `waiting for ${names}: ${why}`;
 }
 
 export function notServing(reason: string, isStopping: boolean): Failure {

@@ -8,11 +8,14 @@ import { join } from "node:path";
 import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
-import { type CallOptions, connect, type Database } from "../client/index.ts";
+import type { CallOptions, Database } from "../client/index.ts";
 import { readExtensions } from "../machine/extension/extension-files.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
 import { BalsaError, toError } from "../sql/errors.ts";
 import type { Extension } from "../sql/extension.ts";
+import { threadOptions } from "../std/own-environment.ts";
+import { clearTimeout, setTimeout } from "../std/timers.ts";
+import { connectEmbedded, Replica } from "./embedded-client.ts";
 import { checkEmbeddedOptions, type EmbeddedNodeOptions } from "./embedded-options.ts";
 import { LocalDatabase } from "./local-database.ts";
 import { LocalFile } from "./local-file.ts";
@@ -26,8 +29,8 @@ const THREAD = new URL(IS_SOURCE ? "./node-thread.ts" : "./node-thread.js", impo
 const CLOSE_MS_MAX = 12_000;
 
 /**
- * Opens a node in this process. Resolves once it listens and its files are open; the cluster may not be there yet:
- * `await node.db.ready()`.
+ * Opens a node in this process. Resolves once it listens and its files are open. `await node.db.ready()` then waits for the other
+ * nodes, without a time limit unless you give one, and the node logs which of them are missing.
  *
  * @throws BalsaError INVALID_ARGUMENT that names a bad or misspelt option; REFUSED beyond the loopback without `tls` or
  *   `insecure`; UNAVAILABLE if the port or the directory cannot be had.
@@ -57,8 +60,7 @@ export async function openNode(options: EmbeddedNodeOptions): Promise<EmbeddedNo
   const thread = new Worker(THREAD, {
     workerData: data,
     name: `balsa node ${options.id}`,
-    // Some flags of the app would keep the thread from starting.
-    ...(IS_SOURCE ? {} : { execArgv: [] }),
+    ...threadOptions(THREAD),
   });
   if (archiveCredentials !== undefined) passCredentials(thread, archiveCredentials);
   const port = await opened(thread);
@@ -80,7 +82,7 @@ function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials)
 /** Resolves to the port. @throws what the thread failed with. */
 function opened(thread: Worker): Promise<number> {
   return new Promise((resolve, reject) => {
-    thread.once("message", (message: FromThread) => {
+    thread.on("message", (message: FromThread) => {
       if (message.kind === "open") resolve(message.port);
       else if (message.kind === "failed") reject(toError(message.failure));
     });
@@ -103,11 +105,11 @@ export class EmbeddedNode {
   readonly id: number;
   /** HOST:PORT at which this process reaches the node. */
   readonly address: string;
-  /** A client of the cluster, this node first. Closed with the node. */
+  /** A client of the cluster, this node first. Its writes resolve when `local` sees them. Closed with the node. */
   readonly db: Database;
   /**
-   * Synchronous reads of this node's file. They lack writes that the node has not applied yet; after `await barrier()` they
-   * see all writes that were acknowledged before.
+   * Synchronous reads of this node's file. They see all finished writes of `db`, and fail with UNAVAILABLE while the node
+   * cannot get one. Writes of other clients arrive a moment later; `await barrier()` waits for those.
    */
   readonly local: LocalDatabase;
   /**
@@ -117,8 +119,7 @@ export class EmbeddedNode {
   readonly halted: Promise<Error>;
   readonly #thread: Worker;
   readonly #file: LocalFile;
-  /** A client of this node alone. */
-  readonly #own: Database;
+  readonly #replica: Replica;
   readonly #ended: Promise<void>;
   #closing: Promise<void> | null = null;
 
@@ -131,9 +132,9 @@ export class EmbeddedNode {
     this.address = formatAddress({ host: isWildcard ? "localhost" : host, port });
     const others = [...peers].filter(([id]) => id !== this.id).map(([, address]) => address);
     const tls = network.tls === undefined ? {} : { tls: network.tls };
-    this.db = connect({ endpoints: [this.address, ...others], ...tls });
-    this.#own = connect({ endpoints: [this.address], discover: false, ...tls });
     this.#file = new LocalFile(join(options.dir, "main.db"), extensions);
+    this.#replica = new Replica(this.id, this.#file, { endpoints: [this.address], ...tls });
+    this.db = connectEmbedded(this.#replica, { endpoints: [this.address, ...others], ...tls });
     this.local = new LocalDatabase(this.#file);
     this.#ended = new Promise((resolve) => thread.once("exit", () => resolve()));
     this.halted = new Promise((resolve) => {
@@ -142,6 +143,9 @@ export class EmbeddedNode {
       });
       thread.on("error", (error) => resolve(error));
     });
+    void this.halted.then(() => {
+      this.#replica.isHalted = true;
+    });
   }
 
   /**
@@ -149,11 +153,7 @@ export class EmbeddedNode {
    * a linearizable read, and fails like one.
    */
   async barrier(options: Pick<CallOptions, "deadlineMs" | "signal"> = {}): Promise<void> {
-    await this.#own
-      .prepare("SELECT 1")
-      .with({ ...options, consistency: "linearizable" })
-      .get();
-    this.#file.refresh();
+    await this.#replica.barrier(options);
   }
 
   /**
@@ -170,7 +170,8 @@ export class EmbeddedNode {
   }
 
   async #close(): Promise<void> {
-    await Promise.all([this.db.close(), this.#own.close()]);
+    await this.db.close();
+    await this.#replica.close();
     this.#file.close();
     this.#thread.postMessage({ kind: "stop" } satisfies ToThread);
     const timer = setTimeout(() => void this.#thread.terminate(), CLOSE_MS_MAX);

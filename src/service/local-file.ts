@@ -14,6 +14,7 @@ import { BalsaError, SqlError } from "../sql/errors.ts";
 import type { Extension } from "../sql/extension.ts";
 import type { ColumnDefinition } from "../sql/result.ts";
 import { isError } from "../std/error-message.ts";
+import { performance } from "../std/timers.ts";
 
 /** The form of the rows; see better-sqlite3's methods with these names. */
 export interface Form {
@@ -52,6 +53,8 @@ export class LocalFile {
   #checkAtMs = 0;
   #inTransaction = false;
   #closed = false;
+  /** Reads fail until the file has this log index; 0: none is missing. */
+  #demanded = 0;
 
   /** @param path of main.db. @param extensions as the node has them. */
   constructor(path: string, extensions: readonly Extension[] = []) {
@@ -72,7 +75,45 @@ export class LocalFile {
   /** @returns the connection to the present file, or that of the transaction */
   #current(): Connection {
     if (!this.#inTransaction && performance.now() >= this.#checkAtMs) this.refresh();
+    if (this.#demanded !== 0 && !this.#inTransaction) this.#checkDemand();
     return this.#connection ?? this.#open();
+  }
+
+  /** Refuses reads until the file has this log index. */
+  demand(index: number): void {
+    this.#demanded = Math.max(this.#demanded, index);
+  }
+
+  #checkDemand(): void {
+    if (!this.#closed && !this.has(this.#demanded)) {
+      const message =
+        `this node has not yet applied a write of node.db (log entry ${this.#demanded}), so node.local would miss it: ` +
+        "read through node.db, or await node.barrier(); node.db.status() shows why the node is behind";
+      throw new BalsaError("UNAVAILABLE", message);
+    }
+    this.#demanded = 0;
+  }
+
+  /** Whether the file has this log index; false if it cannot be read. */
+  has(index: number): boolean {
+    try {
+      this.advance();
+      return indexOf(this.#connection ?? this.#open()) >= index;
+    } catch {
+      return false;
+    }
+  }
+
+  /** Makes later reads see all that is in the file now. An open iterator keeps its snapshot, and so its connection. */
+  advance(): void {
+    if (this.#inTransaction) return;
+    try {
+      this.#connection?.begin.run();
+      this.#connection?.end.run();
+    } catch {
+      this.#drop();
+    }
+    this.refresh();
   }
 
   /** Like `connect`, but checks in any case whether the file was replaced. */
@@ -103,9 +144,7 @@ export class LocalFile {
 
   /** @returns the applied log index of the file, or of the transaction's snapshot */
   appliedIndex(): number {
-    const { database } = this.#current();
-    const sql = "SELECT applied_index FROM main.balsa_meta";
-    return Number(database.prepare(sql).pluck(true).get());
+    return indexOf(this.#current());
   }
 
   /** Runs a query that was prepared under the present `schema`. */
@@ -201,6 +240,10 @@ export class LocalFile {
       // An iterator is open on it: the connection is closed when that is garbage-collected.
     }
   }
+}
+
+function indexOf({ database }: Connection): number {
+  return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck(true).get());
 }
 
 /** Checks the statement as a node's readers do. */

@@ -6,6 +6,7 @@ import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { PRIVATE_FILE } from "../std/files.ts";
+import { ownEnvironment } from "../std/own-environment.ts";
 
 /** The built command, also when this file runs from source. */
 const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
@@ -28,6 +29,7 @@ export interface NodeProcessOptions {
   readonly peers: ReadonlyMap<number, string> | null;
   /** Further flags of `balsa serve`. */
   readonly args: readonly string[];
+  /** Added to the variables of this process, whose NODE_OPTIONS are not inherited. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
@@ -88,7 +90,7 @@ export class NodeProcess {
       [...V8_FLAGS, MAIN, ...serveCommand(this.options), "--until-eof", ...more],
       {
         stdio: ["pipe", "ignore", output],
-        env: { ...process.env, ...NO_TLS, ...env },
+        env: { ...ownEnvironment(), ...NO_TLS, ...env },
         // Ctrl-C in the terminal reaches the parent only, which stops its nodes.
         detached: true,
       },
@@ -119,8 +121,9 @@ export class NodeProcess {
     await this.exited;
   }
 
-  /** Stops the node cleanly. */
+  /** Stops the node cleanly, also if it is paused. */
   async stop(): Promise<void> {
+    this.signal("SIGCONT");
     this.signal("SIGTERM");
     await this.exited;
   }

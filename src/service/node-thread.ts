@@ -3,6 +3,7 @@
 import { parentPort, workerData } from "node:worker_threads";
 import type { ArchiveCredentials, ProvidedCredentials } from "../archive/s3-store.ts";
 import type { NodeOptions } from "../node/config.ts";
+import { waitingText } from "../node/unavailable-errors.ts";
 import { type Failure, toFailure } from "../sql/errors.ts";
 import { invariant } from "../std/invariant.ts";
 import { LogWriter } from "./log-writer.ts";
@@ -30,6 +31,9 @@ export type FromThread =
 
 /** Most time to write the last log lines. */
 const FLUSH_MS_MAX = 1_000;
+/** Interval of checks for missing peers, and after how many an unchanged warning is repeated. */
+const WAITING_MS = 1_000;
+const WAITING_REPEAT = 30;
 
 const port = parentPort;
 invariant(port !== null, "it runs in a thread");
@@ -61,10 +65,24 @@ try {
   port.on("message", (message: ToThread) => {
     if (message.kind === "stop") void served.stop().then(end);
   });
+  warnWhileWaiting(() => waitingText(served.node.status()));
   send({ kind: "open", port: served.address.port });
 } catch (error) {
   send({ kind: "failed", failure: toFailure(error) });
   await end();
+}
+
+/** An app that waits for its cluster would otherwise hang without a word. */
+function warnWhileWaiting(waitingFor: () => string): void {
+  let last = "";
+  let checks = 0;
+  setInterval(() => {
+    const text = waitingFor();
+    checks = text === last ? checks + 1 : 0;
+    last = text;
+    // From the second check on: nodes that start together need a moment.
+    if (text !== "" && checks % WAITING_REPEAT === 1) logger.warn({}, text);
+  }, WAITING_MS);
 }
 
 /** Ends the thread explicitly: after a stop that timed out, something is still open. */

@@ -55,6 +55,19 @@ describe("a node's own file, read in the app's process", () => {
     return "nothing was thrown";
   };
 
+  it("reads fail while the file lacks a write of node.db, and an open iterator hides none", () => {
+    const writer = make(path, 1);
+    const read = local.prepare("SELECT n FROM t").pluck();
+    const rows = read.iterate();
+    rows.next();
+    file.demand(2);
+    expect(codeOf(() => read.get())).toBe("UNAVAILABLE");
+    writer.exec("UPDATE t SET n = 2; UPDATE balsa_meta SET applied_index = 2");
+    expect(read.get()).toBe(2);
+    rows.return?.();
+    writer.close();
+  });
+
   it("columns() describes a statement with the present schema", () => {
     const writer = make(path, 1);
     const statement = local.prepare("SELECT * FROM t");

@@ -52,13 +52,17 @@ async function runAttempts<T>(
   const { locking, retries } = options.call;
   const canChoose = !options.readOnly && options.foreignKeys;
   if (canChoose && locking === undefined && retries > 0) warnOfDefaultLocking();
+  const guarded = unlessInterrupted(client, run);
   let conflicts = canChoose && locking === "optimistic" ? 0 : CONFLICTS_MAX;
   for (let left = retries; ; left -= 1) {
     const isLastRetry = left === 0 && retries > 0;
     const isOptimistic = !isLastRetry && conflicts < CONFLICTS_MAX;
     options.tracked?.restart();
     try {
-      return await (isOptimistic ? runOptimistic : runHeld)(client, run, options);
+      const result = await (isOptimistic ? runOptimistic : runHeld)(client, guarded, options);
+      if (client.awaitLocal !== undefined && !options.readOnly)
+        await client.awaitLocal(options.call);
+      return result;
     } catch (error) {
       if (!(error instanceof BalsaError) || error.code !== "TRANSACTION_ABORTED") throw error;
       const { reason = "" } = error.facts;
@@ -76,6 +80,16 @@ async function runAttempts<T>(
       publishRetry(options.call.observed, "transaction", error);
     }
   }
+}
+
+/** The same function, but it fails if the client is interrupted from now on. */
+function unlessInterrupted<T>(client: Client, run: Run<T>): Run<T> {
+  const before = client.interruption;
+  return async (tx) => {
+    const result = await run(tx);
+    if (client.interruption === before) return result;
+    throw new BalsaError("CANCELLED", client.interruption?.message ?? "");
+  };
 }
 
 /** A statement that ended the transaction would do so again; the others do not pass by themselves. */

@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import type { Logger } from "../../ports/environment.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
+import { ownEnvironment } from "../../std/own-environment.ts";
 import { BECOME, FrameBatch, FrameError, parseFrames, type TakeFrame } from "./frames.ts";
 import { type ChildArguments, type ChildRole, encodeJson } from "./pipe-messages.ts";
 
@@ -114,7 +115,7 @@ export class ChildProcess {
     // Pipes 3 and 4 are socket pairs whose other ends close on exec: no other child inherits them.
     const child = spawn(program ?? process.execPath, first, {
       stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"],
-      env: { ...environmentOf(), SQLITE_TMPDIR: dir },
+      env: { ...ownEnvironment(), TZ: "UTC", SQLITE_TMPDIR: dir },
     });
     this.#process = child;
     child.on("error", (error) => this.#failed(error));
@@ -198,10 +199,4 @@ function entryFor(here: string): string {
     ? here.replace(/\/src\/machine\/ipc\/[^/]*$/, "/dist/machine/ipc/")
     : here;
   return fileURLToPath(new URL("../child-main.js", base));
-}
-
-/** Children use UTC, and not the parent's Node.js options. */
-function environmentOf(): NodeJS.ProcessEnv {
-  const { NODE_OPTIONS: _options, NODE_CHANNEL_FD: _channel, ...rest } = process.env;
-  return { ...rest, TZ: "UTC" };
 }
