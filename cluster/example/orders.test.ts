@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
-import { after, before, type TestContext, test } from "node:test";
+import { after, before, beforeEach, type TestContext, test } from "node:test";
 import type { Database } from "balsa";
 import { migrate } from "balsa/migrate";
 import { assertNoStaleReads, record, TestCluster } from "balsa/testing";
@@ -14,7 +14,10 @@ let cluster: TestCluster;
 
 before(async () => {
   cluster = await TestCluster.start();
-  await cluster.ready();
+});
+
+beforeEach(async () => {
+  await cluster.reset();
   await migrate(cluster.connect(), "migrations");
 });
 
@@ -56,7 +59,6 @@ test("no order is lost or doubled when the leader is killed", async (context) =>
   assert.equal(await countOrders(db, "tea"), 40);
   assert.equal(await stockOf(db, "tea"), 60);
   leader.start();
-  await cluster.ready();
   await cluster.assertIdentical();
 });
 

@@ -12,79 +12,47 @@ import { compareContents, differenceText, readContents } from "../client/admin/c
 import {
   ClusterAdmin,
   type ClusterStatus,
-  type ConnectOptions,
   connect,
   type Database,
+  type MemberChange,
   type NodeStatus,
   type TlsOptions,
 } from "../client/index.ts";
-import { integerIn, invalid } from "../client/options.ts";
 import { formatUrl } from "../client/url.ts";
 import type { NodeProcess } from "../service/node-process.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { FIRST_ADMIN } from "../sql/users.ts";
 import { removeDirectory } from "../std/files.ts";
+import { performance, sleep } from "../std/timers.ts";
 import { certificateOf } from "../tls/certificate-files.ts";
+import {
+  checkSlow,
+  checkStart,
+  LINK_NAMES,
+  type LinkOptions,
+  type SlowOptions,
+  type TestClusterOptions,
+  type TestConnectOptions,
+} from "./cluster-options.ts";
+import { ClusterView } from "./cluster-view.ts";
 import { freePorts } from "./free-ports.ts";
 import { Network } from "./network.ts";
 import type { LinkState } from "./network-thread.ts";
 import { connectRepeating } from "./repeating-database.ts";
-import { type NodeSetup, TestNode } from "./test-node.ts";
+import { dropEverything, Requests, resetSettings } from "./reset.ts";
+import { hasFailed, isUp, type NodeSetup, TestNode } from "./test-node.ts";
 import { TestProcess } from "./test-process.ts";
 
-export interface TestClusterOptions {
-  /** Default 3, range 1 to 30. */
-  readonly nodes?: number;
-  /** Further flags of `balsa serve`. */
-  readonly args?: readonly string[];
-  readonly env?: NodeJS.ProcessEnv;
-  /** Encrypts all connections, with certificates in the subdirectory `certs`. Default false. */
-  readonly tls?: boolean;
-  /**
-   * Connects the nodes without the proxies that `partition`, `cut` and `slow` need, for measurements of speed. Default false.
-   */
-  readonly directConnections?: boolean;
-  /** Default: a new directory under the system's temporary one, removed by `stop()`. */
-  readonly dir?: string;
-}
-
-export interface TestConnectOptions extends Partial<ConnectOptions> {
-  /**
-   * Runs the function of each transaction with `retries` twice: the first run is discarded, as after a conflict. Shows functions
-   * that have side effects. Default false.
-   */
-  readonly repeatTransactions?: boolean;
-}
-
-const NODES_MAX = 30;
-const START_NAMES = ["nodes", "args", "env", "tls", "directConnections", "dir"];
-
-/** Connections that one node opens to another. */
-export interface LinkOptions {
-  /** Id of the node that opens them. Default: every node. */
-  readonly from?: number;
-  /** Id of the node that accepts them. Default: every node. */
-  readonly to?: number;
-}
-
-const LINK_NAMES = ["from", "to"];
-
-/** At least one of `delayMs` and `stallChance`. */
-export interface SlowOptions extends LinkOptions {
-  /** Time by which everything arrives later, in milliseconds, 0 to 60 000. Default 0. */
-  readonly delayMs?: number;
-  /**
-   * Probability that a packet is lost, from 0 to 1. TCP sends it again, so a loss means that the connection stalls for 200 ms.
-   * Default 0.
-   */
-  readonly stallChance?: number;
-}
-
-const SLOW_NAMES = ["delayMs", "stallChance", ...LINK_NAMES];
+const STOPPED = "the test cluster is stopped";
 
 const READY_MS_MAX = 30_000;
-const DELAY_MS_MAX = 60_000;
-const POLL_MS = 50;
+/** Also covers the start of all processes on a busy machine. */
+const START_MS_MAX = 60_000;
+/** Time that `reset` gives calls in progress before it cancels them. */
+const GRACE_MS = 1_000;
+/** The pause between two polls doubles from the first value to the second. */
+const POLL_MS_MIN = 5;
+const POLL_MS_MAX = 50;
 
 /** For Balsa's own tests: the proxies of a cluster. @throws Error with `directConnections` */
 export let networkOf: (cluster: TestCluster) => Network;
@@ -100,33 +68,44 @@ export class TestCluster {
   readonly admin: ClusterAdmin;
   readonly #setup: NodeSetup;
   readonly #process: TestProcess;
-  /** All its nodes have found each other once. */
-  #isFormed = false;
+  readonly #requests: Requests;
+  /** Number of the nodes with which it started. */
+  readonly #founders: number;
+  readonly #removed = new Set<number>();
+  /** The last of the calls that change the members, which run one at a time. */
+  #changing: Promise<unknown> = Promise.resolve();
+  #isStopped = false;
   /** Whether the last partition separates two nodes. */
   #isApart: (from: number, to: number) => boolean = () => false;
   readonly #clients = new Set<Database>();
-  #statusClient: Database;
+  /** The clients of the cluster's own methods, by their endpoints. */
+  readonly #ownClients = new Map<string, Database>();
 
   private constructor(setup: NodeSetup, nodes: NodeProcess[]) {
     this.dir = setup.dir;
     this.#setup = setup;
     this.nodes = nodes;
+    this.#founders = nodes.length;
     this.admin = new ClusterAdmin({
       endpoints: this.endpoints,
       deadlineMs: READY_MS_MAX,
       ...this.#tls(),
     });
     this.#process = new TestProcess(
-      () => this.endpoints,
+      () => this.nodes.map((node) => node.endpoint),
       () => this.#cleanUp(),
     );
-    this.#statusClient = this.#connectForStatus();
+    this.#requests = new Requests(this.admin, () => this.nodes.map((node) => node.endpoint));
   }
 
   /**
-   * Starts the processes; `ready()` waits for a leader.
+   * Starts the nodes, and resolves when all of them follow a leader.
    *
+   * @example
+   * await using cluster = await TestCluster.start({ nodes: 3 });
+   * await cluster.connect().exec("CREATE TABLE city (name TEXT)");
    * @throws BalsaError INVALID_ARGUMENT that names the option
+   * @throws Error with the nodes' logs if one cannot start, or after 60 s. The cluster is stopped then.
    */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
     const count = checkStart(options);
@@ -141,34 +120,152 @@ export class TestCluster {
     const nodes = [...peers].map(([id, endpoint]) => new TestNode({ id, endpoint, peers }, setup));
     const cluster = new TestCluster(setup, nodes);
     for (const node of nodes) node.start();
+    try {
+      await cluster.#formed();
+    } catch (error) {
+      await cluster.stop();
+      throw error;
+    }
     return cluster;
   }
 
-  /** Adds a node with a new id; resolves when it is a voter. */
-  async add(): Promise<NodeProcess> {
-    const id = this.nodes.length + 1;
-    const port = await freePorts(1);
-    const endpoint = `127.0.0.1:${port}`;
-    const { network } = this.#setup;
-    if (network !== null) {
-      await network.add(id, port);
-      const isOwn = (from: number, to: number) => from === id || to === id;
-      const cut = network.links((from, to) => isOwn(from, to) && this.#isApart(from, to));
-      await network.change(cut, { isCut: true });
-    }
-    const node = new TestNode({ id, endpoint, peers: null }, this.#setup);
-    this.nodes.push(node);
-    this.#statusClient = this.#connectForStatus();
-    node.start();
-    await this.admin.changeMembers({ steps: [{ kind: "add", id, address: endpoint }] });
-    await this.voter(id);
-    return node;
+  /** A new cluster needs all its nodes, so this fails at once if one has ended, or refuses the others. */
+  async #formed(): Promise<void> {
+    const failure = await this.until("no leader was elected", START_MS_MAX, async () => {
+      const ended = this.nodes.find(({ pid }) => pid === null);
+      if (ended !== undefined) return `node ${ended.id} could not start: ${await ended.exited}`;
+      const view = await this.#view();
+      const reasons = view.status.nodes.map(({ status: node }) => {
+        return node?.clusterId === "" ? node.unavailableReason : "";
+      });
+      if (!reasons.includes("")) return `the nodes cannot form a cluster: ${reasons[0]}`;
+      return view.followedLeader === null ? null : "";
+    });
+    if (failure !== "") throw new Error(`${failure}\n${this.lastWords()}`);
   }
 
-  /** Removes a node from the cluster and stops its process. */
-  async remove(id: number): Promise<void> {
-    await this.admin.changeMembers({ steps: [{ kind: "remove", id }] });
-    await this.node(id).stop();
+  /**
+   * Gives the next test an empty database on a healthy cluster, much faster than a new cluster. Clients stay usable.
+   *
+   * - Heals the network, resumes and restarts nodes, and restores the members with which the cluster started.
+   * - Cancels open transactions. Other calls in progress get one second to finish, and then fail with CANCELLED.
+   * - Drops all tables and views, and so blobs and the records of migrations. Removes users, tokens and settings.
+   *
+   * @example
+   * beforeEach(async () => {
+   *   await cluster.reset();
+   *   await migrate(db, "migrations");
+   * });
+   * @throws Error after 30 s if the nodes cannot recover, for example because a majority has lost its files
+   */
+  reset(): Promise<void> {
+    return this.#inTurn(async () => {
+      await this.heal();
+      let leader = await this.#restoreNodes();
+      const overdueAt = performance.now() + GRACE_MS;
+      const busy =
+        "clients keep sending requests (stop your service's background work): they did not end";
+      await this.until(busy, READY_MS_MAX, async () => {
+        return (await this.#requests.end(performance.now() >= overdueAt)) || null;
+      });
+      if (await this.#restoreMembers(leader)) leader = await this.#restoreNodes();
+      await resetSettings(this.admin, leader.settings, this.#setup.tls);
+      await dropEverything(this.#ownClient(this.endpoints));
+      await this.#served(this.nodes);
+    });
+  }
+
+  /** @returns the status of the leader */
+  #restoreNodes(): Promise<NodeStatus> {
+    return this.until("the nodes did not recover", READY_MS_MAX, async () => {
+      for (const node of this.#present) if (node instanceof TestNode) await node.restore();
+      const view = await this.#view();
+      for (const { status: node } of view.status.nodes) {
+        if (node?.role === "halted") await this.node(node.id).kill();
+      }
+      return this.#present.every(isUp) ? view.connectedLeader : null;
+    });
+  }
+
+  /** @returns whether the members were not those of the start */
+  async #restoreMembers({ members }: NodeStatus): Promise<boolean> {
+    const founders = this.nodes.slice(0, this.#founders);
+    const others = members.filter(({ id }) => id > this.#founders);
+    const memberOf = (id: number) => members.find((member) => member.id === id);
+    const missing = founders.filter(({ id }) => memberOf(id)?.role !== "voter");
+    for (const node of missing) {
+      const { id, endpoint: address } = node;
+      this.#removed.delete(id);
+      node.start();
+      const member = memberOf(id);
+      if (member === undefined) {
+        await this.admin.changeMembers({ steps: [{ kind: "add", id, address }] });
+      } else if (member.role === "learner" && !member.awaitsVote) {
+        await this.#served([node]);
+        await this.admin.changeMembers({ steps: [{ kind: "promote", id }] });
+      }
+      await this.voter(id);
+    }
+    if (others.length > 0) {
+      await this.admin.changeMembers({ steps: others.map(({ id }) => ({ kind: "remove", id })) });
+    }
+    const added = this.nodes.splice(this.#founders);
+    for (const node of added) {
+      await node.kill();
+      removeDirectory(node.dir);
+      this.#setup.network?.remove(node.id);
+    }
+    this.#removed.clear();
+    return missing.length + others.length + added.length > 0;
+  }
+
+  /** Adds a node with a new id; resolves when it is a voter. */
+  add(): Promise<NodeProcess> {
+    return this.#inTurn(async () => {
+      const id = this.nodes.length + 1;
+      const port = await freePorts(1);
+      const endpoint = `127.0.0.1:${port}`;
+      const { network } = this.#setup;
+      if (network !== null) {
+        await network.add(id, port);
+        const isOwn = (from: number, to: number) => from === id || to === id;
+        const cut = network.links((from, to) => isOwn(from, to) && this.#isApart(from, to));
+        await network.change(cut, { isCut: true });
+      }
+      const node = new TestNode({ id, endpoint, peers: null }, this.#setup);
+      this.nodes.push(node);
+      node.start();
+      await this.#changeMembers({ kind: "add", id, address: endpoint });
+      await this.voter(id);
+      return node;
+    });
+  }
+
+  /** Removes a node from the cluster and stops its process. @throws RangeError for an id that no node has */
+  remove(id: number): Promise<void> {
+    return this.#inTurn(async () => {
+      this.#check(id);
+      await this.#changeMembers({ kind: "remove", id });
+      this.#removed.add(id);
+      await this.node(id).stop();
+    });
+  }
+
+  /** The leader refuses a change unless it is connected to a majority, for which it may need a node that is still starting. */
+  async #changeMembers(step: MemberChange["steps"][number]): Promise<void> {
+    await this.until("no leader was elected", READY_MS_MAX, async () => {
+      return (await this.#view()).connectedLeader;
+    });
+    await this.admin.changeMembers({ steps: [step] });
+  }
+
+  #inTurn<T>(change: () => Promise<T>): Promise<T> {
+    const result = this.#changing.then(() => {
+      if (this.#isStopped) throw new Error(STOPPED);
+      return change();
+    });
+    this.#changing = result.catch(() => {});
+    return result;
   }
 
   /** Waits until a node is a connected voter. */
@@ -180,8 +277,14 @@ export class TestCluster {
     });
   }
 
+  /** The nodes that `remove` has not removed. */
+  get #present(): NodeProcess[] {
+    return this.nodes.filter(({ id }) => !this.#removed.has(id));
+  }
+
+  /** HOST:PORT of all nodes but the removed ones. */
   get endpoints(): string[] {
-    return this.nodes.map((node) => node.endpoint);
+    return this.#present.map((node) => node.endpoint);
   }
 
   /** The connection URL of all nodes, with the admin's certificate if the cluster has TLS. */
@@ -215,33 +318,59 @@ export class TestCluster {
     return this.connect({ endpoints: [this.node(id).endpoint], discover: false });
   }
 
-  status(): Promise<ClusterStatus> {
-    return this.#statusClient.status();
+  async status(): Promise<ClusterStatus> {
+    return this.#ownClient(this.endpoints).status({ deadlineMs: 2_000 });
   }
 
-  #connectForStatus(): Database {
-    return this.connect({ discover: false, deadlineMs: 2_000 });
+  #ownClient(endpoints: readonly string[]): Database {
+    if (this.#isStopped) throw new Error(STOPPED);
+    const key = endpoints.join();
+    const options = { endpoints, discover: false, deadlineMs: READY_MS_MAX };
+    const db = this.#ownClients.get(key) ?? this.connect(options);
+    this.#ownClients.set(key, db);
+    return db;
   }
 
-  /** Waits until all running nodes follow one leader, and returns it. Fails at once if a new cluster lacks a node. */
-  ready(limitMs = READY_MS_MAX): Promise<NodeProcess> {
-    return this.#untilFormed("no leader was elected", limitMs, async () => {
-      const status = await this.status();
-      const leader = leaderOf(status);
-      const running = this.nodes.filter(({ pid }) => pid !== null).map(({ endpoint }) => endpoint);
-      const all = status.nodes.every(({ endpoint, status: node }) => {
-        return !running.includes(endpoint) || (node !== null && node.leader === leader?.id);
+  /** Waits until the leader is followed by all members that run and can reach it, and returns it. */
+  async ready(limitMs = READY_MS_MAX): Promise<NodeProcess> {
+    const { id } = await this.#untilLeader("no leader was elected", limitMs, "followedLeader");
+    return this.node(id);
+  }
+
+  /** Waits for a leader that can reach a majority. */
+  async leader(limitMs = READY_MS_MAX): Promise<NodeProcess> {
+    const { id } = await this.#untilLeader("no leader was found", limitMs, "leader");
+    return this.node(id);
+  }
+
+  /** Fails at once if no node runs because they cannot start. */
+  async #untilLeader(
+    failure: string,
+    limitMs: number,
+    kind: "leader" | "followedLeader",
+  ): Promise<NodeStatus> {
+    const found = await this.until<NodeStatus | NodeProcess>(failure, limitMs, async () => {
+      const isDown = this.nodes.every(({ pid }) => pid === null);
+      return (isDown ? this.nodes.find(hasFailed) : undefined) ?? (await this.#view())[kind];
+    });
+    if ("role" in found) return found;
+    throw new Error(`node ${found.id} could not start: ${await found.exited}\n${this.lastWords()}`);
+  }
+
+  async #view(): Promise<ClusterView> {
+    return new ClusterView(await this.status(), this.#present, this.#setup.network);
+  }
+
+  /** Waits until each of these nodes serves reads, and has applied all writes that were acknowledged before. */
+  async #served(nodes: readonly NodeProcess[]): Promise<void> {
+    const serves = async ({ id, endpoint }: NodeProcess) => {
+      const probe = this.#ownClient([endpoint]).prepare("SELECT 1");
+      await this.until(`node ${id} did not serve`, READY_MS_MAX, async () => {
+        // A node that is applying a long write forwards the read.
+        return (await probe.query()).node === id || null;
       });
-      return all && leader !== null ? this.node(leader.id) : null;
-    });
-  }
-
-  /** Waits for a node that reports itself as the leader. */
-  leader(limitMs = READY_MS_MAX): Promise<NodeProcess> {
-    return this.#untilFormed("no leader was found", limitMs, async () => {
-      const leader = leaderOf(await this.status());
-      return leader === null ? null : this.node(leader.id);
-    });
+    };
+    await Promise.all(nodes.map(serves));
   }
 
   /**
@@ -266,7 +395,7 @@ export class TestCluster {
         groupOf.set(id, at);
       }
     }
-    const network = await this.#formedNetwork("partition");
+    const network = this.#links("partition");
     const isApart = (from: number, to: number) => groupOf.get(from) !== groupOf.get(to);
     this.#isApart = isApart;
     await Promise.all([
@@ -296,70 +425,24 @@ export class TestCluster {
    * @throws BalsaError INVALID_ARGUMENT that names the option
    */
   async slow(options: SlowOptions): Promise<void> {
-    checkNames("slow", options, SLOW_NAMES);
+    checkSlow(options);
     const { delayMs = 0, stallChance = 0, ...link } = options;
-    if (options.delayMs === undefined && options.stallChance === undefined) {
-      throw invalid("delayMs", "or stallChance is needed, as in slow({ delayMs: 50 })");
-    }
-    integerIn("delayMs", delayMs, 0, DELAY_MS_MAX);
-    if (typeof stallChance !== "number" || !(stallChance >= 0 && stallChance <= 1)) {
-      throw invalid("stallChance", `must be a number from 0 to 1, not ${inspect(stallChance)}`);
-    }
     await this.#change("slow", link, { delayMs, stallChance });
   }
 
   /** Ends all that `partition`, `cut` and `slow` have done, and delivers what was held back. */
   async heal(): Promise<void> {
     this.#isApart = () => false;
-    await this.#links("heal").heal();
+    await this.#setup.network?.heal();
   }
 
   async #change(method: string, { from, to }: LinkOptions, state: LinkState): Promise<void> {
     for (const id of [from, to]) if (id !== undefined) this.#check(id);
-    const network = await this.#formedNetwork(method);
+    const network = this.#links(method);
     const links = network.links((a, b) => (from ?? a) === a && (to ?? b) === b);
     if (links.length === 0)
       throw new RangeError(`there is no connection from node ${from} to itself`);
     await network.change(links, state);
-  }
-
-  /** Waits until the nodes of a new cluster have found each other, because they need all of them for that. */
-  async #formedNetwork(method: string): Promise<Network> {
-    const network = this.#links(method);
-    if (this.#isFormed || network.isClosed) return network;
-    await this.#untilFormed("the nodes did not form a cluster", READY_MS_MAX, async () => {
-      const roles = (await this.status()).nodes.flatMap(({ status }) => status?.role ?? []);
-      return (roles.length > 0 && !roles.some(isForming)) || null;
-    });
-    this.#isFormed = true;
-    return network;
-  }
-
-  /** The same as `until`, but fails at once if the cluster cannot form. */
-  async #untilFormed<T>(
-    failure: string,
-    limitMs: number,
-    ask: () => Promise<T | null>,
-  ): Promise<T> {
-    const result = await this.until<T | Error>(failure, limitMs, async () => {
-      return (await this.#whyNotFormed()) ?? ask();
-    });
-    if (result instanceof Error) throw result;
-    return result;
-  }
-
-  /** The nodes of a new cluster wait for each other, so one that cannot start stops all. */
-  async #whyNotFormed(): Promise<Error | null> {
-    const failed = this.nodes.find((node) => node instanceof TestNode && node.hasFailed);
-    if (failed === undefined) return null;
-    const running = this.nodes.filter(({ pid }) => pid !== null).map(({ endpoint }) => endpoint);
-    if (running.length > 0) {
-      const { nodes } = await this.status();
-      const roles = new Map(nodes.map(({ endpoint, status }) => [endpoint, status?.role]));
-      if (!running.every((endpoint) => isForming(roles.get(endpoint)))) return null;
-    }
-    const how = await failed.exited;
-    return new Error(`node ${failed.id} could not start: ${how}\n${this.lastWords()}`);
   }
 
   #links(method: string): Network {
@@ -380,25 +463,30 @@ export class TestCluster {
     return leader;
   }
 
-  /** Waits until all nodes have applied the whole log. */
+  /** Waits until all members have applied the whole log, except those that the test has stopped, paused or cut off. */
   async caughtUp(limitMs = READY_MS_MAX): Promise<void> {
     await this.until("the nodes did not catch up", limitMs, async () => {
-      const status = await this.status();
-      const newest = Math.max(...status.nodes.map(({ status: node }) => node?.lastIndex ?? 0));
-      const all = status.nodes.every(({ status: node }) => node?.appliedIndex === newest);
-      return all && leaderOf(status) !== null ? true : null;
+      return (await this.#view()).isCaughtUp || null;
     });
   }
 
   /**
-   * Compares the whole content of all nodes at one log index, also while clients write.
+   * Compares the whole content of all members at one log index, also while clients write. Waits for nodes that are starting.
    *
-   * @throws Error that names each table in which nodes differ, or the node that cannot be reached
+   * @throws Error that names each table in which nodes differ, or a member that is stopped, paused or cut off
    */
   async assertIdentical(): Promise<void> {
     if (this.#setup.network?.isCut === true) {
       throw new Error("a part of the network is cut, so the nodes may differ: call heal() first");
     }
+    const ids = (await this.admin.leader()).members.map(({ id }) => id);
+    const members = this.#present.filter(({ id }) => ids.includes(id));
+    const down = members.find((node) => !isUp(node));
+    if (down !== undefined) {
+      const way = "it is stopped or paused; start, resume or remove it first";
+      throw new Error(`node ${down.id} cannot be compared: ${way}`);
+    }
+    await this.#served(members);
     const { endpoints } = this;
     const contents = await readContents({ endpoints, silenceMs: READY_MS_MAX, ...this.#tls() });
     const differing = compareContents(contents).filter(({ same }) => !same);
@@ -410,13 +498,16 @@ export class TestCluster {
   async until<T>(failure: string, limitMs: number, ask: () => Promise<T | null>): Promise<T> {
     const end = performance.now() + limitMs;
     let last: unknown;
+    let pauseMs = POLL_MS_MIN;
     do {
+      if (this.#isStopped) throw new Error(STOPPED);
       const answer = await ask().catch((error: unknown) => {
         last = error;
         return null;
       });
       if (answer !== null) return answer;
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+      await sleep(pauseMs);
+      pauseMs = Math.min(2 * pauseMs, POLL_MS_MAX);
     } while (performance.now() < end);
     throw new Error(`${failure} within ${limitMs / 1000} s\n${this.lastWords()}`, { cause: last });
   }
@@ -428,12 +519,13 @@ export class TestCluster {
 
   /** Stops the nodes cleanly, and keeps their files. */
   async stopNodes(): Promise<void> {
-    for (const node of this.nodes) node.signal("SIGCONT");
     await Promise.all(this.nodes.map((node) => node.stop()));
   }
 
   /** Stops everything and removes the temporary directory. */
   async stop(): Promise<void> {
+    this.#isStopped = true;
+    this.#requests.release();
     this.admin.close();
     await Promise.all([...this.#clients].map((db) => db.close({ deadlineMs: 0 })));
     for (const node of this.nodes) node.signal("SIGKILL");
@@ -453,32 +545,4 @@ export class TestCluster {
     this.#setup.network?.cleanUp();
     if (this.#setup.isTemporary) removeDirectory(this.dir);
   }
-}
-
-/** @returns the number of nodes */
-function checkStart(options: TestClusterOptions): number {
-  checkNames("TestCluster.start", options, START_NAMES);
-  const { nodes = 3, args = [], tls = false, directConnections = false } = options;
-  if (!Array.isArray(args) || !args.every((arg) => typeof arg === "string")) {
-    throw invalid("args", 'must be a list of strings, as in ["--log-format", "json"]');
-  }
-  if (typeof tls !== "boolean") throw invalid("tls", "must be true or false");
-  if (typeof directConnections !== "boolean") {
-    throw invalid("directConnections", "must be true or false");
-  }
-  return integerIn("nodes", nodes, 1, NODES_MAX);
-}
-
-/** Whether a node does not belong to a cluster yet. */
-function isForming(role: string | undefined): boolean {
-  return role === "forming" || role === "blank";
-}
-
-/** Returns the node that reports itself as the leader, with the highest term. */
-export function leaderOf(status: ClusterStatus): NodeStatus | null {
-  let leader: NodeStatus | null = null;
-  for (const { status: node } of status.nodes) {
-    if (node?.role === "leader" && node.term > (leader?.term ?? 0)) leader = node;
-  }
-  return leader;
 }

@@ -65,7 +65,7 @@ export class LinkProxy {
     for (const connection of this.#connections) connection.update();
   }
 
-  /** Delivers everything that was held back. */
+  /** Delivers everything that was held back, and what is late if the link is no longer slow. */
   heal(): void {
     this.#isCut = false;
     for (const connection of this.#connections) connection.update();
@@ -109,6 +109,8 @@ class Connection {
   #far: Socket | null = null;
   /** Deliveries held back during a cut. */
   #held: (() => void)[] = [];
+  /** For each direction: delivers the delayed bytes that are due. */
+  readonly #deliverDue: (() => void)[] = [];
 
   constructor(near: Socket, link: LinkProxy, gone: () => void) {
     this.#near = near;
@@ -125,6 +127,7 @@ class Connection {
     }
     if (this.#far === null) this.#join();
     for (const deliver of this.#held.splice(0)) deliver();
+    for (const deliverDue of this.#deliverDue) deliverDue();
     for (const socket of sockets) socket?.resume();
   }
 
@@ -147,14 +150,21 @@ class Connection {
   /** Forwards bytes, ends and resets in order, so that the other side notices a killed process. */
   #carry(source: Socket, sink: Socket): void {
     const late: { readonly dueAt: number; readonly deliver: () => void }[] = [];
+    let timer: NodeJS.Timeout | undefined;
     const deliverDue = () => {
+      clearTimeout(timer);
+      const isSlow = this.#link.delayMs > 0 || this.#link.stallChance > 0;
       for (let next = late[0]; next !== undefined; next = late[0]) {
         const waitMs = next.dueAt - performance.now();
-        if (waitMs > 0) return void setTimeout(deliverDue, waitMs);
+        if (isSlow && waitMs > 0) {
+          timer = setTimeout(deliverDue, waitMs);
+          return;
+        }
         late.shift();
         this.#deliver(next.deliver);
       }
     };
+    this.#deliverDue.push(deliverDue);
     const later = (deliver: () => void) => {
       const { stallChance } = this.#link;
       const isStalled = stallChance > 0 && Math.random() < stallChance;
@@ -162,7 +172,7 @@ class Connection {
       if (delayMs === 0 && late.length === 0) return this.#deliver(deliver);
       const dueAt = Math.max(late.at(-1)?.dueAt ?? 0, performance.now() + delayMs);
       // The first delivery starts the timer for all later ones.
-      if (late.push({ dueAt, deliver }) === 1) setTimeout(deliverDue, delayMs);
+      if (late.push({ dueAt, deliver }) === 1) timer = setTimeout(deliverDue, delayMs);
     };
     const resume = () => void (this.#link.isCut || source.resume());
     source.on("data", (bytes) => {

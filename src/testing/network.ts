@@ -8,9 +8,9 @@
 import { mkdtempSync, renameSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { removeDirectory } from "../std/files.ts";
+import { threadOptions } from "../std/own-environment.ts";
 import type {
   LinkEnds,
   LinkState,
@@ -22,7 +22,7 @@ import { LINKS_FILE, LINKS_OF, type LinkPorts, TEMPORARY } from "./node-preload.
 
 /** The built files, also when this one runs from source. */
 const built = (name: string) => new URL(`../../dist/testing/${name}`, import.meta.url);
-const THREAD = fileURLToPath(built("network-thread.js"));
+const THREAD = built("network-thread.js");
 const PRELOAD = `--import=${built("node-preload.js").href}`;
 
 const HEALED: LinkState = { isCut: false, delayMs: 0, stallChance: 0 };
@@ -33,7 +33,7 @@ interface Waiter {
 }
 
 export class Network {
-  readonly #thread = new Worker(THREAD, { execArgv: [] });
+  readonly #thread = new Worker(THREAD, threadOptions(THREAD));
   readonly #waiting = new Map<number, Waiter>();
   #requests = 0;
   /** Why it can no longer be used. */
@@ -74,13 +74,21 @@ export class Network {
     renameSync(next, this.#file);
   }
 
+  /** Forgets a node that has ended, so that its id can be added again. */
+  remove(id: number): void {
+    const port = this.#nodes.get(id) ?? 0;
+    this.#nodes.delete(id);
+    delete this.#ports[id];
+    for (const ports of Object.values(this.#ports)) delete ports[port];
+  }
+
   /**
    * Variables with which a node uses its links.
    *
    * @param temporary a directory that the node removes if this process is killed
    */
   environment(id: number, given: string | undefined, temporary: string | null): NodeJS.ProcessEnv {
-    const options = [given ?? process.env["NODE_OPTIONS"] ?? "", PRELOAD].join(" ").trim();
+    const options = [given ?? "", PRELOAD].join(" ").trim();
     return {
       NODE_OPTIONS: options,
       [LINKS_FILE]: this.#file,
@@ -99,8 +107,9 @@ export class Network {
     return all.filter(({ from, to }) => from !== to && holds(from, to));
   }
 
-  get isClosed(): boolean {
-    return this.#ended !== null;
+  /** Whether neither direction between two nodes is cut. */
+  connects(one: number, other: number): boolean {
+    return !this.#cuts.has(`${one} ${other}`) && !this.#cuts.has(`${other} ${one}`);
   }
 
   /** Whether a link is cut. */

@@ -11,6 +11,7 @@ import { type SqlTag, tagOf } from "../client/query.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
+import { performance } from "../std/timers.ts";
 
 /** An operation that has succeeded. One that failed may have taken effect or not, and shows nothing. */
 export interface Operation {

@@ -1,6 +1,7 @@
 /** Finds recorded operations that may have missed the effects of earlier ones. */
 
 import type { Database } from "../client/index.ts";
+import { performance } from "../std/timers.ts";
 import { type Operation, recordingOf } from "./recorded-database.ts";
 
 /** Violations that a message describes. */

@@ -20,11 +20,18 @@ export interface NodeSetup {
   readonly network: Network | null;
 }
 
+const ENDING: readonly NodeJS.Signals[] = ["SIGKILL", "SIGTERM", "SIGINT"];
+
 /** Its links refuse connections while its process does not run. */
 export class TestNode extends NodeProcess {
   readonly #network: Network | null;
   /** Its last process has ended by itself, with an error. */
   hasFailed = false;
+  /** It has received SIGSTOP, and no SIGCONT since. */
+  isPaused = false;
+  /** It has received a signal that ends it. */
+  #isEnding = false;
+  #hasOwnFlags = false;
 
   constructor(given: Pick<NodeProcessOptions, "id" | "endpoint" | "peers">, setup: NodeSetup) {
     const { dir, isTemporary, args, env, tls, network } = setup;
@@ -35,7 +42,7 @@ export class TestNode extends NodeProcess {
       dir: join(dir, `node${id}`),
       log: join(dir, `node${id}.log`),
       args: tls ? [...args, ...tlsFlags(join(dir, "certs"), id)] : args,
-      env: { ...env, ...links },
+      env: { ...withoutSettings(), ...env, ...links },
     });
     this.#network = network;
   }
@@ -49,12 +56,48 @@ export class TestNode extends NodeProcess {
     };
     listening(true);
     this.hasFailed = false;
+    this.isPaused = false;
+    this.#isEnding = false;
+    this.#hasOwnFlags = more.length > 0;
     void this.exited.then((how) => {
       this.hasFailed = /^(exit status [^0]|cannot start)/.test(how);
       listening(false);
     });
     this.unref();
   }
+
+  override signal(signal: NodeJS.Signals): void {
+    super.signal(signal);
+    if (signal === "SIGSTOP" || signal === "SIGCONT") this.isPaused = signal === "SIGSTOP";
+    if (ENDING.includes(signal)) this.#isEnding = true;
+  }
+
+  /** Whether its process runs, and is neither paused nor about to end. */
+  get isUp(): boolean {
+    return this.pid !== null && !this.isPaused && !this.#isEnding;
+  }
+
+  /** Makes it run as at the cluster's start. Restarts it only if that is needed. */
+  async restore(): Promise<void> {
+    if (this.#isEnding || this.#hasOwnFlags) await this.kill();
+    if (this.isPaused) this.signal("SIGCONT");
+    this.start();
+  }
+}
+
+/** A test may have replaced a node by a plain `NodeProcess`. */
+export function isUp(node: NodeProcess): boolean {
+  return node instanceof TestNode ? node.isUp : node.pid !== null;
+}
+
+export function hasFailed(node: NodeProcess): boolean {
+  return node instanceof TestNode && node.hasFailed;
+}
+
+/** Unsets the variables that configure nodes: with the `BALSA_ARCHIVE` of an app's .env file, a test would write to its backup. */
+function withoutSettings(): NodeJS.ProcessEnv {
+  const names = Object.keys(process.env).filter((name) => name.startsWith("BALSA_"));
+  return Object.fromEntries(names.map((name) => [name, undefined]));
 }
 
 /** Makes the node's certificate, and the administrator's with the first one. */

@@ -2,6 +2,7 @@
 
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import type { Socket } from "node:net";
+import { clearTimeout, setInterval } from "../std/timers.ts";
 
 /** Published by Node for each outgoing connection. */
 const SOCKETS = "net.client.socket";
@@ -44,7 +45,7 @@ export class TestProcess {
   release(): void {
     process.removeListener("exit", this.#onExit);
     unsubscribe(SOCKETS, this.#onSocket);
-    clearInterval(this.#watch);
+    clearTimeout(this.#watch);
   }
 }
 

@@ -15,6 +15,7 @@ import { overload } from "./overload-metric.ts";
 import { printPeers } from "./peers.ts";
 import { loadAverage } from "./processes.ts";
 import { readers, readLinearizable, readSession, readStale } from "./read-metrics.ts";
+import { reset } from "./reset-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
 import { transaction } from "./transaction-metric.ts";
@@ -61,6 +62,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   overload: alone(overload),
   archive,
   restore,
+  reset,
 };
 
 function alone(metric: Metric, args: readonly string[] = []) {

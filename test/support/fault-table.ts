@@ -12,7 +12,7 @@ import { tlsFlags } from "../../src/cli/options.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import type { Problem } from "../../src/client/index.ts";
 import { PROBLEMS, type ProblemCode, runbookOf } from "../../src/sql/problems.ts";
-import { TestCluster, type TestClusterOptions } from "../../src/testing/cluster.ts";
+import { TestCluster, type TestClusterOptions } from "../../src/testing/index.ts";
 import { certificateOf } from "../../src/tls/certificate-files.ts";
 import { parseMetrics } from "./prometheus-text.ts";
 

@@ -124,6 +124,18 @@ describe("a link", () => {
     expect([one.events, two.events]).toEqual([[], []]);
   });
 
+  it("a slow link delivers its late bytes at once when it is healed", async () => {
+    const one = dial();
+    one.socket.write("a");
+    await eventually(() => expect(one.got()).toBe("<a>"));
+    link.delayMs = 3_600_000;
+    one.socket.write("b");
+    await anotherRoundTrip();
+    link.delayMs = 0;
+    link.heal();
+    await eventually(() => expect(one.got()).toBe("<a><b>"));
+  });
+
   it("a link that is cut reports the end of a connection only when it is healed", async () => {
     const one = dial();
     one.socket.write("a");

@@ -153,17 +153,9 @@ describe("a cluster with an imported file", () => {
     make("CREATE TABLE t (b)");
     const second = ["--node", `2=${join(home, "data", "node2")}`];
     expect((await balsa("import", file, ...second)).code).toBe(0);
-    cluster = await TestCluster.start({ dir: join(home, "data"), nodes: 2 });
-    const showsConflict = async () => {
-      const { out } = await balsa(
-        "status",
-        "--json",
-        "--endpoints",
-        cluster?.endpoints.join(",") ?? "",
-      );
-      return /begins with the file of SHA-256.*balsa import from the same file/.test(out);
-    };
-    await until(showsConflict, () => "the status does not show the different files");
+    await expect(TestCluster.start({ dir: join(home, "data"), nodes: 2 })).rejects.toThrow(
+      /^the nodes cannot form a cluster: .*begins with the file of SHA-256.*balsa import from the same file/,
+    );
   });
 });
 

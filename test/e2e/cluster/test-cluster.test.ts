@@ -100,19 +100,15 @@ test("start(), partition(), cut() and slow() refuse wrong options, because a fau
   await expect(cluster.partition(flat)).rejects.toThrow("as in [[1], [2, 3]], and not [ 1, 2 ]");
 });
 
-test("ready() fails at once with the node's message when a new cluster cannot start", async () => {
-  const all = await TestCluster.start({ args: ["--no-such-flag"] });
-  onTestFinished(() => all.stop());
-  const never = 2 ** 31 - 1;
-  await expect(all.ready(never)).rejects.toThrow(
-    /^node 1 could not start: exit[\s\S]*no-such-flag/,
+test("start() fails with the node's message, and leaves no files, when a node cannot start", async () => {
+  const temporary = mkdtempSync(join(tmpdir(), "balsa-options-"));
+  onTestFinished(() => removeDirectory(temporary));
+  vi.stubEnv("TMPDIR", temporary);
+  await expect(TestCluster.start({ args: ["--no-such-flag"] })).rejects.toThrow(
+    /^node \d could not start: exit[\s\S]*no-such-flag/,
   );
-
-  const one = await TestCluster.start();
-  onTestFinished(() => one.stop());
-  await one.node(2).kill();
-  one.node(2).start(["--no-such-flag"]);
-  await expect(one.partition([[1]])).rejects.toThrow("node 2 could not start");
+  vi.unstubAllEnvs();
+  expect(readdirSync(temporary)).toEqual([]);
 });
 
 test("a cluster that is partitioned as soon as it has started serves, also through a node that joins then", async () => {
@@ -175,8 +171,6 @@ test("assertIdentical() passes during writes, and names the table in which a nod
   file.exec("UPDATE t SET a = 3 WHERE rowid = 1");
   file.close();
   node.start(["--accept-changed-file"]);
-  await cluster.ready();
-  await cluster.caughtUp();
   await expect(cluster.assertIdentical()).rejects.toThrow(/the nodes differ\nt differs on node 2/);
 });
 
@@ -263,7 +257,6 @@ async function runScript(flags: readonly string[], options: string, end: string)
     import { TestCluster } from "${ENTRY}";
     const run = async () => {
       const cluster = await TestCluster.start(${options});
-      await cluster.ready();
       await cluster.connect().exec("CREATE TABLE t (a)");
       await cluster.killLeader();
       const all = [process.pid, ...cluster.nodes.flatMap(({ pid }) => pid ?? [])];

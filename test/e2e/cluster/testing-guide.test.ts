@@ -70,8 +70,16 @@ test("the tests of the example explain a stale read that someone adds", {
 });
 
 test.for([
-  { runner: "vitest", imports: 'import { afterAll, beforeAll, test } from "vitest";', args: [] },
-  { runner: "jest", imports: "", args: ["--testRegex", "jest/.*"] },
+  {
+    runner: "vitest",
+    imports: 'import { afterAll, beforeAll, test, vi as timers } from "vitest";',
+    args: [],
+  },
+  {
+    runner: "jest",
+    imports: 'import { jest as timers } from "@jest/globals";',
+    args: ["--testRegex", "jest/.*"],
+  },
 ])(
   "test files with a cluster each run in parallel in $runner",
   { timeout: TIMEOUT_MS },
@@ -96,12 +104,15 @@ import { TestCluster } from "balsa/testing";
 let cluster;
 beforeAll(async () => {
   cluster = await TestCluster.start();
-  await cluster.ready();
 }, 60_000);
 afterAll(() => cluster.stop(), 60_000);
 
 test("a write survives the leader", async () => {
+  timers.useFakeTimers();
   await cluster.killLeader();
   await cluster.connect().exec("CREATE TABLE t (a)");
+  await cluster.reset();
+  await cluster.connect().exec("CREATE TABLE t (a)");
+  await cluster.assertIdentical();
 }, 60_000);
 `;

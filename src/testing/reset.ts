@@ -1,0 +1,91 @@
+/** The steps of `TestCluster.reset` that remove what a test has left in a running cluster: requests, settings and data. */
+
+import { Client } from "../client/client.ts";
+import type { ClusterAdmin, Database } from "../client/index.ts";
+import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../sql/settings.ts";
+import { FIRST_ADMIN } from "../sql/users.ts";
+
+/** Ends the calls and transactions of a cluster's clients. */
+export class Requests {
+  readonly #admin: ClusterAdmin;
+  /** All clients of the cluster in this process, also those of the service. Only a client knows the calls that it will retry. */
+  readonly #clients = new Set<Client>();
+  readonly #observe: (client: Client) => void;
+
+  constructor(admin: ClusterAdmin, endpoints: () => readonly string[]) {
+    this.#admin = admin;
+    this.#observe = (client) => {
+      const own = endpoints().map((endpoint) => endpoint.replace("127.0.0.1", "localhost"));
+      const isOwn = (endpoint: string) => own.includes(endpoint.replace("127.0.0.1", "localhost"));
+      if (client.options.endpoints.some(isOwn)) this.#clients.add(client);
+    };
+    Client.observers.add(this.#observe);
+  }
+
+  /**
+   * Cancels open transactions and iterators, which wait for their test.
+   *
+   * @param isOverdue also cancels the requests that could end by themselves
+   * @returns whether nothing was in progress
+   */
+  async end(isOverdue: boolean): Promise<boolean> {
+    const isIdle = () => ![...this.#clients].some((client) => client.isWaiting());
+    const wasIdle = isIdle();
+    const requests = (await this.#admin.activity()).requests.filter(({ client }) => client !== "");
+    const isDone = wasIdle && isIdle() && requests.length === 0;
+    // Also at the end: the function of a transaction can be suspended without a request.
+    if (isDone || isOverdue) for (const client of this.#clients) client.interrupt(INTERRUPTED);
+    const cancelled = requests.filter(({ state }) => isOverdue || state === "idle");
+    // A request may have ended meanwhile.
+    await Promise.allSettled(cancelled.map(({ id }) => this.#admin.cancel(id)));
+    return isDone;
+  }
+
+  release(): void {
+    Client.observers.delete(this.#observe);
+    this.#clients.clear();
+  }
+}
+
+const INTERRUPTED = "the test cluster was reset while this call was in progress";
+
+/** @param changed the switches that differ from the defaults, as in a node's status */
+export async function resetSettings(
+  admin: ClusterAdmin,
+  changed: readonly string[],
+  hasTls: boolean,
+): Promise<void> {
+  const switches = changed.map((text) => text.split(" ")[0] ?? "").filter(isSwitch);
+  const users = await admin.users();
+  const added = users.filter(({ name, tokens }) => name !== FIRST_ADMIN || tokens.length > 0);
+  // Without TLS, requests have no user.
+  const names = ["", ...(hasTls ? users.map(({ name }) => name) : [])];
+  await Promise.all([
+    ...switches.map((name) => admin.set(name, DEFAULT_SETTINGS[SWITCHES[name]] ? "on" : "off")),
+    ...added.map(({ name }) => admin.removeUser(name)),
+    ...names.map((name) => admin.set(LIBSQL_KEYS + name, "on")),
+  ]);
+}
+
+/**
+ * Indexes and triggers are dropped with their tables, and the tables of a virtual table with that one, which therefore comes
+ * first. Children mostly come before their parents, which is faster; DROP TABLE checks no foreign keys.
+ */
+const OBJECTS = `SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'view')
+  ORDER BY sql LIKE 'CREATE VIRTUAL %' DESC, rowid DESC`;
+/** Statements in one script. */
+const DROPS_MAX = 500;
+
+export async function dropEverything(db: Database): Promise<void> {
+  const objects = await db.prepare<{ type: string; name: string }>(OBJECTS).all();
+  const statements = objects.flatMap(({ type, name }) => {
+    // SQLite's own tables cannot be dropped. The statistics of a table are removed with it.
+    if (name === "sqlite_sequence") return "DELETE FROM sqlite_sequence";
+    if (name.startsWith("sqlite_")) return [];
+    return `DROP ${type} IF EXISTS "${name.replaceAll('"', '""')}"`;
+  });
+  statements.push("PRAGMA user_version = 0", "PRAGMA application_id = 0");
+  for (let at = 0; at < statements.length; at += DROPS_MAX) {
+    await db.exec(statements.slice(at, at + DROPS_MAX).join(";\n"));
+  }
+}

@@ -1,0 +1,136 @@
+/** `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as those of a service do. */
+
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { connect, type Database } from "../../../src/client/index.ts";
+import { TestCluster } from "../../../src/testing/index.ts";
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  // Settings of the app, which must not reach the nodes.
+  vi.stubEnv("BALSA_ARCHIVE", "nowhere://backup");
+  vi.stubEnv("NODE_OPTIONS", "--require ./missing.cjs");
+  cluster = await TestCluster.start({ tls: true });
+  db = cluster.connect({ deadlineMs: 60_000 });
+});
+
+afterEach(() => void vi.useRealTimers());
+
+afterAll(async () => {
+  vi.unstubAllEnvs();
+  await cluster.stop();
+});
+
+async function resetAndCheck(): Promise<void> {
+  await cluster.reset();
+  const { nodes } = await cluster.status();
+  expect(nodes.map(({ status }) => status?.id)).toEqual([1, 2, 3]);
+  const { members } = await cluster.admin.leader();
+  expect(members.map(({ id, role }) => `${role} ${id}`)).toEqual(["voter 1", "voter 2", "voter 3"]);
+  for (const { id } of cluster.nodes) {
+    const stale = cluster.connectTo(id).with({ consistency: "stale" });
+    const schema = "SELECT name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'";
+    expect(await stale.prepare(schema).all()).toEqual([]);
+  }
+}
+
+test("reset() removes every kind of schema object, and the values in the file's header", async () => {
+  await db.exec(`
+    CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, b REFERENCES b ON DELETE RESTRICT, self REFERENCES a);
+    CREATE TABLE b (id INTEGER PRIMARY KEY, a NOT NULL REFERENCES a DEFERRABLE INITIALLY DEFERRED);
+    INSERT INTO b VALUES (1, 7); INSERT INTO a VALUES (7, 1, 7);
+    CREATE INDEX b_a ON b(a);
+    CREATE TRIGGER keep BEFORE DELETE ON a BEGIN SELECT RAISE(ABORT, 'never'); END;
+    CREATE TABLE "odd ""name""; --" (k PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE gone (x); CREATE VIEW broken AS SELECT x FROM gone; DROP TABLE gone;
+    create  virtual table words USING fts5(self, content=a);
+    CREATE VIRTUAL TABLE vocabulary USING fts5vocab(words, row);
+    CREATE VIRTUAL TABLE box USING rtree(id, x0, x1);
+    INSERT INTO sqlite_sequence(name, seq) VALUES ('later', 50);
+    ANALYZE; PRAGMA user_version = 4; PRAGMA application_id = 5`);
+  await db.blob.write("picture", Buffer.from("bytes"));
+  await resetAndCheck();
+  expect(await db.prepare("SELECT * FROM sqlite_sequence").all()).toEqual([]);
+  expect(await db.prepare("PRAGMA user_version").raw().get()).toEqual([0]);
+  expect(await db.prepare("PRAGMA application_id").raw().get()).toEqual([0]);
+  expect(await db.blob.write("picture", Buffer.from("new"))).toMatchObject({ id: 1 });
+});
+
+test("reset() removes users, tokens and settings", async () => {
+  const { admin } = cluster;
+  await admin.addUser("app", "write");
+  await Promise.all([admin.addToken("app"), admin.addToken("admin")]);
+  await Promise.all([admin.set("foreign_keys", "off"), admin.set("recursive_triggers", "on")]);
+  await resetAndCheck();
+  expect(await admin.users()).toEqual([{ name: "admin", role: "admin", tokens: [] }]);
+  expect((await admin.leader()).settings).toEqual([]);
+});
+
+test.for(["pessimistic", "optimistic"] as const)(
+  "a transaction with %s locking that is open during reset() never takes effect",
+  async (locking) => {
+    let resume = () => {};
+    let ended: Promise<unknown> = Promise.resolve();
+    await db.exec("CREATE TABLE t (a)");
+    await new Promise<void>((opened) => {
+      ended = db.transaction(
+        async (tx) => {
+          await tx.prepare("INSERT INTO t VALUES (1)").run();
+          await new Promise<void>((resolve) => {
+            resume = resolve;
+            opened();
+          });
+        },
+        { locking, retries: 3, idleMs: 30_000 },
+      );
+    });
+    await resetAndCheck();
+    await db.exec("CREATE TABLE t (a)");
+    resume();
+    await expect(ended).rejects.toMatchObject({ code: "CANCELLED" });
+    expect(await db.prepare("SELECT a FROM t").all()).toEqual([]);
+    await db.exec("DROP TABLE t");
+  },
+);
+
+test("reset() heals all faults, and ends the calls of a service's own client", async () => {
+  const service = connect(cluster.url, { deadlineMs: 600_000 });
+  onTestFinished(() => service.close());
+  await service.exec("CREATE TABLE t (a)");
+  await cluster.slow({ delayMs: 60_000 });
+  await cluster.partition([[1], [2], [3]]);
+  await cluster.node(1).kill();
+  cluster.node(2).signal("SIGSTOP");
+  const writeForever = async () => {
+    for (;;) await service.exec("CREATE TABLE IF NOT EXISTS late (a); INSERT INTO late VALUES (1)");
+  };
+  const failed = expect(writeForever()).rejects.toMatchObject({ code: "CANCELLED" });
+  await resetAndCheck();
+  await failed;
+  await service.exec("CREATE TABLE late (a)");
+});
+
+test("the helpers work right after each fault and change of members, with fake timers, and reset() undoes them", async () => {
+  vi.useFakeTimers();
+  const killed = await cluster.killLeader();
+  await cluster.caughtUp();
+  await expect(cluster.assertIdentical()).rejects.toThrow(`node ${killed.id} cannot be compared`);
+  killed.start();
+  await cluster.assertIdentical();
+
+  const isolated = await cluster.leader();
+  await cluster.partition([[isolated.id]]);
+  expect(await cluster.leader()).not.toBe(isolated);
+  expect(await cluster.ready()).not.toBe(isolated);
+  await cluster.heal();
+  await cluster.assertIdentical();
+
+  await cluster.add();
+  await cluster.remove((await cluster.leader()).id);
+  await cluster.caughtUp();
+  await cluster.assertIdentical();
+  await resetAndCheck();
+  expect((await cluster.add()).id).toBe(4);
+  await cluster.assertIdentical();
+});
