@@ -35,7 +35,7 @@ export function tagOf(owner: Preparing): SqlTag {
  * A statement with its values, and the methods of `Statement` without arguments. Each call of a method executes it.
  * Awaiting it executes it once and gives its rows, which are none for a write without RETURNING.
  */
-export class Query<R extends object = Row> extends SqlFragment implements PromiseLike<R[]> {
+export class Query<R extends object = Row> extends SqlFragment implements Promise<R[]> {
   readonly #prepare: (sql: string) => Prepared<R>;
   #rows: Promise<R[]> | undefined;
 
@@ -100,6 +100,10 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
 
   finally(onEnd: () => void): Promise<R[]> {
     return this.then().finally(onEnd);
+  }
+
+  get [Symbol.toStringTag](): string {
+    return "Query";
   }
 
   #statement(given: readonly unknown[]): Prepared<R> {

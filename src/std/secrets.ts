@@ -1,9 +1,9 @@
 /** Keeps tokens, passwords and keys out of messages that quote what a user has given. */
 
-const TOKEN = /balsa_[\w-]{20,}/g;
-/** `NAME:PASSWORD@`, or anything between `//` and `@`. */
-const USER_INFO = /(?<=:\/\/)\S*@|(?<![^\s'"=])[^\s'"=:/]*:(?!\/\/)\S*@/g;
-const QUERY = /(balsa\w*:\/\/[^\s?]*\?)[^\s'"]*/gi;
+const TOKEN = /balsa_[\w-]{40,}/g;
+/** `NAME:PASSWORD@`, or anything between `//` and `@`. The bounds keep a long message fast. */
+const USER_INFO = /(?<=:\/\/)(?!\/)\S{0,500}@|(?<![^\s'"=])[^\s'"=:/]*:(?!\/\/)\S{0,500}@/g;
+const QUERY = /(balsa\w*:\/\/[^\s?]{0,2000}\?)[^\s'"]*/gi;
 /** A word, a number or an address. Tokens and keys are longer, or have other characters. */
 const HARMLESS = /^[\w.:[\] -]{0,40}$/;
 

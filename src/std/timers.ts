@@ -5,7 +5,6 @@
 
 import timers from "node:timers";
 import { scheduler } from "node:timers/promises";
-import { promisify } from "node:util";
 import { runInThisContext } from "node:vm";
 
 export { performance } from "node:perf_hooks";
@@ -13,17 +12,18 @@ export { performance } from "node:perf_hooks";
 /** Under jest, `globalThis` is that of a sandbox, and only that one is faked. */
 const main: typeof globalThis = runInThisContext("globalThis");
 
-/** Node's own have a getter for `util.promisify`. */
-function isReal(timer: object): boolean {
-  return Object.getOwnPropertyDescriptor(timer, promisify.custom)?.get !== undefined;
+/** Recognizes those of jest, vitest and sinon, and those of node:test. A wrapper for tracing is not fake. */
+function areFake(owner: { readonly [name in "setTimeout" | "setImmediate"]: { name: string } }) {
+  const isFake = (timer: { name: string }) => "clock" in timer || timer.name.startsWith("bound #");
+  return isFake(owner.setTimeout) || isFake(owner.setImmediate);
 }
 
 /** Whether the global timers are fake. Always true in jest, whose fakes would also stop connections that are open by then. */
 export function mayBeFaked(): boolean {
-  return main !== globalThis || !isReal(main.setTimeout) || !isReal(main.setImmediate);
+  return main !== globalThis || areFake(main);
 }
 
-const areReal = isReal(timers.setTimeout) && isReal(timers.setImmediate);
+const areReal = !areFake(timers);
 
 /** For fake timers that were installed before this file was loaded. None of them replaces the prototype of `scheduler`. */
 class SchedulerTimer {
@@ -71,9 +71,9 @@ export function setInterval(run: () => void, delayMs: number): NodeJS.Timeout {
 }
 
 /** Also ends an interval. */
-export function clearTimeout(timer: NodeJS.Timeout | null | undefined): void {
-  timer?.close();
-}
+export const clearTimeout: (timer: NodeJS.Timeout | undefined) => void = areReal
+  ? timers.clearTimeout
+  : (timer) => timer?.close();
 
 export const setImmediate: <A extends unknown[]>(run: (...args: A) => void, ...args: A) => void =
   areReal ? timers.setImmediate : (run, ...args) => void scheduler.yield().then(() => run(...args));

@@ -92,7 +92,7 @@ describe("an upload", () => {
   });
 
   afterEach(async () => {
-    await db.close();
+    await db.close({ deadlineMs: 0 });
     cluster.stop();
   });
 
@@ -325,7 +325,7 @@ describe("a read", () => {
   });
 
   afterEach(async () => {
-    await db.close();
+    await db.close({ deadlineMs: 0 });
     cluster.stop();
   });
 

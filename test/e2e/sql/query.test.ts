@@ -33,7 +33,7 @@ test("templates bind their values in all methods, in batches and in transactions
   const insert = (id: number) => sql`INSERT INTO t VALUES (${id}, ${a})`;
   expect(await insert(1).run()).toMatchObject({ changes: 1 });
   await db.batch([insert(2), insert(3)]);
-  await db.transaction((tx) => tx.sql`${insert(4)}`.run());
+  await db.transaction((tx) => tx.sql`${insert(4)}`);
   const query = sql`SELECT id FROM t WHERE a = ${a} ${sql`AND id IN ${[2, 4]}`} ORDER BY id`;
   expect(await query.all()).toEqual([{ id: 2 }, { id: 4 }]);
   expect(await query.raw().get()).toEqual([2]);
