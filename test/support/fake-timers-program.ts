@@ -35,8 +35,9 @@ export function fakeTimersProgram(runner: keyof typeof RUNNERS, when: "before" |
       const write = db.prepare("INSERT INTO t VALUES (:a)").run(args);
       advance();
       await write;
+      const again = { locking: "optimistic", retries: 9 };
       const killed = await cluster.killLeader();
-      await db.transaction((tx) => tx.sql\`INSERT INTO t VALUES (\${new Date()})\`.run(), { retries: 9 });
+      await db.transaction((tx) => tx.sql\`INSERT INTO t VALUES (\${new Date()})\`, again);
       await killed.start();
       await cluster.assertIdentical();
       assert.equal((await db.sql\`SELECT a FROM t\`).length, 2);
