@@ -13,7 +13,7 @@ spec:
   ports:
     - { name: balsa, port: 4001 }
 ---
-# The address for clients. Only ready nodes are behind it.
+# The address for clients, which need no other: any node relays their calls. Only ready nodes are behind it.
 apiVersion: v1
 kind: Service
 metadata:

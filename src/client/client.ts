@@ -16,6 +16,7 @@ import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
+import { NodeCalls, type Route, survey } from "./admin/survey.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
 import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
 import { Connection } from "./connection/connection.ts";
@@ -85,10 +86,6 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.#router = new Router(this, options);
     this.#deadlines = new Deadlines(this, options.silenceMs);
     for (const observe of Client.observers) observe(this);
-  }
-
-  get isForwarding(): boolean {
-    return this.#router.isForwarding;
   }
 
   /** The highest log index in any response so far. */
@@ -242,18 +239,17 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     if (options.signal?.aborted === true) {
       throw new BalsaError("CANCELLED", "the caller gave up", { cause: options.signal.reason });
     }
-    const answers: EndpointStatus[] = [];
-    const asked = new Set<string>();
-    // Twice: the responses may name nodes that were unknown.
-    for (let round = 0; round < 2; round += 1) {
-      const addresses = this.#router.members.map(({ address }) => address);
-      const fresh = addresses.filter((address) => !asked.has(address));
-      for (const address of fresh) asked.add(address);
-      const ask = (address: string): Promise<EndpointStatus> =>
-        this.#statusOf(address, options.deadlineMs);
-      answers.push(...(await Promise.all(fresh.map(ask))));
-    }
-    return summarize(answers, this.options.endpoints);
+    const { endpoints, discover, tls, connectTimeoutMs } = this.options;
+    const timeoutMs = Math.min(options.deadlineMs, connectTimeoutMs);
+    const relayed = new NodeCalls(tls);
+    const ask = (route: Route): Promise<EndpointStatus> =>
+      route.node === undefined
+        ? this.#statusOf(route.endpoint, timeoutMs)
+        : relayed.status(route, timeoutMs);
+    const known = this.#router.members.map(({ address }) => address);
+    const answers = await survey({ endpoints, known, discover, ask });
+    relayed.close();
+    return summarize(answers, endpoints);
   }
 
   /** Waits until the archive contains all log entries up to `index`. */
@@ -263,8 +259,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     await awaitArchived(this.#router, call, () => this.#closed);
   }
 
-  #statusOf(endpoint: string, deadlineMs: number): Promise<EndpointStatus> {
-    const timeoutMs = Math.min(deadlineMs, this.options.connectTimeoutMs);
+  #statusOf(endpoint: string, timeoutMs: number): Promise<EndpointStatus> {
     return new Promise((resolve) => {
       this.#router.connect(endpoint).status(timeoutMs, (error, status) => {
         if (status !== null) {

@@ -107,13 +107,12 @@ export interface ConnectOptions extends CallOptions, SecurityOptions {
   readonly url?: string | URL | undefined;
   /**
    * Addresses of nodes, `HOST:PORT`, as a list or separated by commas. The default port is 4001. At least one; better all.
-   * Other nodes of the cluster are discovered.
+   * Other nodes of the cluster are discovered. The address of a load balancer works too.
    */
   readonly endpoints?: readonly string[] | string | undefined;
   /**
-   * Whether to use nodes besides `endpoints` that the cluster names. Default true. Set it to false to query one node
-   * alone, or if the addresses that nodes use among themselves cannot be reached from here; a follower then forwards
-   * writes.
+   * Whether to use nodes besides `endpoints` that the cluster names. Default true. Set it to false to read from one node
+   * alone; that node then relays writes to the leader.
    */
   readonly discover?: boolean | undefined;
   /** Timeout of one connection attempt, in milliseconds. Default 2 000, range 10 to 60 000. */

@@ -14,7 +14,7 @@ import { BalsaError, SqlError, toFailure } from "../sql/errors.ts";
 import { includesRole } from "../sql/users.ts";
 import { setTimeout } from "../std/timers.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
-import { OpenStreams, stateOf } from "./open-streams.ts";
+import { nodeOf, OpenStreams, stateOf } from "./open-streams.ts";
 import { type Keep, PendingResults } from "./pending-results.ts";
 import {
   ANSWER_LENGTH_MAX,
@@ -57,10 +57,13 @@ export interface TextAnswer {
   readonly status: number;
   /** JSON. */
   readonly text: string;
+  /** See `HttpAnswer`. */
+  readonly node?: number | undefined;
 }
 
 export class LibsqlService {
-  readonly #streams = new OpenStreams();
+  readonly #node: number;
+  readonly #streams: OpenStreams;
   readonly #results = new PendingResults();
   /** By `Caller.delegation`. Each has its own session, and every node checks its credentials. */
   readonly #clients = new Map<
@@ -72,7 +75,10 @@ export class LibsqlService {
   #isClosed = false;
   readonly #call: ResolvedCallOptions;
 
-  constructor(options: ConnectOptions) {
+  /** @param node id of the node that it runs in; 0 in an app */
+  constructor(options: ConnectOptions, node = 0) {
+    this.#node = node;
+    this.#streams = new OpenStreams(node);
     const limits = { resultBytes: RESULT_BYTES_MAX, ...options.limits };
     const { client, call } = resolveConnectOptions({ ...options, limits });
     this.#options = client;
@@ -81,10 +87,12 @@ export class LibsqlService {
   }
 
   async answer({ path, body, caller }: HttpRequest): Promise<TextAnswer> {
+    let owner = 0;
     try {
       const request = parseObject(body);
       const client = this.#clientFor(caller.delegation);
       const baton = readBaton(request);
+      owner = nodeOf(baton);
       const stream = this.#streams.take(baton, caller) ?? this.#open(client, caller, baton);
       try {
         const text = await this.#results.during((keep) => {
@@ -101,7 +109,8 @@ export class LibsqlService {
       }
     } catch (error) {
       const status = error instanceof SqlError ? 400 : STATUS[toFailure(error).code];
-      return { status: status ?? 500, text: encodeError(error) };
+      const node = owner === 0 || owner === this.#node ? undefined : owner;
+      return { status: status ?? 500, text: encodeError(error), node };
     }
   }
 

@@ -29,6 +29,11 @@ export function stateOf(baton: string | null): ConnectionState | undefined {
   };
 }
 
+/** Id of the node that has the stream of a baton; 0: none. */
+export function nodeOf(baton: string | null): number {
+  return Number(/@(\d{1,15})$/.exec(baton ?? "")?.[1] ?? 0);
+}
+
 interface Waiting {
   readonly stream: SqlStream;
   readonly caller: Caller;
@@ -38,6 +43,12 @@ interface Waiting {
 export class OpenStreams {
   readonly #waiting = new Map<string, Waiting>();
   readonly #shares = new UserLimit(STREAMS_MAX);
+  readonly #node: number;
+
+  /** @param node id of this node, which batons name; 0 in an app */
+  constructor(node = 0) {
+    this.#node = node;
+  }
 
   /** The stream of a baton, which is valid once. Null: a new stream is to be used. @throws if there is none */
   take(baton: string | null, { delegation, role }: Caller): SqlStream | null {
@@ -50,8 +61,7 @@ export class OpenStreams {
       waiting.caller.role !== role
     ) {
       const message =
-        "the stream is not known: it was idle for too long, or this node had too many, and it was rolled back; " +
-        "or the request has reached another node";
+        "the stream was rolled back: it was idle for too long, or its node had too many, was restarted or cannot be reached";
       // After this code, libSQL's client for Go repeats the request on another stream.
       if (baton.startsWith(TEXTS)) throw new SqlError("STREAM_EXPIRED", message);
       throw new BalsaError("TRANSACTION_ABORTED", message);
@@ -69,7 +79,7 @@ export class OpenStreams {
       const { rowid, changes, keys } = stream.state;
       return `${FRESH}${rowid ?? ""}.${changes ?? ""}.${keys}.${random}`;
     }
-    const secret = (stream.hasOnlyTexts ? TEXTS : "") + random;
+    const secret = `${stream.hasOnlyTexts ? TEXTS : ""}${random}@${this.#node}`;
     if (this.#shares.isExceeded(caller.user, 1)) {
       // Only the next request fails: an error now would hide the results of this one, and its writes would be repeated.
       void stream.close();

@@ -1,11 +1,10 @@
 /** Passes requests of libSQL clients to a thread for each user, which is started at the user's first request. */
 
 import { Worker } from "node:worker_threads";
-import type { ConnectOptions } from "../client/index.ts";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
 import { threadOptions } from "../std/own-environment.ts";
 import { combined } from "./combined.ts";
-import type { FromThread, ToThread } from "./thread-main.ts";
+import type { FromThread, ThreadData, ToThread } from "./thread-main.ts";
 
 const POST_PATHS = ["/v1/execute", "/v1/batch", "/v2/pipeline", "/v3/pipeline", "/v3/cursor"];
 const PATHS: ReadonlySet<string> = new Set(["/v1", "/v2", "/v3", ...POST_PATHS]);
@@ -20,14 +19,13 @@ const CLOSE_MS_MAX = 2_000;
 
 /** A user whose results exhaust the memory of its thread does not end the requests and transactions of others. */
 export class LibsqlThreads implements HttpHandler {
-  readonly #options: ConnectOptions;
+  readonly #data: ThreadData;
   readonly #threads: LibsqlThread[] = [];
   readonly #byUser = new Map<string, LibsqlThread>();
   #isClosed = false;
 
-  /** @param options of the clients that the threads use */
-  constructor(options: ConnectOptions) {
-    this.#options = options;
+  constructor(data: ThreadData) {
+    this.#data = data;
   }
 
   has(path: string): boolean {
@@ -55,7 +53,7 @@ export class LibsqlThreads implements HttpHandler {
     const known = this.#byUser.get(user);
     if (known !== undefined) return known;
     const at = this.#byUser.size % THREADS_MAX;
-    const thread = this.#threads[at] ?? new LibsqlThread(this.#options);
+    const thread = this.#threads[at] ?? new LibsqlThread(this.#data);
     this.#threads[at] = thread;
     this.#byUser.set(user, thread);
     return thread;
@@ -67,14 +65,14 @@ function refusal(status: number, code: string, message: string): HttpAnswer {
 }
 
 class LibsqlThread {
-  readonly #options: ConnectOptions;
+  readonly #data: ThreadData;
   #thread: Worker | null = null;
   readonly #send = combined<ToThread>((messages) => this.#thread?.postMessage(messages));
   readonly #pending = new Map<number, (answer: HttpAnswer) => void>();
   #lastId = 0;
 
-  constructor(options: ConnectOptions) {
-    this.#options = options;
+  constructor(data: ThreadData) {
+    this.#data = data;
   }
 
   answer(request: HttpRequest): Promise<HttpAnswer> {
@@ -96,7 +94,7 @@ class LibsqlThread {
 
   #start(): Worker {
     const thread = new Worker(MAIN, {
-      workerData: this.#options,
+      workerData: this.#data,
       name: "balsa libSQL",
       resourceLimits: { maxOldGenerationSizeMb: MEMORY_MIB_MAX },
       ...threadOptions(MAIN),

@@ -7,6 +7,13 @@ import { invariant } from "../std/invariant.ts";
 import { combined } from "./combined.ts";
 import { LibsqlService } from "./libsql-service.ts";
 
+export interface ThreadData {
+  /** Of the clients that the thread uses. */
+  readonly options: ConnectOptions;
+  /** Id of the node. */
+  readonly node: number;
+}
+
 export interface ToThread {
   readonly id: number;
   /** Null: the thread is to end. */
@@ -20,7 +27,8 @@ export interface FromThread {
 
 const port = parentPort;
 invariant(port !== null, "it runs in a thread");
-const service = new LibsqlService(workerData as ConnectOptions);
+const data = workerData as ThreadData;
+const service = new LibsqlService(data.options, data.node);
 const send = combined<FromThread>((messages) => port.postMessage(messages));
 
 async function answer({ id, request }: ToThread): Promise<void> {
@@ -28,8 +36,8 @@ async function answer({ id, request }: ToThread): Promise<void> {
     await service.close();
     process.exit();
   }
-  const { status, text } = await service.answer(request);
-  send({ id, answer: { status, body: text } });
+  const { status, text, node } = await service.answer(request);
+  send({ id, answer: { status, body: text, node } });
 }
 
 port.on("message", (messages: ToThread[]) => {

@@ -1,5 +1,6 @@
 /** Parts that all gRPC handlers use: service definitions, failures and deadlines. */
 
+import type { Readable } from "node:stream";
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
 import { type Failure, toFailure } from "../sql/errors.ts";
 import type { Method } from "../wire/codec.ts";
@@ -20,6 +21,20 @@ export function serviceOf(methods: {
     { ...method, ...asBytes },
   ]);
   return Object.fromEntries(entries);
+}
+
+/** What gRPC puts before each message. */
+export const PREFIX_BYTES = 5;
+
+/**
+ * grpc-js buffers 16 messages of a paused stream, each perhaps 8 MiB; one is enough. There is no option for it, and
+ * where the field is missing the bound is only looser.
+ */
+export function holdOneMessage(stream: Readable): void {
+  const state: unknown = Reflect.get(stream, "_readableState");
+  if (typeof state === "object" && state !== null && "highWaterMark" in state) {
+    state.highWaterMark = 1;
+  }
 }
 
 export type UnaryCall = ServerUnaryCall<Buffer, Buffer>;

@@ -27,6 +27,7 @@ import { Listener } from "./listener.ts";
 import type { NodeTls } from "./node-tls.ts";
 import { reportFailures } from "./overload-count.ts";
 import { refuseConnection } from "./refuse-connection.ts";
+import { Relay } from "./relay.ts";
 import { Forwarder } from "./sql/forwarder.ts";
 import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
@@ -114,11 +115,12 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
 
   const interceptors = [reportFailures(monitor), access.interceptor];
   const grpc = new GrpcServer({ ...GRPC_OPTIONS, interceptors });
-  grpc.addService(serviceOf(SQL_METHODS), sql.implementation());
+  const relay = new Relay({ node, access, tls });
+  grpc.addService(serviceOf(SQL_METHODS), relay.around(SQL_METHODS, sql.implementation()));
   const files = () => options.snapshots?.files ?? null;
   const { archiver = null } = options;
   const cluster = clusterService({ node, monitor, access, files, archiver });
-  grpc.addService(serviceOf(CLUSTER_METHODS), cluster);
+  grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
   addReflection(grpc);
   const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
@@ -127,7 +129,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
   const { http: handler = null, allowedHosts = [] } = options;
-  const http = new HttpService({ node, monitor, access, logger, handler, allowedHosts });
+  const http = new HttpService({ node, monitor, access, logger, handler, allowedHosts, tls });
   listener.open({
     http2: (socket) => {
       access.connected(socket);
@@ -161,6 +163,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     access.close();
     listener.stopAccepting();
     sql.drain();
+    relay.close();
     await Promise.all([http.close(graceMs), shutdown(grpc, clients, graceMs)]);
     clients.stop();
     forwarder.close();

@@ -122,7 +122,10 @@ export async function serveNode(
     ...(isWildcard(listen) ? { host: "localhost" } : {}),
   });
   const endpoints = [own, formatAddress(advertise)];
-  const http = new LibsqlThreads({ endpoints, ...(files === undefined ? {} : { tls: files }) });
+  const http = new LibsqlThreads({
+    node: id,
+    options: { endpoints, ...(files === undefined ? {} : { tls: files }) },
+  });
   const server = await startServer({
     http,
     allowedHosts,

@@ -15,6 +15,25 @@ export const FAILURE_KEY = "balsa-failure-bin";
 /** Initial metadata of a stream: the id of the node's cluster, once it is formed. */
 export const CLUSTER_ID_KEY = "balsa-cluster-id";
 
+/** Initial metadata of a stream: the HOST:PORT that the node advertises. */
+export const ADDRESS_KEY = "balsa-address";
+
+/**
+ * Metadata of a call: the node that must answer, as an id, `leader` or `any`. In the initial metadata of a stream: the id of the
+ * node that serves it, after that of the node that relays it, as in `2,3`.
+ */
+export const NODE_KEY = "balsa-node";
+
+/** Metadata of a relayed call: HOST:PORT of the client. */
+export const RELAYED_FOR_KEY = "balsa-relayed-for";
+
+/** Metadata of a call that this node must answer; undefined or empty: any node. */
+export function metadataFor(node: number | string = ""): Metadata {
+  const metadata = new Metadata();
+  if (node !== "") metadata.set(NODE_KEY, String(node));
+  return metadata;
+}
+
 /**
  * UNAVAILABLE is what generic clients repeat by themselves: only where nothing has happened and another try, perhaps
  * elsewhere, may succeed.

@@ -121,7 +121,6 @@ async function sendMany(
     abandon() {},
     rescheduled() {},
     saw() {},
-    isForwarding: false,
   };
   for (let at = 0; at < count; at += 1) {
     const receive = (): Receipt => {

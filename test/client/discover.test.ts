@@ -18,9 +18,10 @@ afterEach(async () => {
   cluster.stop();
 });
 
-test("a follower forwards the writes of a client without discovery, and serves its reads", async () => {
+test("a follower relays the writes of a client without discovery, and serves its reads", async () => {
+  cluster.relays = true;
   await db.prepare("INSERT INTO t VALUES (1)").run();
-  expect(cluster.nodes.map((node) => node.of("execute").length)).toEqual([0, 1, 0]);
+  expect(cluster.nodes.map((node) => node.of("execute").length)).toEqual([1, 0, 0]);
   for (const consistency of ["linearizable", "session", "stale"] as const) {
     await db.with({ consistency }).prepare("SELECT 1").all();
   }

@@ -27,7 +27,7 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
-import { CLUSTER_ID_KEY } from "../../src/wire/status.ts";
+import { CLUSTER_ID_KEY, NODE_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { headerOf } from "../support/header.ts";
 
@@ -129,10 +129,15 @@ export class FakeNode {
         },
       },
       {
-        Connect: (stream: ServerDuplexStream<Buffer, Buffer>) => this.#onStream(stream),
-        Status: (_call: ServerUnaryCall<Buffer, Buffer>, answer: sendUnaryData<Buffer>) => {
-          this.statusAsked += 1;
-          if (!this.isFrozen) answer(null, StatusResponseCodec.encode(this.#status()));
+        Connect: (stream: ServerDuplexStream<Buffer, Buffer>) => {
+          const node = this.#nodeFor(stream);
+          if (node !== null) node.#onStream(stream, node === this ? "" : `${this.id},`);
+          else stream.emit("error", { code: grpcStatus.UNAVAILABLE, details: "no relay" });
+        },
+        Status: (call: ServerUnaryCall<Buffer, Buffer>, answer: sendUnaryData<Buffer>) => {
+          const node = this.#nodeFor(call) ?? this;
+          node.statusAsked += 1;
+          if (!node.isFrozen) answer(null, StatusResponseCodec.encode(node.#status()));
         },
       },
     );
@@ -153,11 +158,19 @@ export class FakeNode {
     this.streams.clear();
   }
 
-  #onStream(stream: ServerDuplexStream<Buffer, Buffer>): void {
+  /** The node that must answer a call; null: this one cannot relay it. */
+  #nodeFor({ metadata }: { readonly metadata: Metadata }): FakeNode | null {
+    const route = metadata.get(NODE_KEY).join("");
+    if (route !== "leader" && !route.includes(",")) return this;
+    return this.cluster.relays ? this.cluster.leader : null;
+  }
+
+  #onStream(stream: ServerDuplexStream<Buffer, Buffer>, relay: string): void {
     const fake = new FakeStream(this, stream);
     this.streams.add(fake);
     const metadata = new Metadata();
     metadata.set(CLUSTER_ID_KEY, this.cluster.id);
+    metadata.set(NODE_KEY, `${relay}${this.id}`);
     stream.sendMetadata(metadata);
     stream.on("data", (frame: Buffer) => {
       this.frames += 1;
@@ -210,6 +223,8 @@ export class FakeCluster {
   id: string;
   readonly nodes: FakeNode[] = [];
   leader: FakeNode | null = null;
+  /** Whether followers relay calls to the leader. */
+  relays = false;
   term = 1;
   index = 0;
   /** The text of every write executed, in order. */
@@ -262,8 +277,8 @@ export class FakeCluster {
   }
 
   serve({ id, body }: Request, stream: FakeStream): void {
-    const mayForward = body.kind === "execute" || body.kind === "openSession";
-    if (mayForward && stream.node !== this.leader && body.noForward) {
+    const isWrite = body.kind === "execute" || body.kind === "openSession";
+    if (isWrite && stream.node !== this.leader) {
       if (this.leader === null) stream.fail(id, "NO_LEADER");
       else stream.fail(id, "NOT_LEADER", { facts: { leader: this.leader.address } });
       return;

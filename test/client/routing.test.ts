@@ -1,10 +1,15 @@
 /** Which node a request is sent to. */
 
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
-import { createSecureServer } from "node:http2";
+import { createServer as createHttp2Server, createSecureServer } from "node:http2";
 import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
+import { writeCertificates } from "../../src/tls/certificate-files.ts";
 import { FakeCluster, type FakeNode, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;
@@ -201,14 +206,9 @@ test("a slow request is not given up while its node answers others", async () =>
 test("writes reach an unreachable leader through a follower", async () => {
   const db = open([cluster.node(1).address]);
   cluster.node(1).statusOverrides = { leaderAddress: "127.0.0.1:9" };
+  cluster.relays = true;
   await insert(db);
-  expect(
-    cluster
-      .node(1)
-      .of("execute")
-      .map((body) => body.noForward),
-  ).toEqual([false]);
-  expect(cluster.executed).toHaveLength(1);
+  expect(cluster.nodes.map(writesAt)).toEqual([1, 0, 0]);
 });
 
 test("stale reads are spread over the nodes, others go to the leader", async () => {
@@ -305,6 +305,21 @@ test("an HTTP/1 server at an endpoint is named in the error, and others are used
   });
 });
 
+test("a call outlasts a load balancer that reaches no node", async () => {
+  let refusals = 0;
+  const server = createHttp2Server((_request, response) => {
+    refusals += 1;
+    response.writeHead(502, { "content-type": "text/html" }).end("Bad Gateway");
+  });
+  const db = open([await listen(server)], 60_000, 10_000);
+  const stop = new AbortController();
+  const ended = insert(db.with({ signal: stop.signal })).catch((error: unknown) => error);
+  await until(() => refusals > 2);
+  stop.abort();
+  server.close();
+  expect(await ended).toMatchObject({ code: "CANCELLED", outcome: "not-applied" });
+});
+
 test("a port that takes connections and stays silent is named in the error, and others are used", async () => {
   const sockets = new Set<Socket>();
   const server = createTcpServer((socket) => {
@@ -323,6 +338,19 @@ test("a TLS server at an endpoint is named in the error, and others are used", a
   server.on("error", () => {});
   const code = expect.stringMatching(/^(DEADLINE_EXCEEDED|PROTOCOL)$/);
   await withOther(await listen(server), code, () => server.close());
+});
+
+test("closing a client ends a TLS handshake that hangs", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "balsa-routing-"));
+  writeCertificates({ dir, nodes: new Map(), clients: ["app"], days: 1 });
+  const server = createTcpServer();
+  const db = connect({ endpoints: [await listen(server)], tls: { ca: join(dir, "ca.pem") } });
+  const status = db.status();
+  const [socket] = (await once(server, "connection")) as [Socket];
+  await once(socket, "data");
+  await Promise.all([db.close(), status, once(socket, "close")]);
+  server.close();
+  rmSync(dir, { recursive: true });
 });
 
 test("a hint to a port that stays silent leaves the write not applied", async () => {

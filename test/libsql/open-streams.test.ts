@@ -49,7 +49,7 @@ test("a stream beyond the limit is rolled back, and only its next request fails"
   const late = new FakeStream();
   const baton = streams.keep(streamOf(late), ANA);
   expect(late.isClosed).toBe(true);
-  expect(() => streams.take(baton, ANA)).toThrow("this node had too many");
+  expect(() => streams.take(baton, ANA)).toThrow("its node had too many");
   await streams.close();
 });
 

@@ -40,8 +40,7 @@ afterEach(() => {
 });
 
 /** Begins a call, by default without credentials. */
-function begin(path: string, token = "", certificate = "") {
-  const metadata = new Metadata();
+function begin(path: string, token = "", certificate = "", metadata = new Metadata()) {
   if (token !== "") metadata.set("authorization", `Bearer ${token}`);
   const sendStatus = vi.fn();
   const listener = { onReceiveMetadata: vi.fn(), onReceiveHalfClose: vi.fn(), onCancel: vi.fn() };
@@ -66,6 +65,19 @@ function begin(path: string, token = "", certificate = "") {
   checked.start(listener as unknown as Parameters<typeof checked.start>[0]);
   return { ...listener, ...client, sendStatus, metadata };
 }
+
+test.each([
+  ["node/2", "for:certificate:writer", "10.0.0.9:5"],
+  ["client/writer", "", "client"],
+])(
+  "a call of %s %s that claims to be relayed has the client %s",
+  (certificate, token, clientAddress) => {
+    const metadata = new Metadata();
+    metadata.set("balsa-relayed-for", "10.0.0.9:5");
+    const call = begin("/balsa.v1.Sql/Connect", token, certificate, metadata);
+    expect(access.callerOf(call)).toMatchObject({ user: "writer", clientAddress, isRelay: false });
+  },
+);
 
 test.each([
   ["node/2", "", ""],

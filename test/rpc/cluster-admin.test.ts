@@ -12,7 +12,8 @@ let admin: ClusterAdmin;
 async function startNode(id: number): Promise<{ node: FakeNode; endpoint: string }> {
   const fake = new FakeNode();
   const endpoint = formatAddress((await serve(fake)).address);
-  fake.current = { ...fake.current, id, address: endpoint, members: [] };
+  const members = fake.current.members.map((member) => ({ ...member, id, address: endpoint }));
+  fake.current = { ...fake.current, id, address: endpoint, members };
   return { node: fake, endpoint };
 }
 
@@ -108,7 +109,7 @@ test("a node reports its slow statements", async () => {
   const { address } = node.current;
   const one = new ClusterAdmin({ endpoints: [address] });
   closeLater(async () => one.close());
-  expect(await one.slowStatements(address)).toEqual(MONITOR.slowStatements());
+  expect(await one.slowStatements(1)).toEqual(MONITOR.slowStatements());
 });
 
 test("an admin request without a leader reports each node's role, or that no node answers", async () => {
@@ -125,7 +126,7 @@ test("an admin request without a leader reports each node's role, or that no nod
   await expect(unreachable.leader()).rejects.toMatchObject({ code: "UNAVAILABLE" });
   // Also in a second client, after the first one has failed.
   const later = new ClusterAdmin({ endpoints: [address], deadlineMs: 300 });
-  await expect(later.vacuum(address)).rejects.toThrow(/^connection refused$/);
+  expect((await later.status()).nodes[0]?.error?.message).toBe("connection refused");
   later.close();
   unreachable.close();
   expect(() => new ClusterAdmin({ endpoints: [] })).toThrow(/at least one node/);

@@ -3,13 +3,15 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { Socket } from "node:net";
 import { expect, test } from "vitest";
 import { HandledRequests } from "../../src/rpc/http/handled-requests.ts";
+import { FakeNode } from "./fake-node.ts";
 
 const BODY = Buffer.alloc(8 * 1024 * 1024, " ");
 
 function serveBodies(answerTo = (_user: string) => "{}") {
   const requests = new HandledRequests({
     monitor: { sent: () => {} },
-    node: { isRemoved: false },
+    node: new FakeNode(),
+    tls: null,
     access: { http: async ({ url = "" }) => ({ user: url, role: "read", delegation: null }) },
     handler: {
       has: () => true,

@@ -6,11 +6,14 @@
  */
 
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, rmSync, statSync, utimesSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync, statSync, utimesSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 const isLinux = process.platform === "linux";
+
+/** Debian installs servers in /usr/sbin, which only root has in its PATH. */
+export const PROGRAM_PATH = `${process.env["PATH"]}:/usr/sbin`;
 
 export const ALLOWED_SKIPS = [
   { name: "linux", description: "needs /proc or prlimit, which only Linux has", skip: !isLinux },
@@ -28,12 +31,18 @@ export const ALLOWED_SKIPS = [
   needsProgram("systemd-analyze", "to check the systemd unit"),
   needsProgram("zsh", "to check its completion"),
   needsProgram("fish", "to check its completion"),
+  needsProgram("haproxy", "to test a load balancer", PROGRAM_PATH),
+  {
+    name: "nginx",
+    description: "needs Debian's nginx with its stream module to test a load balancer",
+    skip: !["/usr/sbin/nginx", "/usr/lib/nginx/modules/ngx_stream_module.so"].every(existsSync),
+  },
   needsProgram("apt-get", "to download Prometheus"),
   needsProgram("micromamba", "to download an S3 server and actionlint"),
 ];
 
-function needsProgram(name: string, purpose: string) {
-  const skip = spawnSync("sh", ["-c", `command -v ${name}`]).status !== 0;
+function needsProgram(name: string, purpose: string, PATH = process.env["PATH"]) {
+  const skip = spawnSync("sh", ["-c", `command -v ${name}`], { env: { PATH } }).status !== 0;
   return { name, description: `needs the program ${name} ${purpose}`, skip };
 }
 

@@ -8,6 +8,7 @@ import { open, rm } from "node:fs/promises";
 import { resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { exportDatabase } from "../../client/admin/database-export.ts";
+import { type Route, routeTo } from "../../client/admin/survey.ts";
 import type { EndpointStatus } from "../../client/index.ts";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import { copyStopped, makePlain } from "../../machine/import-export/export-database.ts";
@@ -116,32 +117,32 @@ async function takeCopy(
     );
     return { index, from: options.dir };
   }
-  const endpoint = await chooseNode(options);
+  const { route, address } = await chooseNode(options);
   const { stale = false, deadlineMs: silenceMs } = options;
-  const step = `copying from ${endpoint}`;
+  const step = `copying from ${address}`;
   output.progress({ step });
   const file = await open(path, "w", PRIVATE_FILE);
   try {
     let received = 0;
-    const request = { endpoint, ...securityOf(options), stale, silenceMs, signal };
+    const request = { ...route, ...securityOf(options), stale, silenceMs, signal };
     const { index, node } = await exportDatabase(request, async (piece, { bytes }) => {
       await writeFully(file, piece, received);
       received += piece.length;
       output.progress({ step, done: received, total: bytes });
     });
-    return { index, from: `node ${node} at ${endpoint}` };
+    return { index, from: `node ${node} at ${address}` };
   } finally {
     await file.close();
   }
 }
 
-async function chooseNode(options: ExportOptions): Promise<string> {
+async function chooseNode(options: ExportOptions): Promise<{ route: Route; address: string }> {
   const { node } = options;
   const { nodes } = await withAdmin({ ...options, deadlineMs: STATUS_MS_MAX }, (admin) =>
     admin.status(),
   );
-  const found = pick(nodes, node);
-  if (found !== undefined) return found.endpoint;
+  const found = pick(nodes, node)?.status;
+  if (found != null) return { route: routeTo(nodes, found), address: found.address };
   const states = nodes.map(({ endpoint, status, error }) => {
     if (status === null) return `${endpoint}: ${error.message}`;
     return `node ${status.id} at ${endpoint}: ${status.unavailableReason || status.role}`;

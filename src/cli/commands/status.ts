@@ -8,7 +8,6 @@ import type {
   NodeStatus,
   SlowStatement,
 } from "../../client/index.ts";
-import { messageOf } from "../../std/error-message.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 import { cellText } from "../cell.ts";
 import {
@@ -143,7 +142,7 @@ function rowOf({ endpoint, status, error }: EndpointStatus): string[] {
   if (status === null) return ["-", endpoint, `no answer: ${error.code}`];
   return [
     `${status.id}`,
-    endpoint,
+    status.address || endpoint,
     status.unavailableReason === "" ? status.role : `${status.role} (not serving)`,
     `${status.term}`,
     `${status.lastIndex}`,
@@ -197,15 +196,18 @@ async function showSlowStatements(options: StatusOptions, output: Output): Promi
     const byText = new Map<string, ClusterStatement>();
     let answers = 0;
     const { nodes } = await admin.status();
-    for (const { endpoint, status } of nodes) {
-      try {
-        const statements = await admin.slowStatements(endpoint);
-        answers += 1;
-        for (const one of statements) add(byText, one, status?.id ?? 0);
-      } catch (error) {
-        const message = `no slow statements from ${endpoint}: ${messageOf(error)}`;
-        output.error(new CliError(EXIT.failed, message, error));
+    const asked = nodes.map(({ status, error }) =>
+      status === null ? error : admin.slowStatements(status.id).catch((why: Error) => why),
+    );
+    for (const [at, statements] of (await Promise.all(asked)).entries()) {
+      const { endpoint, status } = nodes[at] ?? {};
+      if (statements instanceof Error) {
+        const message = `no slow statements from ${endpoint}: ${statements.message}`;
+        output.error(new CliError(EXIT.failed, message, statements));
+        continue;
       }
+      answers += 1;
+      for (const one of statements) add(byText, one, status?.id ?? 0);
     }
     const slowest = [...byText.values()].sort((one, other) => other.slowestMs - one.slowestMs);
     const shown = slowest.slice(0, STATEMENTS_MAX);

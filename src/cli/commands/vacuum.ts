@@ -77,12 +77,13 @@ async function compactAll(
     try {
       if (members.length > 1) await stepDown(admin, id);
       state.current = id;
-      const { before, after } = await withAdmin(options, (patient) => patient.vacuum(address));
+      const { before, after } = await withAdmin(options, (patient) => patient.vacuum(id));
       state.compacted.push(id);
       output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
     } catch (error) {
-      // After another error, such as a timeout, the node may still be compacting.
+      // After another error, such as a timeout or a broken connection, the node may still be compacting.
       if (!(error instanceof BalsaError) || error.code !== "UNAVAILABLE") throw error;
+      if (error.outcome === "unknown" && state.current !== null) throw error;
       output.err(`node ${id} at ${address} was not compacted: ${error.message}\n`);
       status = EXIT.failed;
       continue;

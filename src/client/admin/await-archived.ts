@@ -6,6 +6,8 @@ import { pauseMs, RETRY } from "../connection/retry.ts";
 import type { Router } from "../connection/router.ts";
 import { onAbort } from "../on-abort.ts";
 
+type Known = "members" | "leaderAddress" | "isIndirect";
+
 export interface ArchivedCall {
   readonly index: number;
   readonly deadlineMs: number;
@@ -18,7 +20,7 @@ export interface ArchivedCall {
  * @throws BalsaError DEADLINE_EXCEEDED with the last reason, CANCELLED, or what no other node would answer differently
  */
 export async function awaitArchived(
-  router: Pick<Router, "members" | "leaderAddress" | "connect" | "conflict">,
+  router: Pick<Router, Known | "connect" | "conflict" | "redial">,
   { index, deadlineMs, signal }: ArchivedCall,
   isClosed: () => boolean,
 ): Promise<void> {
@@ -42,6 +44,7 @@ export async function awaitArchived(
       if (isFinal) throw error;
       // An answer has more detail than the timeout of a later node.
       if (last === null || performance.now() < silentAt) last = error;
+      router.redial(address);
     }
     const pause = Math.min(pauseMs(performance.now() - beganAt), leftMs());
     await answerOf((done) => void setTimeout(() => done(null), pause), signal);
@@ -53,7 +56,12 @@ export async function awaitArchived(
 }
 
 /** The same order for all clients, so that they share uploads. The leader comes last, because it has the most to do. */
-function inOrder({ members, leaderAddress }: Pick<Router, "members" | "leaderAddress">): string[] {
+function inOrder({ members, leaderAddress, isIndirect }: Pick<Router, Known>): string[] {
+  if (isIndirect) {
+    // A load balancer may choose another node each time.
+    const ready = members.filter(({ connection }) => connection?.isReady === true);
+    return [...ready, ...ready, ...ready].map(({ address }) => address);
+  }
   const addresses = members.map(({ address }) => address).sort();
   const isLeader = (address: string): number => Number(address === leaderAddress);
   return addresses.sort((one, other) => isLeader(one) - isLeader(other));

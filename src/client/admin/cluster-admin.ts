@@ -1,24 +1,20 @@
 /** Administers a cluster: status, members, leadership. Finds the leader automatically. */
 
-import type { Client, ServiceError } from "@grpc/grpc-js";
-import { BalsaError, toError } from "../../sql/errors.ts";
+import { BalsaError } from "../../sql/errors.ts";
 import type { Setting } from "../../sql/settings.ts";
 import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../sql/users.ts";
 import { performance, sleep } from "../../std/timers.ts";
-import type { ChannelTls } from "../../tls/credentials.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
 import type {
   Activity,
+  MemberStatus,
   MemberStep,
   SlowStatement,
   UserToken,
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
-import { fromGrpc, same } from "../../wire/status.ts";
-import { callUnary, openChannel } from "../connection/channel.ts";
-import { isDisconnectedUnderFakeTimers } from "../connection/grpc-with-real-timers.ts";
 import { HOPELESS } from "../connection/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
 import { type ConnectTarget, toConnectOptions } from "../url.ts";
@@ -29,6 +25,7 @@ import {
   summarize,
   twoClusters,
 } from "./status.ts";
+import { NodeCalls, type Route, routeTo, survey } from "./survey.ts";
 
 /** As for `connect`; options of SQL calls have no effect. `deadlineMs` includes the search for the leader. */
 export type ClusterAdminOptions = ConnectOptions;
@@ -57,6 +54,10 @@ const ANSWER_MS = 500;
 const PAUSE_MS = 100;
 /** Timeout of one node's status. */
 const STATUS_MS_MAX = 2_000;
+/** The same before a call that one certain node must answer. */
+const BUSY_MS_MAX = 10_000;
+/** Attempts of a call that nodes could not relay: a load balancer may choose another node next time. */
+const RELAY_ATTEMPTS_MAX = 3;
 
 /** A user of the cluster. */
 export interface UserStatus {
@@ -78,8 +79,7 @@ export interface ClusterActivity {
 export class ClusterAdmin {
   readonly #endpoints: readonly string[];
   readonly #deadlineMs: number;
-  readonly #tls: ChannelTls | null;
-  readonly #clients = new Map<string, Client>();
+  readonly #calls: NodeCalls;
   /** Members that some node named, because the given endpoints may leave the cluster. */
   readonly #learnt = new Set<string>();
 
@@ -88,7 +88,7 @@ export class ClusterAdmin {
     const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
     this.#endpoints = client.endpoints;
     this.#deadlineMs = call.deadlineMs;
-    this.#tls = client.tls;
+    this.#calls = new NodeCalls(client.tls);
   }
 
   /** The status of every known node. Never fails: a node that does not respond is listed with the error. */
@@ -97,23 +97,20 @@ export class ClusterAdmin {
   }
 
   async #statusWithin(timeoutMs: number): Promise<ClusterStatus> {
-    const asked = new Map<string, EndpointStatus>();
-    let unknown = [...new Set([...this.#endpoints, ...this.#learnt])];
-    while (unknown.length > 0) {
-      for (const answer of await Promise.all(
-        unknown.map((one) => this.#statusOf(one, timeoutMs)),
-      )) {
-        asked.set(answer.endpoint, answer);
-      }
-      const named = [...asked.values()].flatMap(({ status }) => status?.members ?? []);
-      for (const { address } of named) if (address !== "") this.#learnt.add(address);
-      unknown = [...this.#learnt].filter((address) => !asked.has(address));
-    }
-    return summarize([...asked.values()], this.#endpoints);
+    const endpoints = this.#endpoints;
+    const ask = (route: Route) => this.#calls.status(route, timeoutMs);
+    const answers = await survey({ endpoints, known: this.#learnt, discover: true, ask });
+    const named = answers.flatMap(({ status }) => status?.members ?? []);
+    for (const { address } of named) if (address !== "") this.#learnt.add(address);
+    return summarize(answers, endpoints);
   }
 
   /** The leader's own view of the cluster. @throws BalsaError NO_LEADER, UNAVAILABLE */
   async leader(): Promise<NodeStatus> {
+    return (await this.#findLeader()).status;
+  }
+
+  async #findLeader(): Promise<{ readonly status: NodeStatus; readonly route: Route }> {
     const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
       const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
@@ -121,7 +118,8 @@ export class ClusterAdmin {
       const found = nodes.find(
         ({ status }) => status?.role === "leader" && status.id === leader?.id,
       );
-      if (found?.status != null) return found.status;
+      if (found?.status != null)
+        return { status: found.status, route: routeTo(nodes, found.status) };
       const [first] = nodes;
       const isHopeless = nodes.every(({ error }) => error !== null && HOPELESS.has(error.code));
       if (first?.error != null && isHopeless) {
@@ -228,17 +226,18 @@ export class ClusterAdmin {
   }
 
   /**
-   * Has the node at this address return the free space of its database to the disk. Resolves when that is done; `deadlineMs`
+   * Has the node with this id return the free space of its database to the disk. Resolves when that is done; `deadlineMs`
    * bounds all of it. @throws BalsaError REFUSED by a leader, and by a node that is alone
    */
-  async vacuum(address: string): Promise<{ readonly before: number; readonly after: number }> {
-    return this.#call(address, CLUSTER_METHODS.vacuum, {}, this.#deadlineMs);
+  async vacuum(id: number): Promise<{ readonly before: number; readonly after: number }> {
+    return this.#call(await this.#routeTo(id), CLUSTER_METHODS.vacuum, {}, this.#deadlineMs);
   }
 
-  /** The slowest statements of the node at this address since its start, without their values. @throws BalsaError */
-  async slowStatements(address: string): Promise<readonly SlowStatement[]> {
+  /** The slowest statements of the node with this id since its start, without their values. @throws BalsaError */
+  async slowStatements(id: number): Promise<readonly SlowStatement[]> {
     const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
-    return (await this.#call(address, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
+    const route = await this.#routeTo(id);
+    return (await this.#call(route, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
   }
 
   /**
@@ -255,10 +254,10 @@ export class ClusterAdmin {
     const requests: Activity[] = [];
     const missing: { node: number; error: BalsaError }[] = [];
     let omitted = 0;
-    const ask = async ([node, endpoint]: [number, string | null]) => {
+    const ask = async ([node, route]: [number, Route | string]) => {
       try {
-        if (endpoint === null) throw silentNode(node);
-        const answer = await this.#call(endpoint, CLUSTER_METHODS.activity, {}, this.#deadlineMs);
+        if (typeof route === "string") throw silentNode(node);
+        const answer = await this.#call(route, CLUSTER_METHODS.activity, {}, this.#deadlineMs);
         requests.push(...answer.requests);
         omitted += answer.omitted;
       } catch (error) {
@@ -266,7 +265,7 @@ export class ClusterAdmin {
         missing.push({ node, error });
       }
     };
-    await Promise.all([...(await this.#endpointsById())].map(ask));
+    await Promise.all([...(await this.#routesById())].map(ask));
     requests.sort((one, other) => other.blocks - one.blocks || other.ageMs - one.ageMs);
     return { requests, omitted, missing: missing.sort((one, other) => one.node - other.node) };
   }
@@ -285,18 +284,26 @@ export class ClusterAdmin {
       const message = `"${id}" is not the id of a request, such as 1-mjn4x0c2-7; see balsa activity`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
-    const endpoint = (await this.#endpointsById()).get(node);
-    if (endpoint === null) throw silentNode(node);
-    if (endpoint === undefined) {
+    const route = (await this.#routesById()).get(node);
+    if (typeof route === "string") throw silentNode(node);
+    if (route === undefined) {
       throw new BalsaError("REFUSED", `no request has this id: the cluster has no node ${node}`);
     }
-    return this.#call(endpoint, CLUSTER_METHODS.cancelActivity, { id }, this.#deadlineMs);
+    return this.#call(route, CLUSTER_METHODS.cancelActivity, { id }, this.#deadlineMs);
   }
 
-  /** The address at which each member answers; null: it does not. @throws BalsaError if none answers */
-  async #endpointsById(): Promise<Map<number, string | null>> {
+  /** @throws BalsaError REFUSED if it is no member, UNAVAILABLE if it does not answer */
+  async #routeTo(id: number): Promise<Route> {
+    const route = (await this.#routesById(Math.min(this.#deadlineMs, BUSY_MS_MAX))).get(id);
+    if (typeof route === "string") throw new BalsaError("UNAVAILABLE", route);
+    if (route === undefined) throw new BalsaError("REFUSED", `the cluster has no node ${id}`);
+    return route;
+  }
+
+  /** The route to each member, or why it does not answer. @throws BalsaError if none answers */
+  async #routesById(timeoutMs = this.#deadlineMs): Promise<Map<number, Route | string>> {
     // An overloaded node is slow to answer, and its requests are those of interest.
-    const status = await this.#statusWithin(this.#deadlineMs);
+    const status = await this.#statusWithin(timeoutMs);
     const nodes = ofOneCluster(status.nodes, this.#endpoints);
     const answers = nodes.flatMap(({ status }) => status ?? []);
     const [newest] = answers.sort(
@@ -306,24 +313,28 @@ export class ClusterAdmin {
       const hopeless = nodes.find(({ error }) => error !== null && HOPELESS.has(error.code));
       throw hopeless?.error ?? noLeader(nodes);
     }
-    const endpointOf = (id: number) => nodes.find(({ status }) => status?.id === id)?.endpoint;
-    return new Map(newest.members.map(({ id }) => [id, endpointOf(id) ?? null]));
+    const routeOf = (member: MemberStatus) => {
+      if (answers.some(({ id }) => id === member.id)) return routeTo(nodes, member);
+      const silence = nodes.find(({ endpoint }) => endpoint === member.address);
+      return silence?.error?.message ?? `node ${member.id} does not answer`;
+    };
+    return new Map(newest.members.map((member) => [member.id, routeOf(member)]));
   }
 
+  /** Cancels the pending calls. */
   close(): void {
-    for (const client of this.#clients.values()) client.close();
-    this.#clients.clear();
+    this.#calls.close();
   }
 
   /** Calls a method of the leader, and searches for it again if it has changed. */
   async #ask<R, T>(method: Method<R, T>, requestOf: (timeoutMs: number) => R): Promise<T> {
     const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
-      const { address } = await this.leader();
+      const { route } = await this.#findLeader();
       const leftMs = deadline - performance.now();
       try {
         const request = requestOf(Math.max(1, leftMs));
-        return await this.#call(address, method, request, leftMs + ANSWER_MS);
+        return await this.#call(route, method, request, leftMs + ANSWER_MS);
       } catch (error) {
         const isElsewhere =
           error instanceof BalsaError &&
@@ -334,45 +345,17 @@ export class ClusterAdmin {
     }
   }
 
-  async #statusOf(endpoint: string, timeoutMs: number): Promise<EndpointStatus> {
-    try {
-      const status = await this.#call(endpoint, CLUSTER_METHODS.status, {}, timeoutMs);
-      return { endpoint, status, error: null };
-    } catch (error) {
-      if (!(error instanceof BalsaError)) throw error;
-      return { endpoint, status: null, error };
+  async #call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        return await this.#calls.call(route, method, request, timeoutMs);
+      } catch (error) {
+        const isNotRelayed = error instanceof BalsaError && error.facts["relay"] !== undefined;
+        if (!isNotRelayed || attempt === RELAY_ATTEMPTS_MAX) throw error;
+      }
     }
-  }
-
-  async #call<R, T>(
-    endpoint: string,
-    method: Method<R, T>,
-    request: R,
-    timeoutMs: number,
-  ): Promise<T> {
-    let client = this.#clients.get(endpoint);
-    if (client !== undefined && isDisconnectedUnderFakeTimers(client)) {
-      client.close();
-      client = undefined;
-    }
-    if (client === undefined) {
-      client = openChannel(endpoint, this.#tls, {});
-      this.#clients.set(endpoint, client);
-    }
-    const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
-    const encoded = method.request.encode(request);
-    const response = await new Promise<Buffer>((resolve, reject) => {
-      const done = (error: ServiceError | null, bytes?: Buffer) => {
-        if (error === null && bytes !== undefined) resolve(bytes);
-        else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
-      };
-      callUnary(client, { path: method.path, request: encoded, timeoutMs }, same, done);
-    });
-    return method.response.decode(response);
   }
 }
-
-const NOTHING = { code: 13, details: "no answer" };
 
 function silentNode(id: number): BalsaError {
   return new BalsaError("UNAVAILABLE", `node ${id} does not answer; see balsa status`);

@@ -9,6 +9,7 @@ import type { SecurityOptions } from "../options.ts";
 import type { Transaction } from "../transaction/transaction.ts";
 import { ClusterAdmin } from "./cluster-admin.ts";
 import { ContentDigest, type NodeContent, type TableDigest } from "./content-digest.ts";
+import { routeTo } from "./survey.ts";
 
 export interface ReadContentsOptions extends SecurityOptions {
   readonly endpoints: readonly string[];
@@ -48,10 +49,11 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
   try {
     for (let attempt = 1; ; attempt += 1) {
       const { members } = await admin.leader();
-      const nodes = members.map(({ id, address }) => {
+      const { nodes: answers } = await admin.status();
+      const nodes = members.map((member) => {
         return new NamedDigest(
-          new ContentDigest({ endpoint: address, ...security, deep, silenceMs }),
-          id,
+          new ContentDigest({ ...routeTo(answers, member), ...security, deep, silenceMs }),
+          member.id,
         );
       });
       const cancel = () => {

@@ -5,13 +5,12 @@ import { BalsaError, toError } from "../../sql/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
-import { fromGrpc, isServiceError, same } from "../../wire/status.ts";
+import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
+import type { Route } from "./survey.ts";
 
-export interface ContentDigestOptions extends SecurityOptions {
-  /** HOST:PORT. */
-  readonly endpoint: string;
+export interface ContentDigestOptions extends SecurityOptions, Route {
   /** Also run SQLite's check of the file. */
   readonly deep: boolean;
   /** Timeout without any message, in milliseconds; a node that reads sends progress every second. */
@@ -59,7 +58,12 @@ export class ContentDigest {
     this.#options = options;
     const { endpoint, deep, silenceMs } = options;
     this.#client = openChannel(endpoint, openCredentials(options), { "grpc.enable_channelz": 0 });
-    this.#call = this.#client.makeBidiStreamRequest(CLUSTER_METHODS.digest.path, same, same);
+    this.#call = this.#client.makeBidiStreamRequest(
+      CLUSTER_METHODS.digest.path,
+      same,
+      same,
+      metadataFor(options.node),
+    );
     this.#silence = setTimeout(() => {
       this.#isSilent = true;
       this.#call.cancel();

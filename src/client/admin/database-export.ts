@@ -1,19 +1,18 @@
 /** Downloads the database file of one node as of one log entry while the cluster runs. */
 
 import { createHash } from "node:crypto";
-import { type ClientReadableStream, Metadata } from "@grpc/grpc-js";
+import type { ClientReadableStream } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
-import { fromGrpc, isServiceError, same } from "../../wire/status.ts";
+import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
+import type { Route } from "./survey.ts";
 
-export interface ExportOptions extends SecurityOptions {
-  /** HOST:PORT of the node to copy. */
-  readonly endpoint: string;
+export interface ExportOptions extends SecurityOptions, Route {
   /** Exports the node's current file, even if it cannot confirm that it is up to date. */
   readonly stale: boolean;
   /** Timeout without any data, including the time to copy the file. Milliseconds. */
@@ -44,7 +43,14 @@ export async function exportDatabase(
   });
   const request = ExportRequestCodec.encode({ stale });
   const path = CLUSTER_METHODS.export.path;
-  const call = client.makeServerStreamRequest(path, same, same, request, new Metadata(), {});
+  const call = client.makeServerStreamRequest(
+    path,
+    same,
+    same,
+    request,
+    metadataFor(options.node),
+    {},
+  );
   const silence = new Silence(call, silenceMs);
   const abort = () => call.cancel();
   signal.addEventListener("abort", abort, { once: true });

@@ -11,15 +11,20 @@ import { type Health, healthOf } from "./health.ts";
 export type NodeStatus = StatusResponse;
 
 /** An endpoint that answered, or one that did not and why. */
-export type EndpointStatus =
-  | { readonly endpoint: string; readonly status: NodeStatus; readonly error: null }
-  | { readonly endpoint: string; readonly status: null; readonly error: BalsaError };
+export type EndpointStatus = {
+  readonly endpoint: string;
+  /** The load balancer through which the node was asked; absent: it was asked at `endpoint`. */
+  readonly via?: string;
+} & (
+  | { readonly status: NodeStatus; readonly error: null }
+  | { readonly status: null; readonly error: BalsaError }
+);
 
 /** `problems` and `canLose` cover all members, unless the client has `discover: false`. */
 export interface ClusterStatus extends Health {
   /** The leader of the latest term that a node claims to be, if any. */
   readonly leader: { readonly id: number; readonly address: string } | null;
-  /** One for each endpoint, in the order given to `connect`, then discovered nodes. */
+  /** The endpoints in the order given to `connect`, then discovered nodes. Each node is listed once. */
   readonly nodes: readonly EndpointStatus[];
 }
 
@@ -63,7 +68,11 @@ export function summarize(
     for (const { id, address } of [...status.members, status]) idOf.set(address, id);
   }
   const shown = new Set(answered.values());
-  const nodes = answers.filter(({ endpoint }) => {
+  const nodes = answers.filter((answer) => {
+    const { endpoint } = answer;
+    // Two load balancers may have chosen the same node.
+    if (answer.status !== null && answers.find((one) => isSameProcess(one, answer)) !== answer)
+      return false;
     return endpoints.includes(endpoint) || !shown.has(idOf.get(endpoint) ?? 0);
   });
   let leader: ClusterStatus["leader"] = null;
@@ -76,6 +85,14 @@ export function summarize(
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   const silences = nodes.filter((node) => node.error !== null);
   return { leader, nodes, ...healthOf(statuses, [...silences, ...misdirected(answers)]) };
+}
+
+function isSameProcess(
+  { status: one }: EndpointStatus,
+  { status: other }: EndpointStatus,
+): boolean {
+  const keys = ["clusterId", "id", "address", "pid"] as const;
+  return keys.every((key) => one?.[key] === other?.[key]);
 }
 
 /** Members at whose address another node has answered, so that their own state is unknown. */

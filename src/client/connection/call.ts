@@ -23,8 +23,6 @@ export interface CallOwner {
   rescheduled(call: Call): void;
   /** The caller learns of the state at this log index; its session reads must not see an older one. */
   saw(index: number): void;
-  /** Whether followers may forward writes, because the leader cannot be reached from here. */
-  readonly isForwarding: boolean;
 }
 
 /** `more` answers follow, this was the `last`, or it is `enough` and the node is to send no more. */

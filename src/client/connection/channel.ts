@@ -5,13 +5,14 @@ import { checkServerIdentity } from "node:tls";
 import {
   type ChannelOptions,
   type Client,
+  connectivityState,
   Metadata,
   type ServiceError,
   status,
 } from "@grpc/grpc-js";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
-import { same } from "../../wire/status.ts";
+import { metadataFor, same } from "../../wire/status.ts";
 import { grpcClasses } from "./grpc-with-real-timers.ts";
 
 const COMMON_OPTIONS = {
@@ -32,7 +33,7 @@ export function openChannel(
 ): Client {
   const { Client, ChannelCredentials, CallCredentials } = grpcClasses();
   const own = { ...COMMON_OPTIONS, ...options };
-  if (tls === null) return new Client(address, ChannelCredentials.createInsecure(), own);
+  if (tls === null) return abortable(new Client(address, ChannelCredentials.createInsecure(), own));
   try {
     tls.reload();
   } catch {
@@ -48,7 +49,31 @@ export function openChannel(
       : secure.compose(CallCredentials.createFromMetadataGenerator(bearer(tls.token)));
   // TLS has no field for an address as the server's name, and Node warns of one.
   const name = isIP(host) === 0 ? {} : { "grpc.ssl_target_name_override": "localhost" };
-  return new Client(address, credentials, { ...own, ...name });
+  return abortable(new Client(address, credentials, { ...own, ...name }));
+}
+
+interface SubchannelPool {
+  getOrCreateSubchannel(target: unknown, address: object, ...rest: unknown[]): unknown;
+}
+
+/**
+ * Makes `close` end a connection attempt. grpc-js would leave it open, so that an address that drops packets keeps the process
+ * alive for minutes. There is no option for that, but it passes each address of its pool to `net.connect`, which takes a signal.
+ */
+function abortable(client: Client): Client {
+  const channel = client.getChannel();
+  const pool: SubchannelPool | undefined = Reflect.get(channel, "internalChannel")?.subchannelPool;
+  if (pool === undefined) return client;
+  const attempt = new AbortController();
+  const create = pool.getOrCreateSubchannel.bind(pool);
+  pool.getOrCreateSubchannel = (target, address, ...rest) =>
+    create(target, { ...address, signal: attempt.signal }, ...rest);
+  client.close = () => {
+    const isConnecting = channel.getConnectivityState(false) === connectivityState.CONNECTING;
+    channel.close();
+    if (isConnecting) attempt.abort();
+  };
+  return client;
 }
 
 function bearer(token: string) {
@@ -60,11 +85,16 @@ function bearer(token: string) {
 /** Calls a unary method, and answers once. gRPC's own deadline would depend on the global timers and `Date`. */
 export function callUnary<T>(
   client: Client,
-  call: { readonly path: string; readonly request: Buffer; readonly timeoutMs: number },
+  call: {
+    readonly path: string;
+    readonly request: Buffer;
+    readonly timeoutMs: number;
+    readonly node?: number | string | undefined;
+  },
   decode: (bytes: Buffer) => T,
   answer: (error: ServiceError | null, response?: T) => void,
-): void {
-  const { path, request, timeoutMs } = call;
+): { cancel(): void } {
+  const { path, request, timeoutMs, node } = call;
   let isOverdue = false;
   const timer = setTimeout(() => {
     isOverdue = true;
@@ -73,8 +103,16 @@ export function callUnary<T>(
     const facts = { code: status.DEADLINE_EXCEEDED, details, metadata: new Metadata() };
     answer(Object.assign(new Error(details), facts));
   }, timeoutMs);
-  const pending = client.makeUnaryRequest(path, same, decode, request, (error, response) => {
-    clearTimeout(timer);
-    if (!isOverdue) answer(error, response);
-  });
+  const pending = client.makeUnaryRequest(
+    path,
+    same,
+    decode,
+    request,
+    metadataFor(node),
+    (error, response) => {
+      clearTimeout(timer);
+      if (!isOverdue) answer(error, response);
+    },
+  );
+  return pending;
 }

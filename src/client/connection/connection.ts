@@ -8,7 +8,7 @@ import {
   type ChannelOptions,
   type Client,
   type ClientDuplexStream,
-  Metadata,
+  type Metadata,
   status,
 } from "@grpc/grpc-js";
 import { BalsaError, isBalsaCode } from "../../sql/errors.ts";
@@ -27,7 +27,16 @@ import {
   requestSize,
   type ServerResponse,
 } from "../../wire/sql-codec.ts";
-import { CLUSTER_ID_KEY, connectionError, same, sentFailure, tlsError } from "../../wire/status.ts";
+import {
+  ADDRESS_KEY,
+  CLUSTER_ID_KEY,
+  connectionError,
+  metadataFor,
+  NODE_KEY,
+  same,
+  sentFailure,
+  tlsError,
+} from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "./call.ts";
 import { callUnary, openChannel } from "./channel.ts";
 
@@ -75,6 +84,16 @@ export class Connection {
   readonly address: string;
   /** Empty until the node has answered, or if its cluster is not formed yet. */
   clusterId = "";
+  /** Id of the node that serves the stream; 0 until it has answered. */
+  node = 0;
+  /** The node advertises another address than this one, which may be that of a load balancer. */
+  isIndirect = false;
+  /** When the node first answered. */
+  readyAt = 0;
+  /** The nodes that the stream passes; see `NODE_KEY`. */
+  #route = "";
+  /** It ends for this reason when no request is pending. */
+  #retiredBecause: BalsaError | null = null;
   readonly #owner: ConnectionOwner;
   readonly #connectTimeoutMs: number;
   readonly #tls: ChannelTls | null;
@@ -140,7 +159,8 @@ export class Connection {
     return this.#pending.values();
   }
 
-  open(): void {
+  /** @param node `leader`: the node at the address relays the stream to its leader */
+  open(node: "leader" | "any" = "any"): void {
     this.#state = "connecting";
     const client = openChannel(this.address, this.#tls, this.#channelOptions);
     this.#client = client;
@@ -152,7 +172,7 @@ export class Connection {
       SQL_METHODS.connect.path,
       same,
       same,
-      new Metadata(),
+      metadataFor(node),
       {},
     );
     this.#stream = stream;
@@ -166,11 +186,16 @@ export class Connection {
 
   /** A node sends its headers at once. No request is sent before, so that one that fails to connect was not applied. */
   #onGreeting(metadata: Metadata): void {
-    if (this.#state !== "connecting") return;
+    // Other headers are those of a load balancer's error page.
+    if (this.#state !== "connecting" || !isGreeting(metadata)) return;
+    this.#route = metadata.get(NODE_KEY).join("");
+    this.node = Number(this.#route.split(",").at(-1));
+    this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("");
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
+    this.readyAt = this.lastHeardAt;
     this.#owner.connectionReady(this);
     this.#flush();
   }
@@ -213,6 +238,11 @@ export class Connection {
     this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer);
   }
 
+  /** The same through the nodes that the stream passes: a load balancer may send the call to another one. */
+  probe(timeoutMs: number, answer: Answer<StatusResponse>): void {
+    this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer, this.#route);
+  }
+
   /** Waits until the archive contains all log entries up to `index`. Answers like `status`. */
   archive(index: number, timeoutMs: number, answer: Answer<object>): void {
     // The node's own error has more detail than an expired deadline here.
@@ -221,7 +251,13 @@ export class Connection {
   }
 
   /** Calls a method of balsa.v1.Cluster. */
-  #callCluster<R, T>(method: Method<R, T>, request: R, timeoutMs: number, answer: Answer<T>): void {
+  #callCluster<R, T>(
+    method: Method<R, T>,
+    request: R,
+    timeoutMs: number,
+    answer: Answer<T>,
+    route = "",
+  ): void {
     const client = this.#client;
     if (client === null || this.#state === "lost") {
       nextTick(answer, this.#lostBecause, null);
@@ -229,7 +265,7 @@ export class Connection {
     }
     callUnary(
       client,
-      { path: method.path, request: method.request.encode(request), timeoutMs },
+      { path: method.path, request: method.request.encode(request), timeoutMs, node: route },
       method.response.decode,
       (error, response) => {
         if (error !== null || response === undefined) {
@@ -245,6 +281,12 @@ export class Connection {
   /** Ends it; pending requests are lost for this reason. */
   close(reason: BalsaError): void {
     this.#end(reason);
+  }
+
+  /** Ends it once its pending requests are answered. */
+  retire(reason: BalsaError): void {
+    this.#retiredBecause = reason;
+    if (this.#pending.size === 0) this.#end(reason);
   }
 
   #schedule(): void {
@@ -368,6 +410,7 @@ export class Connection {
   #release(call: Carried): void {
     this.#pending.delete(call.id);
     call.connection = null;
+    if (this.#retiredBecause !== null) nextTick(retire, this, this.#retiredBecause);
   }
 
   #end(error: BalsaError): void {
@@ -399,6 +442,14 @@ function flushConnection(connection: Connection): void {
   connection.flushNow();
 }
 
+function retire(connection: Connection, reason: BalsaError): void {
+  connection.retire(reason);
+}
+
+function isGreeting(metadata: Metadata): boolean {
+  return metadata.get(NODE_KEY).length + metadata.get(CLUSTER_ID_KEY).length > 0;
+}
+
 function takeGroup(connection: Connection): void {
   connection.takeGroupNow();
 }
@@ -419,6 +470,10 @@ function toBalsaError(address: string, error: ServiceError | null): BalsaError {
   const tls = error === null ? null : tlsError(error);
   if (tls !== null) {
     return new BalsaError("PROTOCOL", `${address}: ${tls}`, { facts: { endpoint: address } });
+  }
+  if (/status code 50[234]/.test(details)) {
+    const message = `${address}: the load balancer reaches no node (${details})`;
+    return new BalsaError("UNAVAILABLE", message, { facts: { endpoint: address } });
   }
   const isOther =
     error?.code === status.UNIMPLEMENTED ||

@@ -7,13 +7,7 @@ import { readFileSync } from "node:fs";
 // Not by its name, which the banner of a bundle declares too.
 import modules from "node:module";
 import { compileFunction } from "node:vm";
-import {
-  CallCredentials,
-  ChannelCredentials,
-  Client,
-  connectivityState,
-  Metadata,
-} from "@grpc/grpc-js";
+import { CallCredentials, ChannelCredentials, Client, Metadata } from "@grpc/grpc-js";
 import {
   clearTimeout,
   mayBeFaked,
@@ -38,12 +32,6 @@ export function grpcClasses(): typeof STANDARD {
     copy = STANDARD;
   }
   return copy;
-}
-
-/** Whether the channel must be replaced: it was opened before the timers were faked, and cannot reconnect with them. */
-export function isDisconnectedUnderFakeTimers(client: Client): boolean {
-  const isCurrent = client.constructor === grpcClasses().Client;
-  return !isCurrent && client.getChannel().getConnectivityState(false) !== connectivityState.READY;
 }
 
 /** Loads a CommonJS file and the files that it requires. The code runs outside jest's sandbox. */

@@ -3,6 +3,7 @@
  *
  * Without a known leader it probes all nodes in parallel, with a short backoff, while calls wait. It uses a leader
  * until that one resigns or fails, or another node reports a later term.
+ * If it cannot reach the leader, as behind a load balancer, another node relays a connection (docs/decisions/load-balancers.md).
  */
 
 import { isSuccessor } from "../../sql/cluster-id.ts";
@@ -32,11 +33,8 @@ const TOGETHER_MAX = 32;
 /** Leader hints followed in a row before all nodes are probed: outdated hints may point at each other. */
 const HINTS_IN_A_ROW_MAX = 3;
 
-/** If the leader cannot be reached for this long, a follower forwards writes. */
-const FORWARD_AFTER_MS = 2_000;
-
-/** The same for a client without discovery, whose endpoints may never include the leader. */
-const FORWARD_AFTER_MS_FIXED = 50;
+/** How long a connection to a discovered leader may take before another node is asked to relay one. */
+const RELAY_AFTER_MS = 250;
 
 /**
  * How often the other nodes are probed for a new leader while the leader is silent: the longest delay after an
@@ -47,6 +45,8 @@ const DOUBT_MS = 50;
 /** Backoff before reconnecting to a node. */
 const RECONNECT_MS_MIN = 50;
 const RECONNECT_MS_MAX = 500;
+/** The same behind a load balancer, for an advertised address that has never answered. */
+const RECONNECT_MS_HIDDEN = 30_000;
 
 /** How long the first calls wait for greetings of the other endpoints, after the first one: they may be another cluster's. */
 const GREETINGS_MS_MAX = 100;
@@ -74,8 +74,8 @@ export interface Member {
   retryAt: number;
   lastError: BalsaError | null;
   lastFailedAt: number;
-  /** It answered in this search and named another as the leader. */
-  namesLeader: boolean;
+  /** The other node that it has named as the leader in this search. */
+  namedLeader: Pick<StatusResponse, "leader" | "leaderAddress"> | null;
   /** It has answered as a node of this client's cluster. */
   isOwn: boolean;
 }
@@ -90,7 +90,12 @@ export class Router implements ConnectionOwner {
   #leader: Member | null = null;
   /** Term of the leader, from its last status; 0: unknown. */
   #leaderTerm = 0;
-  #isForwarding = false;
+  /** The latest relayed connection to a leader. It is not among the members, and is never opened again. */
+  #relay: Member | null = null;
+  /** Counts them, so that the members take turns. */
+  #relays = 0;
+  /** Connections that only finish their pending requests. */
+  readonly #retired = new Set<Connection>();
   #epoch = 1;
   #hintsInARow = 0;
   #searchStartedAt = 0;
@@ -140,9 +145,9 @@ export class Router implements ConnectionOwner {
     this.#owner.nodeReady();
   }
 
-  /** Whether writes may be passed on by the node they are sent to. */
-  get isForwarding(): boolean {
-    return this.#isForwarding;
+  /** Whether an endpoint may be a load balancer. */
+  get isIndirect(): boolean {
+    return this.#ready.some(({ connection }) => connection?.isIndirect === true);
   }
 
   get members(): readonly Member[] {
@@ -167,7 +172,8 @@ export class Router implements ConnectionOwner {
   forRead(avoided: ReadonlySet<string> | null): Connection | null {
     const leader = this.#leader;
     if (leader?.connection?.isReady === true && avoided?.has(leader.address) !== true) {
-      return leader.connection;
+      // Without discovery, only the endpoints serve reads.
+      if (leader !== this.#relay || this.#options.discover) return leader.connection;
     }
     if (leader === null) this.search();
     return this.forStaleRead(avoided);
@@ -201,15 +207,48 @@ export class Router implements ConnectionOwner {
 
   /** A node refused a call that was sent in this epoch. If it was the leader, it may have been replaced. */
   refuted(from: string, epoch: number, hint: string | undefined): void {
-    if (epoch !== this.#epoch || this.#leader?.address !== from) return;
-    this.#forgetLeader();
+    const wasLeader = epoch === this.#epoch && this.#leader?.address === from;
+    const { isIndirect } = this;
+    if (wasLeader) this.#forgetLeader();
+    this.redial(from);
+    if (!wasLeader) return;
     this.#leaderChanges.note(hint);
     if (hint === undefined || hint === from || !this.#mayUse(hint)) return;
     if (this.#hintsInARow >= HINTS_IN_A_ROW_MAX) return;
     const member = this.#memberAt(hint);
     if (performance.now() < member.retryAt) return;
+    // An address that drops packets would cost the whole connect timeout.
+    if ((isIndirect || member.lastError !== null) && member.connection?.isReady !== true) return;
     this.#hintsInARow += 1;
     this.#adopt(member, 0);
+  }
+
+  /** The node at this address is of no use now. If the address may be a load balancer's, a new connection can reach another. */
+  redial(address: string): void {
+    const member = this.#members.get(address);
+    const connection = member?.connection;
+    if (member === undefined || member === this.#leader || connection?.isIndirect !== true) return;
+    if (performance.now() - connection.readyAt < RECONNECT_MS_MAX) return;
+    const text = `${address}: node ${connection.node} knows no leader, or does not serve`;
+    this.#retire(connection, new BalsaError("NO_LEADER", text));
+    this.#openNow(member);
+  }
+
+  /** Sends no more calls on it. Open reads and transactions continue. */
+  #retire(connection: Connection, reason: BalsaError): void {
+    this.connectionLost(connection, reason);
+    if (!connection.isLost) this.#retired.add(connection);
+    connection.retire(reason);
+  }
+
+  #retireRelay(): void {
+    const relay = this.#relay;
+    this.#relay = null;
+    if (relay?.connection == null) return;
+    const { connection } = relay;
+    relay.connection = null;
+    const text = `${relay.address}: the connection does not reach the leader`;
+    this.#retire(connection, new BalsaError("UNAVAILABLE", text));
   }
 
   /** The leader has served a request. */
@@ -221,47 +260,47 @@ export class Router implements ConnectionOwner {
   search(): void {
     if (this.#searchTimer !== null || this.#closed) return;
     this.#searchStartedAt = performance.now();
-    for (const member of this.#members.values()) member.namesLeader = false;
+    for (const member of this.#members.values()) member.namedLeader = null;
     // Deferred, so that no search ends inside the call that started it.
     this.#searchTimer = setTimeout(this.#searchRound, 0);
   }
 
   #searchRound = (): void => {
     this.#searchTimer = null;
-    if (this.#closed || this.#leader !== null || !this.#owner.isWaiting()) return;
+    const isFound =
+      this.#leader !== null && (this.#leader !== this.#relay || this.#ready.length > 0);
+    if (this.#closed || isFound || !this.#owner.isWaiting()) return;
     const now = performance.now();
     const spent = now - this.#searchStartedAt;
-    const patienceMs = this.#options.discover ? FORWARD_AFTER_MS : FORWARD_AFTER_MS_FIXED;
-    if (spent > patienceMs && this.#forwardThroughFollower()) return;
     const hopeless = this.#hopelessError();
     if (hopeless !== null) {
       this.#owner.hopeless(hopeless);
       return;
     }
     for (const member of this.#members.values()) this.#probe(member, now);
+    this.#seekRelay(now);
     this.#searchTimer = setTimeout(this.#searchRound, pauseMs(spent));
   };
 
   #probe(member: Member, now: number): void {
     if (member.probing) return;
     const connection = this.#open(member, now);
-    if (connection === null) return;
+    // Only its greeting shows which node is there.
+    if (connection?.isReady !== true) return;
     member.probing = true;
     const heardAt = connection.lastHeardAt;
-    const { connectTimeoutMs, silenceMs } = this.#options;
     // A busy node has until its silence limit, not just PROBE_TIMEOUT_MS.
-    const patienceMs = Math.max(PROBE_TIMEOUT_MS, heardAt + silenceMs - now);
-    const timeoutMs = connection.isReady ? patienceMs : connectTimeoutMs;
-    connection.status(timeoutMs, (error, status) => {
+    const timeoutMs = Math.max(PROBE_TIMEOUT_MS, heardAt + this.#options.silenceMs - now);
+    connection.probe(timeoutMs, (error, status) => {
+      if (this.#closed || member.connection !== connection) return;
       member.probing = false;
-      if (this.#closed || connection.isLost) return;
       if (status !== null) {
         this.#onStatus(member, connection, status);
         return;
       }
       // A timer that fires this late means that this process was suspended, not the node.
       const weSlept = performance.now() - now > 2 * timeoutMs;
-      if (weSlept || !connection.isReady || connection.lastHeardAt !== heardAt) return;
+      if (weSlept || connection.lastHeardAt !== heardAt) return;
       // The node has sent nothing since the probe: treat it as failed.
       connection.close(
         error !== null && HOPELESS.has(error.code) ? error : silentError(member.address),
@@ -270,6 +309,11 @@ export class Router implements ConnectionOwner {
   }
 
   #onStatus(member: Member, connection: Connection, status: StatusResponse): void {
+    if (member === this.#relay && status.role !== "leader") {
+      if (member === this.#leader) this.#forgetLeader();
+      else this.#retireRelay();
+      return;
+    }
     // The connection may be older than the node's cluster.
     if (!this.#admit(member, connection, status.clusterId)) return;
     this.learn(status);
@@ -279,11 +323,44 @@ export class Router implements ConnectionOwner {
       else if (this.#leader === member) this.#leaderTerm = status.term;
       return;
     }
-    member.namesLeader = status.leader !== 0;
-    if (this.#leader !== null || !this.#mayUse(status.leaderAddress)) return;
-    const known = this.#members.has(status.leaderAddress);
-    const leader = this.#memberAt(status.leaderAddress);
-    if (!known) this.#probe(leader, performance.now());
+    const { leader, leaderAddress } = status;
+    member.namedLeader = leader === 0 ? null : { leader, leaderAddress };
+    if (this.#leader !== null) return;
+    if (leader === 0) this.redial(member.address);
+    const now = performance.now();
+    if (this.#mayUse(leaderAddress)) this.#open(this.#memberAt(leaderAddress), now);
+  }
+
+  /** Opens a relayed connection, if a node names a leader that this client cannot reach. */
+  #seekRelay(now: number): void {
+    if (this.#leader !== null || !this.isGreeted) return;
+    const able = this.#ready.filter((member) => this.#namesHiddenLeader(member, now));
+    const via = able[this.#relays % able.length];
+    if (via === undefined) return;
+    const former = this.#relay;
+    // A connection to an earlier leader may hang.
+    const isCurrent = able.some((one) => one.namedLeader?.leader === former?.namedLeader?.leader);
+    if (former !== null && isCurrent) {
+      if (former.connection !== null) return this.#probe(former, now);
+      if (now < former.retryAt) return;
+    }
+    this.#retireRelay();
+    this.#relays += 1;
+    this.#relay = { ...newMember(via.address), namedLeader: via.namedLeader, isOwn: true };
+    this.#openNow(this.#relay);
+  }
+
+  #namesHiddenLeader({ namedLeader }: Member, now: number): boolean {
+    if (namedLeader === null || this.#readyAt(namedLeader.leader) !== undefined) return false;
+    const direct = this.#members.get(namedLeader.leaderAddress);
+    if (direct === undefined || direct.lastError !== null) return true;
+    if (this.#options.endpoints.includes(direct.address)) return false;
+    return now - this.#searchStartedAt > RELAY_AFTER_MS;
+  }
+
+  /** The member whose connection ends at this node. */
+  #readyAt(node: number | undefined): Member | undefined {
+    return this.#ready.find(({ connection }) => connection?.node === node);
   }
 
   /** Adds the members that a node's status names. */
@@ -293,16 +370,20 @@ export class Router implements ConnectionOwner {
     for (const { address } of status.members) if (this.#mayUse(address)) this.#memberAt(address);
   }
 
-  #adopt(member: Member, term: number): void {
+  #adopt(found: Member, term: number): void {
+    const member = found === this.#relay ? (this.#readyAt(found.connection?.node) ?? found) : found;
     const former = this.#leader;
     this.#leader = member;
     this.#leaderTerm = term;
-    this.#isForwarding = false;
     this.#epoch += 1;
     if (this.#searchTimer !== null) clearTimeout(this.#searchTimer);
     this.#searchTimer = null;
     this.#open(member, performance.now());
-    if (former !== null && former.connection !== null) this.#leave(former.connection);
+    // A direct connection may replace a relayed one to the same node.
+    const left = former?.connection;
+    if (left != null && (former !== this.#relay || left.node !== member.connection?.node))
+      this.#leave(left);
+    if (member !== this.#relay) this.#retireRelay();
     this.#owner.leaderFound();
   }
 
@@ -313,23 +394,11 @@ export class Router implements ConnectionOwner {
     connection.close(silentError(connection.address));
   }
 
-  /** Forwards writes through a follower that can reach the leader. */
-  #forwardThroughFollower(): boolean {
-    const follower = this.#ready.find((member) => member.namesLeader);
-    if (follower === undefined) return false;
-    this.#leader = follower;
-    this.#leaderTerm = 0;
-    this.#isForwarding = true;
-    this.#epoch += 1;
-    this.#owner.leaderFound();
-    return true;
-  }
-
   #forgetLeader(): void {
     this.#leader = null;
     this.#leaderTerm = 0;
-    this.#isForwarding = false;
     this.#epoch += 1;
+    this.#retireRelay();
   }
 
   get #doubtAfterMs(): number {
@@ -342,14 +411,15 @@ export class Router implements ConnectionOwner {
    */
   checkSilence(now: number): number {
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const member of this.#ready) {
+    for (const member of this.#relay === null ? this.#ready : [...this.#ready, this.#relay]) {
       const connection = member.connection;
       if (connection === null || connection.outstanding === 0) continue;
       const inDoubtMs = now - connection.lastHeardAt - this.#doubtAfterMs;
       nextMs = Math.min(nextMs, inDoubtMs < 0 ? -inDoubtMs : DOUBT_MS);
       if (inDoubtMs < 0) continue;
-      if (member !== this.#leader) this.#probe(member, now);
-      else for (const each of this.#members.values()) this.#probe(each, now);
+      this.#probe(member, now);
+      if (member === this.#leader)
+        for (const each of this.#members.values()) this.#probe(each, now);
     }
     return nextMs;
   }
@@ -361,6 +431,7 @@ export class Router implements ConnectionOwner {
       if (lastError !== null) errors.push(lastError);
     if (this.#ready.length > 0) {
       if (this.#leader !== null) return null;
+      if (this.#relay?.lastError != null) errors.push(this.#relay.lastError);
       const text =
         "the nodes that can be reached know no leader, and only a majority can elect one; balsa status shows why";
       const details = errors.length === 0 ? "" : ` (${join(errors)})`;
@@ -375,11 +446,18 @@ export class Router implements ConnectionOwner {
   }
 
   #hopelessError(): BalsaError | null {
-    for (const { lastError, lastFailedAt } of this.#members.values()) {
+    for (const member of this.#members.values()) {
+      const { lastError, lastFailedAt } = member;
+      if (lastError !== null && this.#isHidden(member)) continue;
       if (lastError === null || !HOPELESS.has(lastError.code)) return null;
       if (lastFailedAt < this.#searchStartedAt) return null;
     }
     return this.unavailableError();
+  }
+
+  /** Whether it was discovered and has never answered: this client may be unable to reach its address. */
+  #isHidden({ address, isOwn }: Member): boolean {
+    return !isOwn && !this.#options.endpoints.includes(address);
   }
 
   /** The member's connection; opens one if there is none, unless its backoff is running. */
@@ -399,13 +477,19 @@ export class Router implements ConnectionOwner {
     const { connectTimeoutMs, tls } = this.#options;
     const connection = new Connection(member.address, this, connectTimeoutMs, tls);
     member.connection = connection;
-    connection.open();
+    connection.open(member === this.#relay ? "leader" : "any");
     return connection;
   }
 
+  /** Undefined for a retired connection. */
+  #memberOf(connection: Connection): Member | undefined {
+    const candidates = [this.#members.get(connection.address), this.#relay ?? undefined];
+    return candidates.find((member) => member?.connection === connection);
+  }
+
   connectionReady(connection: Connection): void {
-    const member = this.#members.get(connection.address);
-    if (member?.connection !== connection) return;
+    const member = this.#memberOf(connection);
+    if (member === undefined) return;
     if (connection.clusterId === "" && this.#cluster !== null) {
       // It may join any cluster, and would then serve calls on this connection.
       const text = `${member.address}: the node belongs to no cluster yet`;
@@ -416,22 +500,30 @@ export class Router implements ConnectionOwner {
     member.failingSince = 0;
     member.retryAt = 0;
     member.lastError = null;
+    if (this.#leader === null) this.#probe(member, performance.now());
+    if (member === this.#relay) return;
     this.#ready.push(member);
+    const isRelayed =
+      this.#leader === this.#relay && this.#relay?.connection?.node === connection.node;
+    if (isRelayed) this.#adopt(member, this.#leaderTerm);
     this.#greetingsTimer ??= setTimeout(() => this.#greeted([...this.#silent]), GREETINGS_MS_MAX);
     this.#greeted([member.address]);
     this.#owner.nodeReady();
   }
 
   connectionLost(connection: Connection, error: BalsaError): void {
-    const member = this.#members.get(connection.address);
-    if (member?.connection !== connection) return;
+    this.#retired.delete(connection);
+    const member = this.#memberOf(connection);
+    if (member === undefined) return;
     const now = performance.now();
     member.connection = null;
+    member.probing = false;
     member.lastError = error;
     member.lastFailedAt = now;
     if (member.failingSince === 0) member.failingSince = now;
     const pause = (now - member.failingSince) / 3;
-    member.retryAt = now + Math.min(RECONNECT_MS_MAX, Math.max(RECONNECT_MS_MIN, pause));
+    const most = this.#isHidden(member) && this.isIndirect ? RECONNECT_MS_HIDDEN : RECONNECT_MS_MAX;
+    member.retryAt = now + Math.min(most, Math.max(RECONNECT_MS_MIN, pause));
     this.#ready = this.#ready.filter((each) => each !== member);
     if (this.#leader === member) this.#forgetLeader();
     this.#greeted([member.address]);
@@ -475,17 +567,7 @@ export class Router implements ConnectionOwner {
     let member = this.#members.get(address);
     if (member !== undefined) return member;
     if (this.#members.size >= MEMBERS_MAX) this.#forgetOneLearnt();
-    member = {
-      address,
-      connection: null,
-      probing: false,
-      failingSince: 0,
-      retryAt: 0,
-      lastError: null,
-      lastFailedAt: 0,
-      namesLeader: false,
-      isOwn: false,
-    };
+    member = newMember(address);
     this.#members.set(address, member);
     return member;
   }
@@ -498,10 +580,9 @@ export class Router implements ConnectionOwner {
     }
   }
 
-  /** Whether the set contains all nodes. */
+  /** Whether the set contains all nodes that can be used now. */
   isEachAvoided(avoided: ReadonlySet<string>): boolean {
-    for (const address of this.#members.keys()) if (!avoided.has(address)) return false;
-    return true;
+    return this.#ready.every(({ address }) => avoided.has(address));
   }
 
   /** Ends all connections. */
@@ -510,9 +591,25 @@ export class Router implements ConnectionOwner {
     if (this.#searchTimer !== null) clearTimeout(this.#searchTimer);
     if (this.#greetingsTimer !== null) clearTimeout(this.#greetingsTimer);
     for (const member of this.#members.values()) member.connection?.close(reason);
+    this.#relay?.connection?.close(reason);
+    for (const connection of this.#retired) connection.close(reason);
     // gRPC closes its sockets after the call.
     await nextTurn();
   }
+}
+
+function newMember(address: string): Member {
+  return {
+    address,
+    connection: null,
+    probing: false,
+    failingSince: 0,
+    retryAt: 0,
+    lastError: null,
+    lastFailedAt: 0,
+    namedLeader: null,
+    isOwn: false,
+  };
 }
 
 function leastBusyOfTwo(ready: readonly Member[]): Connection | null {

@@ -66,7 +66,7 @@ export class WriteCall extends NumberedCall {
       sequence: this.sequence,
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,
       timeoutMs: this.timeoutMs(now),
-      noForward: !this.owner.isForwarding,
+      noForward: true,
       writeOptions: this.writeOptions,
     };
   }
@@ -105,8 +105,7 @@ export class OpenSessionCall extends Call {
   }
 
   body(now: number): RequestBody {
-    const noForward = !this.owner.isForwarding;
-    return { kind: "openSession", timeoutMs: this.timeoutMs(now), noForward };
+    return { kind: "openSession", timeoutMs: this.timeoutMs(now), noForward: true };
   }
 
   receive(response: ResponseBody): Receipt {

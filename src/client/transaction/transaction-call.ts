@@ -180,7 +180,7 @@ export class ReplayCall extends Call {
       sequence: 0,
       acknowledgedThrough: 0,
       timeoutMs: this.timeoutMs(now),
-      noForward: !this.owner.isForwarding,
+      noForward: true,
       writeOptions: this.writeOptions,
     };
   }

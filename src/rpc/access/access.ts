@@ -21,7 +21,7 @@ import {
 import { invariant } from "../../std/invariant.ts";
 import { roleOf as certificateRole, identityOf } from "../../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
-import { toGrpc } from "../../wire/status.ts";
+import { RELAYED_FOR_KEY, toGrpc } from "../../wire/status.ts";
 import { currentIndex } from "../admin/export-stream.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { RefusalPace } from "../sql/refusal-pace.ts";
@@ -67,6 +67,9 @@ export interface Caller extends Sender {
   /** It may name the client for which it sends a request: it is a node, or needed no credentials. */
   readonly isRelay?: boolean;
 }
+
+/** Characters of an IPv6 address with its zone and port. */
+export const ADDRESS_MAX = 80;
 
 const ANYONE: Caller = { user: "", role: "admin", delegation: null };
 const NO_CHARGE: Charge = () => {};
@@ -165,9 +168,9 @@ export class Access {
       const charge = this.#meter(call, end);
       const admitted = (metadata: Metadata, credentials: Credentials, caller: Caller) => {
         if (isOver) return;
-        const isRelay = caller.user === "" || credentials.kind === "delegated";
-        const clientAddress = clientAddressOf(call.getPeer());
-        this.#callers.set(metadata, { ...caller, clientAddress, isRelay });
+        const [relayedFor] = metadata.get(RELAYED_FOR_KEY);
+        const origin = originOf(caller, credentials, call.getPeer(), relayedFor?.toString());
+        this.#callers.set(metadata, { ...caller, ...origin });
         this.#charges.set(metadata, charge);
         if (credentials.kind !== "none") {
           stream = { credentials, caller, end };
@@ -236,17 +239,25 @@ export class Access {
           );
     if (!("role" in caller)) return caller;
     this.#authenticated(remoteOf(socket), credentials, caller);
-    return { ...caller, clientAddress: clientAddressOf(remoteOf(socket)) };
+    const relayedFor = headers[RELAYED_FOR_KEY]?.toString();
+    return { ...caller, ...originOf(caller, credentials, remoteOf(socket), relayedFor) };
   }
 
-  #authenticated(remote: string, credentials: Credentials, { user, role }: Caller): void {
+  /** @param isRelayed a node has opened the connection for the relayed calls of this user alone */
+  #authenticated(
+    remote: string,
+    credentials: Credentials,
+    { user, role }: Caller,
+    isRelayed = false,
+  ): void {
     const socket = this.strangers.authenticated(remote);
     if (socket !== undefined) this.#connections.add(remote, socket, credentials);
     const connection = this.#connections.get(remote);
     if (connection === undefined) return;
     connection.credentials = credentials;
     connection.isAdmin = role === "admin";
-    if (role !== "admin" && credentials.kind !== "delegated") connection.user ??= user;
+    if (role !== "admin" && (credentials.kind !== "delegated" || isRelayed))
+      connection.user ??= user;
   }
 
   #enter(
@@ -269,7 +280,8 @@ export class Access {
     const credentials = credentialsOf(identity, authorization?.toString());
     const decide = (found: Caller | Failure) => {
       if (!("role" in found)) return answer.refused(found);
-      this.#authenticated(call.getPeer(), credentials, found);
+      const isRelayed = metadata.get(RELAYED_FOR_KEY).length > 0;
+      this.#authenticated(call.getPeer(), credentials, found, isRelayed);
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
@@ -369,6 +381,21 @@ export class Access {
     this.audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
     end(why);
   }
+}
+
+/** Where a call comes from. Only nodes, and callers that needed no credentials, may name another client. */
+function originOf(
+  { user }: Caller,
+  credentials: Credentials,
+  remote: string,
+  relayedFor: string | undefined,
+): Pick<Caller, "clientAddress" | "isRelay"> {
+  const isTrusted = user === "" || credentials.kind === "delegated";
+  if (!isTrusted || relayedFor === undefined) {
+    return { clientAddress: clientAddressOf(remote), isRelay: isTrusted };
+  }
+  // The messages of a relayed call are the client's own.
+  return { clientAddress: relayedFor.slice(0, ADDRESS_MAX), isRelay: user === "" };
 }
 
 /** Writes a socket's address as clients do: IPv6 in brackets, and IPv4 without the prefix of a dual-stack socket. */

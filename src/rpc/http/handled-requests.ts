@@ -8,8 +8,11 @@ import type { NodeService } from "../../ports/node-service.ts";
 import type { Failure } from "../../sql/errors.ts";
 import { overloaded } from "../../sql/overload.ts";
 import { UserLimit } from "../../std/user-limit.ts";
+import { RELAYED_FOR_KEY } from "../../wire/status.ts";
 import type { Access } from "../access/access.ts";
+import type { NodeTls } from "../node-tls.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
+import { HttpRelay } from "./http-relay.ts";
 
 /** Above the largest request of a client (7 MiB), because JSON needs more room, and blobs in base64 a third more. */
 const BODY_BYTES_MAX = 12 * 1024 * 1024;
@@ -36,12 +39,14 @@ interface Connection {
 export interface HandledRequestsParts {
   readonly handler: HttpHandler;
   readonly access: Pick<Access, "http">;
-  readonly node: Pick<NodeService, "isRemoved">;
+  readonly node: Pick<NodeService, "isRemoved" | "status">;
+  readonly tls: NodeTls | null;
   readonly monitor: Pick<Monitor, "sent">;
 }
 
 export class HandledRequests {
   readonly #parts: HandledRequestsParts;
+  readonly #relay: HttpRelay;
   readonly #connections = new Map<Socket, Connection>();
   #pending = 0;
   readonly #requestShares = new UserLimit(PENDING_MAX);
@@ -51,6 +56,7 @@ export class HandledRequests {
 
   constructor(parts: HandledRequestsParts) {
     this.#parts = parts;
+    this.#relay = new HttpRelay(parts);
   }
 
   has(path: string): boolean {
@@ -89,6 +95,11 @@ export class HandledRequests {
     });
   }
 
+  /** Ends the relayed requests. */
+  close(): void {
+    this.#relay.close();
+  }
+
   async #answerTo(request: IncomingMessage, path: string): Promise<HttpAnswer> {
     const { handler, access, node } = this.#parts;
     const { headers, socket } = request;
@@ -117,7 +128,10 @@ export class HandledRequests {
       const body = await this.#receive(request, received);
       if (typeof body !== "string") return body;
       clearTimeout(this.#connections.get(socket)?.deadline);
-      return await handler.answer({ path, body, caller });
+      const answer = await handler.answer({ path, body, caller });
+      // A request is relayed at most once.
+      if (answer.node === undefined || headers[RELAYED_FOR_KEY] !== undefined) return answer;
+      return (await this.#relay.answer(answer.node, { path, body, caller })) ?? answer;
     } finally {
       this.#requestShares.add(user, -1);
       this.#byteShares.add(user, -received.bytes);

@@ -13,6 +13,8 @@ export interface HttpAnswer {
   readonly status: number;
   /** JSON text. */
   readonly body: string;
+  /** Id of another node that must answer instead. This answer is for the case that it cannot be reached. */
+  readonly node?: number | undefined;
 }
 
 export interface HttpHandler {

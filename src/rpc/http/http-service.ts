@@ -11,6 +11,7 @@ import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Access } from "../access/access.ts";
+import type { NodeTls } from "../node-tls.ts";
 import { isAllowedHost } from "./allowed-hosts.ts";
 import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
@@ -56,6 +57,8 @@ export interface HttpServiceParts {
   readonly handler: HttpHandler | null;
   /** See `isAllowedHost`. */
   readonly allowedHosts: readonly string[];
+  /** For requests that are relayed to another node. */
+  readonly tls: NodeTls | null;
 }
 
 export class HttpService {
@@ -71,14 +74,14 @@ export class HttpService {
   readonly #connections = new Map<Socket, { readonly timer: NodeJS.Timeout; admit(): boolean }>();
   readonly #openRequests = new WeakMap<Socket, number>();
 
-  constructor({ node, monitor, access, logger, handler, allowedHosts }: HttpServiceParts) {
+  constructor({ node, monitor, access, logger, handler, allowedHosts, tls }: HttpServiceParts) {
     this.#allowedHosts = allowedHosts;
     this.#node = node;
     this.#monitor = monitor;
     this.#access = access;
     this.#handler = handler;
     this.#handled =
-      handler === null ? null : new HandledRequests({ handler, access, node, monitor });
+      handler === null ? null : new HandledRequests({ handler, access, node, monitor, tls });
     this.#health = new HealthChecks(node);
     const options = { maxHeaderSize: HEAD_BYTES_MAX, keepAliveTimeout: KEEP_ALIVE_MS };
     this.#server = createServer(options, (request, response) => {
@@ -121,6 +124,7 @@ export class HttpService {
     });
     await Promise.race([this.#handled.idle(), late]);
     clearTimeout(timer);
+    this.#handled.close();
     await this.#handler?.close();
   }
 

@@ -5,7 +5,6 @@
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
-import { Metadata } from "@grpc/grpc-js";
 import type { RunningQuery } from "../../ports/machine.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type {
@@ -31,9 +30,10 @@ import type {
   StepRequest,
 } from "../../wire/generated/messages.ts";
 import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
-import { CLUSTER_ID_KEY, toGrpc } from "../../wire/status.ts";
-import type { Access, Caller } from "../access/access.ts";
+import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
+import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
+import { holdOneMessage, PREFIX_BYTES } from "../grpc-calls.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
 import { detached, RequestInbox, type TurnBudget } from "./request-inbox.ts";
@@ -47,10 +47,6 @@ const FLOOD = 64;
 const CHUNKS_AHEAD = 4;
 /** Chunks that are requested at first: most reads end with the first one. */
 const CHUNKS_FIRST = 1;
-/** What gRPC puts before each message. */
-const PREFIX_BYTES = 5;
-/** Characters of an IPv6 address with its zone and port. */
-const ADDRESS_MAX = 80;
 
 type Settle = (write: StreamWrite, body: ResponseBody) => void;
 
@@ -180,9 +176,13 @@ export class ConnectStream implements QueryOwner {
     const call = this.#call;
     holdOneMessage(call);
     // At once, so that a client knows that the stream is open before it sends a write.
-    const metadata = new Metadata();
-    metadata.set(CLUSTER_ID_KEY, this.#parts.node.status().clusterId);
+    const { id, address, clusterId } = this.#parts.node.status();
+    const metadata = metadataFor(id);
+    metadata.set(CLUSTER_ID_KEY, clusterId);
+    metadata.set(ADDRESS_KEY, address);
     call.sendMetadata(metadata);
+    // nginx holds headers back until a message follows.
+    if (call.metadata.get(NODE_KEY).length > 0) call.write(Buffer.alloc(0));
     call.on("data", (bytes: Buffer) => this.#receive(bytes));
     // When a client disconnects, `end` comes first, and `cancelled` right after it.
     call.on("end", () => setImmediate(() => this.#halfClose()));
@@ -537,16 +537,5 @@ export class ConnectStream implements QueryOwner {
     for (const one of running) one.running?.cancel();
     this.#transactions.cancelAll();
     this.#parts.ended();
-  }
-}
-
-/**
- * grpc-js buffers 16 messages of a paused stream, each perhaps 8 MiB; one is enough. There is no option for it, and
- * where the field is missing the bound is only looser.
- */
-function holdOneMessage(call: ServerDuplexStream<Buffer, Buffer>): void {
-  const state: unknown = Reflect.get(call, "_readableState");
-  if (typeof state === "object" && state !== null && "highWaterMark" in state) {
-    state.highWaterMark = 1;
   }
 }

@@ -570,7 +570,7 @@ export interface FetchRequest {
 
 export interface CancelRequest {}
 
-/** Opens an interactive transaction, identified by the id of this request. It ends with the stream at the latest. Unless it is read_only, it must begin on the leader: a follower does not forward it, and answers NOT_LEADER. */
+/** Opens an interactive transaction, identified by the id of this request. It ends with the stream at the latest. Unless it is read_only, it must begin on the leader: a follower answers NOT_LEADER. See "balsa-node" above. */
 export interface BeginRequest {
   /** this field and the next two number its commit; 0: no session */
   readonly session: number;

@@ -98,8 +98,7 @@ test("a read that Ctrl-C has cancelled is listed as slow, and NO_COLOR turns col
   shell.type("\x03");
   await shell.shows(/interrupted\nbalsa> $/);
   expect(shell.screen).not.toMatch(/\[\d+m/);
-  const slow = () =>
-    Promise.all(cluster.endpoints.map((each) => cluster.admin.slowStatements(each)));
+  const slow = () => Promise.all(cluster.nodes.map(({ id }) => cluster.admin.slowStatements(id)));
   await until(
     async () => (await slow()).flat().some(({ text }) => text.startsWith("WITH RECURSIVE n")),
     () => "the read is not listed",

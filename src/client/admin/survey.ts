@@ -1,0 +1,156 @@
+/** Asks all nodes of a cluster for their status, also those that can be reached only through a load balancer. */
+
+import type { Client, ServiceError } from "@grpc/grpc-js";
+import { BalsaError, toError } from "../../sql/errors.ts";
+import { clearTimeout, setTimeout } from "../../std/timers.ts";
+import type { ChannelTls } from "../../tls/credentials.ts";
+import type { Method } from "../../wire/codec.ts";
+import type { MemberStatus } from "../../wire/generated/messages.ts";
+import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
+import { fromGrpc, same } from "../../wire/status.ts";
+import { callUnary, openChannel } from "../connection/channel.ts";
+import type { EndpointStatus } from "./status.ts";
+
+/** How a call reaches a node. */
+export interface Route {
+  /** HOST:PORT to connect to. */
+  readonly endpoint: string;
+  /** Id of the node that must answer: any other one relays the call. Absent: whichever node is at the endpoint. */
+  readonly node?: number | undefined;
+}
+
+/** When no node could relay a request, a node has this much longer to answer at its own address. */
+const DIRECT_MS = 500;
+
+const NOTHING = { code: 13, details: "no answer" };
+
+/** Unary calls, each on a new connection: a load balancer then chooses a node again. */
+export class NodeCalls {
+  readonly #tls: ChannelTls | null;
+  readonly #open = new Map<Client, { cancel(): void }>();
+
+  constructor(tls: ChannelTls | null) {
+    this.#tls = tls;
+  }
+
+  /** @throws BalsaError */
+  async call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
+    const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
+    const encoded = method.request.encode(request);
+    const client = openChannel(route.endpoint, this.#tls, { "grpc.enable_channelz": 0 });
+    const response = await new Promise<Buffer>((resolve, reject) => {
+      const done = (error: ServiceError | null, bytes?: Buffer) => {
+        this.#open.delete(client);
+        client.close();
+        if (error === null && bytes !== undefined) resolve(bytes);
+        else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
+      };
+      const call = { path: method.path, request: encoded, timeoutMs, node: route.node };
+      this.#open.set(client, callUnary(client, call, same, done));
+    });
+    return method.response.decode(response);
+  }
+
+  async status(route: Route, timeoutMs: number): Promise<EndpointStatus> {
+    const { endpoint } = route;
+    try {
+      const status = await this.call(route, CLUSTER_METHODS.status, {}, timeoutMs);
+      return { endpoint, status, error: null };
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return { endpoint, status: null, error };
+    }
+  }
+
+  /** Cancels the pending calls. */
+  close(): void {
+    for (const call of this.#open.values()) call.cancel();
+  }
+}
+
+export interface Survey {
+  readonly endpoints: readonly string[];
+  /** Further addresses at which nodes were seen before. */
+  readonly known: Iterable<string>;
+  /** Whether to ask the members that the answers name. */
+  readonly discover: boolean;
+  /** Never rejects. */
+  ask(route: Route): Promise<EndpointStatus>;
+}
+
+/** Returns the answers of the endpoints in their order, then those of the other nodes. */
+export async function survey({
+  endpoints,
+  known,
+  discover,
+  ask,
+}: Survey): Promise<EndpointStatus[]> {
+  const direct = new Map<string, Promise<EndpointStatus>>();
+  const askAt = (endpoint: string) => {
+    const answer = direct.get(endpoint) ?? ask({ endpoint });
+    direct.set(endpoint, answer);
+    return answer;
+  };
+  for (const address of [...endpoints, ...known]) void askAt(address);
+  const answers = await Promise.all([...new Set(endpoints)].map(askAt));
+  if (!discover) return answers;
+  // The address of a load balancer is not that of the node that answers there.
+  const balancer = answers.find(({ endpoint, status }) => status && status.address !== endpoint);
+  const isNew = (address: string) => !answers.some(({ endpoint }) => endpoint === address);
+  for (;;) {
+    const members = answers.flatMap(({ status }) => status?.members ?? []);
+    const byAddress = new Map(members.map((member) => [member.address, member]));
+    byAddress.delete("");
+    const asked =
+      balancer === undefined
+        ? [...new Set([...direct.keys(), ...byAddress.keys()])].filter(isNew).map(askAt)
+        : [...byAddress.values()]
+            .filter(({ id, address }) => isNew(address) && !answers.some(isOf(id)))
+            .map((member) => askBehind(balancer, member, askAt(member.address), ask));
+    if (asked.length === 0) return answers;
+    answers.push(...(await Promise.all(asked)));
+  }
+}
+
+/** Takes the first answer of the member itself. Two requests go through the balancer, because one may reach a node that is cut off. */
+async function askBehind(
+  balancer: EndpointStatus,
+  { id, address }: MemberStatus,
+  direct: Promise<EndpointStatus>,
+  ask: Survey["ask"],
+): Promise<EndpointStatus> {
+  const via = balancer.endpoint;
+  const relay = async () => ({
+    ...(await ask({ endpoint: via, node: id })),
+    endpoint: address,
+    via,
+  });
+  const relayed = [relay(), relay()] as const;
+  const clusters = ["", balancer.status?.clusterId];
+  let timer: NodeJS.Timeout | undefined;
+  const answer = await new Promise<EndpointStatus>((resolve) => {
+    const take = (one: EndpointStatus) => {
+      if (one.status?.id === id && clusters.includes(one.status.clusterId)) resolve(one);
+    };
+    for (const one of [direct, ...relayed]) void one.then(take);
+    void Promise.all(relayed).then(([failed]) => {
+      timer = setTimeout(() => resolve(failed), DIRECT_MS).unref();
+      void direct.then((one) => resolve(one.status === null ? failed : one));
+    });
+  });
+  clearTimeout(timer);
+  return answer;
+}
+
+function isOf(id: number): (answer: EndpointStatus) => boolean {
+  return ({ status }) => status?.id === id;
+}
+
+/** The route to a member, by the answers of a survey. */
+export function routeTo(
+  answers: readonly EndpointStatus[],
+  { id, address }: Pick<MemberStatus, "id" | "address">,
+): Route {
+  const answer = answers.find(isOf(id)) ?? answers.find(({ endpoint }) => endpoint === address);
+  return { endpoint: answer?.via ?? answer?.endpoint ?? address, node: id };
+}

@@ -1,0 +1,68 @@
+/** Relays an HTTP request to the node that has its stream, with the caller's credentials. `../relay.ts` does that for gRPC. */
+
+import { Agent, type IncomingMessage, request } from "node:http";
+import { Agent as TlsAgent } from "node:https";
+import { text } from "node:stream/consumers";
+import type { NodeService } from "../../ports/node-service.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { RELAYED_FOR_KEY } from "../../wire/status.ts";
+import { parseAddress } from "../addresses.ts";
+import type { NodeTls } from "../node-tls.ts";
+import type { HttpAnswer, HttpHandler, HttpRequest } from "./http-handler.ts";
+
+/** Time limit for the other node's answer. A transaction lasts no longer. */
+const ANSWER_MS_MAX = 60_000;
+/** Idle connections are closed before the other node closes them. */
+const AGENT_OPTIONS = { keepAlive: true, timeout: 5_000 };
+
+export interface HttpRelayParts {
+  readonly handler: HttpHandler;
+  readonly node: Pick<NodeService, "status">;
+  readonly tls: NodeTls | null;
+}
+
+export class HttpRelay {
+  readonly #parts: HttpRelayParts;
+  readonly #plain = new Agent(AGENT_OPTIONS);
+  readonly #secure = new TlsAgent(AGENT_OPTIONS);
+
+  constructor(parts: HttpRelayParts) {
+    this.#parts = parts;
+  }
+
+  /** Resolves with that node's answer; null if the request has not reached it. Never rejects. */
+  async answer(id: number, { path, body, caller }: HttpRequest): Promise<HttpAnswer | null> {
+    const { handler, node, tls } = this.#parts;
+    const member = node.status().members.find((one) => one.id === id);
+    if (member?.connected !== true) return null;
+    const credentials = tls?.credentialsFor(member.address) ?? null;
+    const headers = { [RELAYED_FOR_KEY]: caller.clientAddress ?? "" };
+    const secure = credentials !== null && {
+      protocol: "https:",
+      agent: this.#secure,
+      secureContext: credentials.context,
+      headers: {
+        ...headers,
+        ...(caller.delegation === null ? {} : { authorization: `Bearer ${caller.delegation}` }),
+      },
+    };
+    const signal = AbortSignal.timeout(ANSWER_MS_MAX);
+    try {
+      const response = await new Promise<IncomingMessage>((resolve, reject) => {
+        const target = { ...parseAddress(member.address), method: "POST", path };
+        const options = { ...target, headers, signal, agent: this.#plain, ...secure };
+        request(options, resolve).on("error", reject).end(body);
+      });
+      return { status: response.statusCode ?? 500, body: await text(response) };
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).syscall === "connect") return null;
+      const message = `node ${id}, which has the stream, did not answer: ${messageOf(error)}; a write may have taken effect`;
+      return handler.refusal(503, "UNAVAILABLE", message);
+    }
+  }
+
+  close(): void {
+    this.#plain.destroy();
+    this.#secure.destroy();
+  }
+}
