@@ -222,7 +222,7 @@ test("a transaction of Drizzle with retries runs again when the leader dies in i
         isFirst = false;
         await tx.insert(crew).values({ name: `${name} II` });
       },
-      { locking: "optimistic", retries },
+      { locking: "pessimistic", retries },
     );
   };
   await expect(add("Ada", 0)).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
