@@ -13,6 +13,7 @@ import { readExtensions } from "../machine/extension/extension-files.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
 import { BalsaError, toError } from "../sql/errors.ts";
 import type { Extension } from "../sql/extension.ts";
+import { definedOf, type OrUndefined } from "../sql/option-names.ts";
 import { threadOptions } from "../std/own-environment.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";
 import { connectEmbedded, Replica } from "./embedded-client.ts";
@@ -35,8 +36,9 @@ const CLOSE_MS_MAX = 12_000;
  * @throws BalsaError INVALID_ARGUMENT that names a bad or misspelt option; REFUSED beyond the loopback without `tls` or
  *   `insecure`; UNAVAILABLE if the port or the directory cannot be had.
  */
-export async function openNode(options: EmbeddedNodeOptions): Promise<EmbeddedNode> {
-  checkEmbeddedOptions(options);
+export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise<EmbeddedNode> {
+  checkEmbeddedOptions(given as EmbeddedNodeOptions);
+  const options = definedOf<EmbeddedNodeOptions>(given);
   const {
     listen,
     advertise,

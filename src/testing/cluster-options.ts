@@ -6,18 +6,18 @@ import { checkNames } from "../sql/option-names.ts";
 
 export interface TestClusterOptions {
   /** Default 3, range 1 to 30. */
-  readonly nodes?: number;
+  readonly nodes?: number | undefined;
   /** Further flags of `balsa serve`. */
-  readonly args?: readonly string[];
-  readonly env?: NodeJS.ProcessEnv;
+  readonly args?: readonly string[] | undefined;
+  readonly env?: NodeJS.ProcessEnv | undefined;
   /** Encrypts all connections, with certificates in the subdirectory `certs`. Default false. */
-  readonly tls?: boolean;
+  readonly tls?: boolean | undefined;
   /**
    * Connects the nodes without the proxies that `partition`, `cut` and `slow` need, for measurements of speed. Default false.
    */
-  readonly directConnections?: boolean;
+  readonly directConnections?: boolean | undefined;
   /** Default: a new directory under the system's temporary one, removed by `stop()`. */
-  readonly dir?: string;
+  readonly dir?: string | undefined;
 }
 
 export interface TestConnectOptions extends Partial<ConnectOptions> {
@@ -25,7 +25,7 @@ export interface TestConnectOptions extends Partial<ConnectOptions> {
    * Runs the function of each transaction with `retries` twice: the first run is discarded, as after a conflict. Shows functions
    * that have side effects. Default false.
    */
-  readonly repeatTransactions?: boolean;
+  readonly repeatTransactions?: boolean | undefined;
 }
 
 const NODES_MAX = 30;
@@ -34,9 +34,9 @@ const START_NAMES = ["nodes", "args", "env", "tls", "directConnections", "dir"];
 /** Connections that one node opens to another. */
 export interface LinkOptions {
   /** Id of the node that opens them. Default: every node. */
-  readonly from?: number;
+  readonly from?: number | undefined;
   /** Id of the node that accepts them. Default: every node. */
-  readonly to?: number;
+  readonly to?: number | undefined;
 }
 
 export const LINK_NAMES = ["from", "to"];
@@ -44,12 +44,12 @@ export const LINK_NAMES = ["from", "to"];
 /** At least one of `delayMs` and `stallChance`. */
 export interface SlowOptions extends LinkOptions {
   /** Time by which everything arrives later, in milliseconds, 0 to 60 000. Default 0. */
-  readonly delayMs?: number;
+  readonly delayMs?: number | undefined;
   /**
    * Probability that a packet is lost, from 0 to 1. TCP sends it again, so a loss means that the connection stalls for 200 ms.
    * Default 0.
    */
-  readonly stallChance?: number;
+  readonly stallChance?: number | undefined;
 }
 
 const SLOW_NAMES = ["delayMs", "stallChance", ...LINK_NAMES];

@@ -62,6 +62,7 @@ test.each([
   ["$"],
   ["status", "$"],
   ["status", "--url", "$"],
+  ["status", "--json", "--endpoints", "$"],
   ["status", "--uri=$"],
   ["status", "--endpoints", "$"],
   ["status", "--tls-ca", "$"],

@@ -27,7 +27,6 @@ export function fakeTimersProgram(runner: keyof typeof RUNNERS, when: "before" |
       const { connect } = await import("balsa");
       const { TestCluster } = await import("balsa/testing");
       const cluster = await TestCluster.start();
-      await cluster.ready();
       const db = connect(cluster.url, { deadlineMs: 60_000 });
       await db.exec("CREATE TABLE t (a)");
       ${when === "after" ? "fake();" : ""}

@@ -66,29 +66,83 @@ test("every file that a document of the package links to is in the package", () 
   expect(missing).toEqual([]);
 });
 
-test("an app that imports all entry points compiles with tsc --strict and only the types of Node", async () => {
+const STRICTEST = [
+  ...[
+    "--strict",
+    "--exactOptionalPropertyTypes",
+    "--noUncheckedIndexedAccess",
+    "--noImplicitOverride",
+  ],
+  ...["--noPropertyAccessFromIndexSignature", "--verbatimModuleSyntax", "--isolatedModules"],
+  ...["--erasableSyntaxOnly", "--module", "nodenext", "--noEmit"],
+];
+
+const TYPED_APP = `
+  import { ClusterAdmin, connect, type Row } from "balsa";
+  import { openArchive } from "balsa/archive";
+  import { clusterFetch } from "balsa/libsql";
+  import { migrate } from "balsa/migrate";
+  import { openNode } from "balsa/node";
+  import { PrismaBalsa } from "balsa/prisma";
+  import { useCluster } from "balsa/sqlite3";
+  import { TestCluster } from "balsa/testing";
+  interface Todo { title: string; due?: Date }
+  declare const todo: Todo;
+  const { URL: url, TEXT: text } = process.env;
+  await using cluster = await TestCluster.start({ dir: text });
+  await using db = connect(url, { token: text, tls: { ca: text }, signal: undefined });
+  await using node = await openNode({ id: 4, dir: "data", listen: "127.0.0.1:4004", archive: text });
+  const row: Row | undefined = node.local.prepare("SELECT :title").get(todo);
+  const todos: Todo[] = await db.sql<Todo>\`SELECT * FROM todo WHERE id IN \${[1, 2]}\`;
+  await db.prepare("SELECT :title").all(todo);
+  await db.batch([{ sql: "SELECT :title", args: todo }, db.sql\`SELECT 1\`]);
+  await db.transaction((tx) => tx.prepare("SELECT :title").run(todo));
+  await db.blob.write("a", Buffer.from("a"), { type: text });
+  // @ts-expect-error undefined is no value
+  await db.prepare("SELECT ?").get(text);
+  // @ts-expect-error an object is no value
+  await db.prepare("SELECT :todo").get({ todo });
+  // @ts-expect-error a promise is no value
+  await db.prepare("SELECT ?").get(db.ready());
+  // @ts-expect-error an object is no value
+  db.sql\`SELECT \${todo}\`;
+  const response: Response = await clusterFetch(url)("http://balsa/v2");
+  useCluster("app.db", url);
+  await migrate(url, "migrations", { deadlineMs: undefined });
+  await openArchive("file:///backup", { cluster: text });
+  console.log(row, todos, response, new PrismaBalsa(url), new ClusterAdmin(url));`;
+
+const TYPED_ADAPTERS = `
+  import { drizzle } from "balsa/drizzle";
+  import { knexClient } from "balsa/knex";
+  import { BalsaDialect } from "balsa/kysely";
+  import { BalsaDataSource } from "balsa/typeorm";
+  import knex from "knex";
+  import { Kysely } from "kysely";
+  const { URL: url } = process.env;
+  await drizzle(url).transaction(async () => {}, { retries: undefined });
+  knex({ client: knexClient(url) });
+  new Kysely({ dialect: new BalsaDialect({ database: url }) });
+  await new BalsaDataSource(url, { entities: [] }).initialize();`;
+
+test("apps that import all entry points compile with the strictest options and only the types of Node", async () => {
   const modules = dirname(unpack("types"));
   linkModules(modules, "@types");
   mkdirSync(join(modules, "@types"));
   symlinkSync(join(ROOT, "node_modules/@types/node"), join(modules, "@types/node"));
-  const app = dirname(modules);
-  writeFileSync(
-    join(app, "app.mts"),
-    `import { connect, type Row } from "balsa";
-    import { clusterFetch } from "balsa/libsql";
-    import { openNode } from "balsa/node";
-    import { TestCluster } from "balsa/testing";
-    const cluster = await TestCluster.start();
-    const db = connect({ endpoints: cluster.endpoints });
-    const node = await openNode({ id: 4, dir: "data", listen: "127.0.0.1:4004", join: true });
-    const row: Row | undefined = node.local.prepare("SELECT 1 AS a").get();
-    const response: Response = await clusterFetch({ endpoints: cluster.endpoints })("http://balsa/v2");
-    console.log(row, response, await db.prepare("SELECT 1 AS a").all());`,
-  );
-  const tsc = join(ROOT, "node_modules/.bin/tsc");
-  const options = ["--strict", "--module", "nodenext", "--noEmit", "app.mts"];
-  const found = await run(tsc, options, { cwd: app }).catch((error: { stdout: string }) => error);
-  expect(found.stdout).toBe("");
+  const errorsOf = async (source: string, ...options: string[]) => {
+    const cwd = dirname(modules);
+    writeFileSync(join(cwd, "app.mts"), source);
+    const compiled = run(
+      join(ROOT, "node_modules/.bin/tsc"),
+      [...STRICTEST, ...options, "app.mts"],
+      { cwd },
+    );
+    return (await compiled.catch((error: { stdout: string }) => error)).stdout;
+  };
+  expect(await errorsOf(TYPED_APP)).toBe("");
+  // The declarations of Drizzle have errors of their own.
+  expect(await errorsOf(TYPED_ADAPTERS, "--skipLibCheck")).toBe("");
 });
 
 test("without the binary of better-sqlite3, the command and openNode explain in one line how to install it", async () => {

@@ -14,6 +14,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { fakeTimersProgram } from "../../support/fake-timers-program.ts";
 import { packBalsa } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
@@ -95,6 +96,26 @@ test.for([
     const { status, output } = await run(program, [...flags, "--maxWorkers=2"], env);
     expect({ status, output }).toMatchObject({ status: 0 });
     expect(output).toMatch(/2 passed/);
+  },
+);
+
+test.for([
+  { runner: "vitest", when: "after", command: ["node_modules/vitest/vitest.mjs", "run"] },
+  {
+    runner: "jest",
+    when: "after",
+    command: ["--experimental-vm-modules", "node_modules/jest/bin/jest.js"],
+  },
+  { runner: "node", when: "before", command: [] },
+] as const)(
+  "a client survives its leader with the fake timers of $runner, installed $when it connects",
+  { timeout: TIMEOUT_MS },
+  async ({ runner, when, command }) => {
+    const file = `timers-${runner}.test.js`;
+    writeFileSync(join(project, file), fakeTimersProgram(runner, when));
+    const result = await run(process.execPath, [...command, file]);
+    rmSync(join(project, file));
+    expect(result).toMatchObject({ status: 0, output: expect.stringMatching(/1 passed|pass 1/) });
   },
 );
 

@@ -12,7 +12,6 @@ let db: Database;
 
 beforeAll(async () => {
   cluster = await TestCluster.start({ nodes: 1, tls: true });
-  await cluster.ready();
   await cluster.admin.addUser("app", "write");
   url = new URL(cluster.url);
   url.password = await cluster.admin.addToken("app");
