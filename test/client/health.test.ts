@@ -112,6 +112,14 @@ test("a cluster without a majority points to balsa recover", () => {
   );
 });
 
+test("a new cluster whose nodes refuse each other does not blame the network", () => {
+  const blank = { role: "blank", leader: 0, clusterId: "" } as const;
+  const text = (third: Partial<NodeStatus>) =>
+    healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } }));
+  expect(text({})).toContain("once all 3 nodes reach each other");
+  expect(text(STOPPED)).toMatch(/cannot form yet.*\n.*correct the other problems first/);
+});
+
 test("a cluster whose disks are all full does not claim that writes work until a node fails", () => {
   expect(healthText(assess({ nodes: FULL }))).toContain("writes may fail: 0 of 3 voters");
 });

@@ -195,6 +195,10 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const voters = members.filter(({ role }) => role === "voter");
   const present = voters.filter((voter) => answers.some(({ id }) => id === voter.id)).length;
   if (answers.every(({ clusterId }) => clusterId === "")) {
+    if (present === voters.length && answers.some(isDisabled)) {
+      const message = `the new cluster cannot form yet, although all ${present} nodes answer`;
+      return problem("NO_LEADER", message, "correct the other problems first");
+    }
     const message = `the new cluster forms once all ${voters.length} nodes reach each other; ${present} answer`;
     const fix = "start all nodes with the same --peers, and correct what they report";
     return problem("NO_LEADER", message, fix);
