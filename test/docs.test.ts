@@ -111,6 +111,7 @@ describe("code blocks", () => {
     ["```\nnpx balsa status\n```", /a.md:1: give the block the language/],
     ["- Item\n\n  ~~~yaml\n  a: 1\n  ~~~", /a.md:3: give the block the language/],
     ["```ts\n// app.ts\n```", /add a command that uses this file/],
+    ["```sh\ncurl localhost:3000\n```", /use the ports 4001 to 4009/],
     ["It prints:\n\n```\n1\n```", /no command that runs prints this/],
     ["<!-- test: sample output -->\n```sh\nls\n```", /a.md:2: this is code/],
     ["<!-- test: run by test/tidy.test.ts -->\n```ts\nabsent();\n```", /must contain the lines/],

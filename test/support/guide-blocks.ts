@@ -114,6 +114,9 @@ function adviceFor(block: Block, before: readonly Block[], after: readonly Block
     return "this is code, not output";
   }
   if (!isFollowed(block)) return null;
+  if (/(127\.0\.0\.1|localhost):(?!400[1-9]\b)[1-9]/.test(block.text)) {
+    return "use the ports 4001 to 4009, which the test replaces by free ones";
+  }
   if (kind === "unknown") {
     return 'give the block the language sh, ts or js, a file name, "It prints:" before it, or a marker';
   }

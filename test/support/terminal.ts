@@ -31,9 +31,8 @@ export class Terminal {
 
   /** Signals all commands that still run, and waits for their end. */
   async stop(signal: "SIGINT" | "SIGKILL"): Promise<void> {
-    const commands = this.#commands.splice(0);
-    for (const command of commands) command.signal(signal);
-    await Promise.all(commands.map(({ ended }) => ended));
+    for (const command of this.#commands) command.signal(signal);
+    await Promise.all(this.#commands.map(({ ended }) => ended));
   }
 }
 
