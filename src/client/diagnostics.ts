@@ -263,11 +263,15 @@ function textOf(statements: readonly StatementInput[]): string {
   return [...texts].join("; ");
 }
 
+/** As `observed` of a client, it hides the calls that Balsa makes for itself. */
+export const UNPUBLISHED = new ObservedCall("query");
+
 export function publishRetry(
-  call: ObservedCall | undefined,
+  observed: ObservedCall | undefined,
   kind: RetryMessage["kind"],
   reason: BalsaError | Failure,
 ): void {
+  const call = observed === UNPUBLISHED ? undefined : observed;
   if (call !== undefined) call.retries += 1;
   if (!retries.hasSubscribers) return;
   const error = reason instanceof BalsaError ? reason : toError(reason);

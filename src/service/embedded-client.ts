@@ -1,7 +1,8 @@
 /** The client of an embedded node: its writes resolve when the node's own file has them (docs/decisions/embedded-node.md). */
 
 import { Client, type WriteResponse } from "../client/client.ts";
-import { connect, Database } from "../client/database.ts";
+import { Database } from "../client/database.ts";
+import { UNPUBLISHED } from "../client/diagnostics.ts";
 import {
   type CallOptions,
   type ConnectOptions,
@@ -32,7 +33,8 @@ export class Replica {
   constructor(id: number, file: LocalFile, options: ConnectOptions) {
     this.#id = id;
     this.#file = file;
-    this.#own = connect({ ...options, discover: false });
+    const { client, call } = resolveConnectOptions({ ...options, discover: false });
+    this.#own = new Database(new Client(client), { ...call, observed: UNPUBLISHED });
   }
 
   /** Waits for all writes that any client had acknowledged before. @throws as a linearizable read */

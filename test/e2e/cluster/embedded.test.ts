@@ -2,7 +2,8 @@ import { spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
+import { subscribe } from "../../../src/client/index.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions } from "../../../src/service/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
@@ -53,10 +54,14 @@ describe("a node inside an app", () => {
       await node.barrier();
       expect(largest.get()).toBe(id);
     }
+    const published: string[] = [];
+    onTestFinished(subscribe("balsa:call:end", ({ method }) => published.push(method)));
     // Writes go to the leader, on any node.
     await node.db.prepare("UPDATE t SET n = id").run();
     await node.barrier();
     expect(node.local.prepare("SELECT sum(n) FROM t").pluck().get()).toBe(465);
+    // Not the reads with which the node waits for its file.
+    expect(published).toEqual(["run", "local.get"]);
     expect(() => node.local.prepare("UPDATE t SET n = 0")).toThrow("all else is for node.db");
   });
 
