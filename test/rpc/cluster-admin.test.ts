@@ -1,8 +1,11 @@
 /** ClusterAdmin over a real port, with a fake node. */
 
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer } from "node:net";
+import { pipeline } from "node:stream";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ClusterAdmin } from "../../src/client/index.ts";
-import { formatAddress } from "../../src/rpc/addresses.ts";
+import { formatAddress, parseAddress } from "../../src/rpc/addresses.ts";
 import { FakeNode, failure, MONITOR, serve } from "./fake-node.ts";
 import { closeEverything, closeLater } from "./loopback.ts";
 
@@ -103,6 +106,22 @@ test("an admin request with endpoints of two clusters is refused, and names both
       `${second.endpoint} to another, and ${node.current.address} to`,
     ),
   });
+});
+
+test("the status arrives although a load balancer first chooses a node that hangs", async () => {
+  let connections = 0;
+  const balancer = createServer((front) => {
+    connections += 1;
+    front.on("error", () => {});
+    if (connections === 1) return void front.resume();
+    pipeline(front, connect(parseAddress(node.current.address)), front, () => {});
+  });
+  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  const behind = new ClusterAdmin(`balsa://127.0.0.1:${(balancer.address() as AddressInfo).port}`);
+  closeLater(async () => behind.close());
+  closeLater(async () => void balancer.close());
+  // Unlike status(), this waits for a busy node.
+  expect(await behind.activity()).toMatchObject({ missing: [] });
 });
 
 test("a node reports its slow statements", async () => {

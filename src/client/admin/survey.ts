@@ -15,12 +15,15 @@ import type { EndpointStatus } from "./status.ts";
 export interface Route {
   /** HOST:PORT to connect to. */
   readonly endpoint: string;
-  /** Id of the node that must answer: any other one relays the call. Absent: whichever node is at the endpoint. */
-  readonly node?: number | undefined;
+  /** Id of the node that must answer: any other one relays the call. Absent or `any`: the node at the endpoint. */
+  readonly node?: number | "any" | undefined;
 }
 
 /** When no node could relay a request, a node has this much longer to answer at its own address. */
 const DIRECT_MS = 500;
+
+/** When the only endpoint is silent for this long, it is asked again: a load balancer may have chosen a node that hangs. */
+const AGAIN_MS = 500;
 
 const NOTHING = { code: 13, details: "no answer" };
 
@@ -91,6 +94,9 @@ export async function survey({
     direct.set(endpoint, answer);
     return answer;
   };
+  const [only] = endpoints;
+  if (discover && only !== undefined && endpoints.length === 1)
+    direct.set(only, askTwice(only, ask));
   for (const address of [...endpoints, ...known]) void askAt(address);
   const answers = await Promise.all([...new Set(endpoints)].map(askAt));
   if (!discover) return answers;
@@ -110,6 +116,17 @@ export async function survey({
     if (asked.length === 0) return answers;
     answers.push(...(await Promise.all(asked)));
   }
+}
+
+async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointStatus> {
+  let timer: NodeJS.Timeout | undefined;
+  const second = new Promise<EndpointStatus>((resolve) => {
+    const take = (answer: EndpointStatus) => answer.status !== null && resolve(answer);
+    timer = setTimeout(() => void ask({ endpoint, node: "any" }).then(take), AGAIN_MS);
+  });
+  const answer = await Promise.race([ask({ endpoint }), second]);
+  clearTimeout(timer);
+  return answer;
 }
 
 /** Takes the first answer of the member itself. Two requests go through the balancer, because one may reach a node that is cut off. */

@@ -95,7 +95,7 @@ export class Router implements ConnectionOwner {
   /** Counts them, so that the members take turns. */
   #relays = 0;
   /** Connections that only finish their pending requests. */
-  readonly #retired = new Set<Connection>();
+  readonly #retired = new Map<Connection, Member>();
   #epoch = 1;
   #hintsInARow = 0;
   #searchStartedAt = 0;
@@ -237,7 +237,8 @@ export class Router implements ConnectionOwner {
   /** Sends no more calls on it. Open reads and transactions continue. */
   #retire(connection: Connection, reason: BalsaError): void {
     this.connectionLost(connection, reason);
-    if (!connection.isLost) this.#retired.add(connection);
+    if (!connection.isLost)
+      this.#retired.set(connection, { ...newMember(connection.address), connection });
     connection.retire(reason);
   }
 
@@ -295,7 +296,7 @@ export class Router implements ConnectionOwner {
       if (this.#closed || member.connection !== connection) return;
       member.probing = false;
       if (status !== null) {
-        this.#onStatus(member, connection, status);
+        if (!this.#retired.has(connection)) this.#onStatus(member, connection, status);
         return;
       }
       // A timer that fires this late means that this process was suspended, not the node.
@@ -411,7 +412,8 @@ export class Router implements ConnectionOwner {
    */
   checkSilence(now: number): number {
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const member of this.#relay === null ? this.#ready : [...this.#ready, this.#relay]) {
+    const relay = this.#relay === null ? [] : [this.#relay];
+    for (const member of [...this.#ready, ...relay, ...this.#retired.values()]) {
       const connection = member.connection;
       if (connection === null || connection.outstanding === 0) continue;
       const inDoubtMs = now - connection.lastHeardAt - this.#doubtAfterMs;
@@ -512,6 +514,8 @@ export class Router implements ConnectionOwner {
   }
 
   connectionLost(connection: Connection, error: BalsaError): void {
+    const retired = this.#retired.get(connection);
+    if (retired !== undefined) retired.connection = null;
     this.#retired.delete(connection);
     const member = this.#memberOf(connection);
     if (member === undefined) return;
@@ -592,7 +596,7 @@ export class Router implements ConnectionOwner {
     if (this.#greetingsTimer !== null) clearTimeout(this.#greetingsTimer);
     for (const member of this.#members.values()) member.connection?.close(reason);
     this.#relay?.connection?.close(reason);
-    for (const connection of this.#retired) connection.close(reason);
+    for (const connection of this.#retired.keys()) connection.close(reason);
     // gRPC closes its sockets after the call.
     await nextTurn();
   }

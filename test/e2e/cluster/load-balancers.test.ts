@@ -258,8 +258,20 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
       },
     );
 
-    // The same for all balancers, and slow.
-    if (name !== "nginx-tcp.conf") return;
+    // These are slow, so only one balancer runs them. It has no health checks, and chooses a node for each call.
+    if (name !== "nginx-grpc.conf") return;
+    test.for(["leader", "follower"])("clients leave a %s that hangs", async (role) => {
+      await useEverything(`before ${role} hangs`);
+      const node = cluster.node(await nodeThat(role));
+      node.signal("SIGSTOP");
+      try {
+        await useEverything(`${role} hangs`);
+      } finally {
+        node.signal("SIGCONT");
+        await healthy();
+      }
+    });
+
     test("clients leave a node that is cut off from the others", async () => {
       for (const role of ["leader", "follower"]) {
         await cluster.partition([[await nodeThat(role)]]);
