@@ -94,7 +94,7 @@ export function hasFailed(node: NodeProcess): boolean {
   return node instanceof TestNode && node.hasFailed;
 }
 
-/** Unsets the variables that configure nodes: with the `BALSA_ARCHIVE` of an app's .env file, a test would write to its backup. */
+/** Unsets the settings of nodes: with the `BALSA_ARCHIVE` of an app's .env file, a test would write to its backup. */
 function withoutSettings(): NodeJS.ProcessEnv {
   const names = Object.keys(process.env).filter((name) => name.startsWith("BALSA_"));
   return Object.fromEntries(names.map((name) => [name, undefined]));
