@@ -153,7 +153,8 @@ export async function runProgram(
   } catch (thrown) {
     const error = bindingFailure(thrown) ?? thrown;
     if (!(error instanceof CommanderError)) {
-      output.error(error, isUnreachable(error) ? startHint(running) : deadlineHint(error));
+      const longer = running?.opts()["deadlineMs"] === undefined ? "" : deadlineHint(error);
+      output.error(error, isUnreachable(error) ? startHint(running) : longer);
       return exitCodeOf(error);
     }
     if (error.exitCode === 0) return EXIT.ok;

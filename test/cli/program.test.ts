@@ -10,7 +10,8 @@ import { completeOptions, define as defineServe } from "../../src/cli/commands/s
 import { connectionOptions } from "../../src/cli/connection-options.ts";
 import { openOutput } from "../../src/cli/output.ts";
 import { runProgram } from "../../src/cli/program.ts";
-import { EXIT, startHint } from "../../src/cli/result.ts";
+import { CliError, deadlineHint, EXIT, startHint } from "../../src/cli/result.ts";
+import { BalsaError } from "../../src/sql/errors.ts";
 
 async function runOn(isTerminal: boolean, ...argv: string[]) {
   let out = "";
@@ -159,6 +160,12 @@ describe("wrong usage", () => {
     expect(status).toBe(EXIT.usage);
     expect(err).toMatch(/no other node can connect to 0.0.0.0:4001: set --advertise/);
   });
+});
+
+test("a deadline of the command names its flag", () => {
+  const late = new BalsaError("DEADLINE_EXCEEDED", "no answer after 10 ms");
+  expect(deadlineHint(new CliError(EXIT.failed, "line 1", late))).toMatch(/--deadline-ms/);
+  expect(deadlineHint(new BalsaError("DEADLINE_EXCEEDED", "see --read-deadline-ms"))).toBe("");
 });
 
 test("balsa serve without options is a single node on loopback, and says so", () => {

@@ -46,7 +46,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .description("run SQL interactively; .help in the shell lists its commands")
     .addHelpText(
       "after",
-      "\nIf the input is not a terminal, the shell prints results only, and stops with status 1 at the first error,\nas sqlite3 -bail does.",
+      "\nIf the input is not a terminal, the shell works as sqlite3 -bail: it stops with status 1 at the first error.",
     );
   connectionOptions(command, "for each statement", 60_000);
   command.action(async (options: ConnectionOptions) => {
@@ -69,9 +69,10 @@ function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
   const { version, clusterId, members, caller } = status;
   const size = `${members.length} ${members.length === 1 ? "node" : "nodes"}`;
   const leads = leader === null ? "no leader" : `leader ${leader.address}`;
-  const user = caller?.user ? `User ${caller.user}` : "No user";
-  const role = caller ? `, with the role ${caller.role}` : "";
-  return `Balsa ${version}, cluster ${clusterId || "not formed yet"}: ${size}, ${leads}\n${user}${role}\n`;
+  const user = caller?.user
+    ? `as ${caller.user}, with the role ${caller.role}`
+    : "without a user, with all rights";
+  return `Balsa ${version}, cluster ${clusterId || "not formed yet"}: ${size}, ${leads}\nConnected ${user}\n`;
 }
 
 async function runInput(shell: Shell): Promise<ExitCode> {

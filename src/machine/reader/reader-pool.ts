@@ -432,7 +432,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     const old = [...this.#readers].find((reader) => reader.snapshotMs(nowMs) > snapshotMsMax);
     if (old === undefined || nowMs - this.#pressedSinceMs < GROW_MS) return;
     this.#pressedSinceMs = nowMs;
-    const why = `the stream held it for more than ${snapshotMsMax} ms (snapshotMsMax, --snapshot-ms-max) while other reads waited`;
+    const why = `the stream held it for over ${snapshotMsMax} ms (snapshotMsMax, --snapshot-ms-max) while other reads waited`;
     this.#endStream(old, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
   }
 

@@ -72,17 +72,11 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
   const version = packageVersion();
   return {
     status: (call: UnaryCall, callback: UnaryCallback) => {
-      const { user, role } = access.callerOf(call);
       const status = node.status();
-      const own = {
-        lagMs: lagOnWire(status.lagMs),
-        version,
-        pid: process.pid,
-        caller: { user, role },
-      };
+      const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
       const problems = node.problems();
       const shown = { ...status, ...own, problems, ...archiveFacts(archiver, problems) };
-      callback(null, StatusResponseCodec.encode(shown));
+      callback(null, StatusResponseCodec.encode({ ...shown, caller: access.callerOf(call) }));
     },
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
       const statements = monitor.slowStatements();

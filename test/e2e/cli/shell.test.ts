@@ -270,6 +270,7 @@ test("inserts from an open pipe are executed, and Ctrl-C says how many statement
 test("a query plan is printed as a tree", async () => {
   const { out } = await shell("EXPLAIN QUERY PLAN SELECT 1 UNION ALL SELECT 2;");
   expect(out).toBe(
-    "QUERY PLAN\n`--COMPOUND QUERY\n   |--LEFT-MOST SUBQUERY\n   |  `--SCAN CONSTANT ROW\n   `--UNION ALL\n      `--SCAN CONSTANT ROW\n",
+    "QUERY PLAN\n`--COMPOUND QUERY\n   |--LEFT-MOST SUBQUERY\n   |  `--SCAN CONSTANT ROW\n" +
+      "   `--UNION ALL\n      `--SCAN CONSTANT ROW\n",
   );
 });

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { tlsFlags } from "../../../src/cli/options.ts";
-import type { Database } from "../../../src/client/index.ts";
+import type { Database, Transaction } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { MAIN, until } from "../../cli/command.ts";
@@ -64,7 +64,7 @@ const balsa = (argv: readonly string[], env: NodeJS.ProcessEnv = {}) =>
 test("the shell greets, gives hints, and goes on after an error and after Ctrl-C", async () => {
   const shell = balsa(["shell", ...flags]);
   await shell.shows(
-    /^Balsa \S+, cluster \S+: 3 nodes, .*\nUser admin, with the role admin\n.*\nbalsa> $/,
+    /^Balsa \S+, cluster \S+: 3 nodes, .*\nConnected as admin, with the role admin\n.*\nbalsa> $/,
   );
   for (const word of ["help", "exit;", "\\dt"]) {
     shell.type(`${word}\n`);
@@ -107,14 +107,19 @@ test("a read that Ctrl-C has cancelled is listed as slow, and NO_COLOR turns col
 
 test("after Ctrl-C, .import says how many rows stay, and its advice imports the others", async () => {
   const file = join(home, "numbers.csv");
-  const total = 100_000;
+  const total = 50_000;
   writeFileSync(file, `n\n${Array.from({ length: total }, (_, at) => `${at}\n`).join("")}`);
   await db.exec("CREATE TABLE numbers (n)");
   const shell = balsa(["shell", ...flags]);
   await shell.shows(/balsa> $/);
-  shell.type(`.import --skip 1 ${file} numbers\n`);
-  await shell.shows(BAR);
-  shell.type("\x03");
+  // The transaction keeps the import from ending before Ctrl-C.
+  const interrupt = async (tx: Transaction) => {
+    await tx.exec("DELETE FROM numbers");
+    shell.type(`.import --skip 1 ${file} numbers\n`);
+    await shell.shows(BAR);
+    shell.type("\x03");
+  };
+  await db.transaction(interrupt, { idleMs: 30_000, totalMs: 60_000 });
   const [, rows, advice] = await shell.shows(
     /interrupted; (\d+) rows were inserted.*\nTo continue: (.*)\n/,
   );

@@ -114,7 +114,9 @@ test("a query past its deadline fails with its reader killed, and other queries 
   await endless.over();
   expect(endless.failure).toMatchObject({
     code: "DEADLINE_EXCEEDED",
-    message: expect.stringMatching(/had run for \d+ ms; its deadline is 150 ms.*readDeadlineMs/),
+    message: expect.stringMatching(
+      /had run for \d+ ms; its deadline is 150 ms.*--read-deadline-ms/,
+    ),
   });
   for (const [n, query] of others.entries()) expect((await query.over()).rows).toEqual([[n]]);
   expect(await pidOfReader(machine)).not.toBe(before);
