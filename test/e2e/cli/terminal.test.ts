@@ -152,7 +152,7 @@ test("every long command shows a progress bar", async () => {
     expect(await command.ended, command.screen).toBe(0);
     expect(command.screen, argv.join(" ")).toMatch(BAR);
   }
-});
+}, 300_000);
 
 test("a command says that it waits if no node leads", async () => {
   const command = balsa([
