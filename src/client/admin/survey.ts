@@ -129,7 +129,7 @@ async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointS
   return answer;
 }
 
-/** Takes the first answer of the member itself. Two requests go through the balancer, because one may reach a node that is cut off. */
+/** Takes the member's first answer. Two requests go through the balancer, because one may reach a node that is cut off. */
 async function askBehind(
   balancer: EndpointStatus,
   { id, address }: MemberStatus,
