@@ -20,7 +20,7 @@ import {
 } from "../client/index.ts";
 import { formatUrl } from "../client/url.ts";
 import type { NodeProcess } from "../service/node-process.ts";
-import { checkNames } from "../sql/option-names.ts";
+import { checkNames, definedOf } from "../sql/option-names.ts";
 import { FIRST_ADMIN } from "../sql/users.ts";
 import { removeDirectory } from "../std/files.ts";
 import { performance, sleep } from "../std/timers.ts";
@@ -301,7 +301,7 @@ export class TestCluster {
 
   /** Connects a client to all nodes by default; `stop()` closes it. */
   connect({ repeatTransactions = false, ...options }: TestConnectOptions = {}): Database {
-    const all = { endpoints: this.endpoints, ...this.#tls(), ...options };
+    const all = { endpoints: this.endpoints, ...this.#tls(), ...definedOf(options) };
     const db = repeatTransactions ? connectRepeating(all) : connect(all);
     this.#clients.add(db);
     return db;
