@@ -82,8 +82,9 @@ export function killAll(): void {
 export async function until(
   condition: () => boolean | Promise<boolean>,
   failure: () => string,
+  limitMs = WAIT_MS_MAX,
 ): Promise<void> {
-  const end = performance.now() + WAIT_MS_MAX;
+  const end = performance.now() + limitMs;
   while (!(await condition())) {
     if (performance.now() > end) throw new Error(failure());
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));

@@ -4,6 +4,8 @@ import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { until } from "./command.ts";
 
 const PYTHON = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)";
+/** Each Tab of a completion starts a process, which is slow on a busy machine. */
+const WAIT_MS_MAX = 100_000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern finds escape sequences
 const ESCAPES = /\x1b(?:\[[\d;?]*[A-Za-z]|[78])|\r/g;
 
@@ -36,6 +38,7 @@ export class Terminal {
     await until(
       () => pattern.test(rest()),
       () => `${pattern} was not shown:\n${rest()}`,
+      WAIT_MS_MAX,
     );
     const found = pattern.exec(rest()) as RegExpExecArray;
     this.#shownAt += found.index + found[0].length;
