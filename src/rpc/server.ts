@@ -101,7 +101,7 @@ export interface RunningServer {
 
 /** @throws BalsaError as Listener.bind does: the port is in use, not permitted, or not this machine's. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
-  const { listen, node, monitor, peers, logger } = options;
+  const { listen, node, monitor, peers, logger, archiver = null } = options;
   const tls = options.tls ?? null;
   const listener =
     listen instanceof Listener ? listen : await Listener.bind({ listen, logger, tls });
@@ -118,7 +118,6 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const relay = new Relay({ node, access, tls });
   grpc.addService(serviceOf(SQL_METHODS), relay.around(SQL_METHODS, sql.implementation()));
   const files = () => options.snapshots?.files ?? null;
-  const { archiver = null } = options;
   const cluster = clusterService({ node, monitor, access, files, archiver });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
   addReflection(grpc);
