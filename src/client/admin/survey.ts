@@ -1,6 +1,6 @@
 /** Asks all nodes of a cluster for their status, also those that can be reached only through a load balancer. */
 
-import type { Client, ServiceError } from "@grpc/grpc-js";
+import { type Client, connectivityState, type ServiceError } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../sql/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
@@ -27,10 +27,12 @@ const AGAIN_MS = 500;
 
 const NOTHING = { code: 13, details: "no answer" };
 
-/** Unary calls, each on a new connection: a load balancer then chooses a node again. */
+/** Unary calls, each on a new connection unless the endpoint is a node's own address: a load balancer then chooses a node again. */
 export class NodeCalls {
   readonly #tls: ChannelTls | null;
-  readonly #open = new Map<Client, { cancel(): void }>();
+  readonly #open = new Set<{ cancel(): void }>();
+  /** Connections to nodes that have answered at their own address. */
+  readonly #kept = new Map<string, Client>();
 
   constructor(tls: ChannelTls | null) {
     this.#tls = tls;
@@ -40,18 +42,36 @@ export class NodeCalls {
   async call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
     const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
     const encoded = method.request.encode(request);
-    const client = openChannel(route.endpoint, this.#tls, { "grpc.enable_channelz": 0 });
-    const response = await new Promise<Buffer>((resolve, reject) => {
-      const done = (error: ServiceError | null, bytes?: Buffer) => {
-        this.#open.delete(client);
+    const { endpoint } = route;
+    const kept = this.#kept.get(endpoint);
+    const isReady = kept?.getChannel().getConnectivityState(false) === connectivityState.READY;
+    const client = isReady ? kept : openChannel(endpoint, this.#tls, { "grpc.enable_channelz": 0 });
+    let keeps = false;
+    try {
+      const bytes = await new Promise<Buffer>((resolve, reject) => {
+        const done = (error: ServiceError | null, answer?: Buffer) => {
+          this.#open.delete(pending);
+          if (error === null && answer !== undefined) resolve(answer);
+          else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
+        };
+        const call = { path: method.path, request: encoded, timeoutMs, node: route.node };
+        const pending = callUnary(client, call, same, done);
+        this.#open.add(pending);
+      });
+      const response = method.response.decode(bytes);
+      const isOwnStatus = method.path === CLUSTER_METHODS.status.path && route.node === undefined;
+      keeps = isReady || (isOwnStatus && Reflect.get(Object(response), "address") === endpoint);
+      return response;
+    } finally {
+      const before = this.#kept.get(endpoint);
+      if (!keeps) {
         client.close();
-        if (error === null && bytes !== undefined) resolve(bytes);
-        else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
-      };
-      const call = { path: method.path, request: encoded, timeoutMs, node: route.node };
-      this.#open.set(client, callUnary(client, call, same, done));
-    });
-    return method.response.decode(response);
+        if (before === client) this.#kept.delete(endpoint);
+      } else if (!isReady) {
+        before?.close();
+        this.#kept.set(endpoint, client);
+      }
+    }
   }
 
   async status(route: Route, timeoutMs: number): Promise<EndpointStatus> {
@@ -65,9 +85,11 @@ export class NodeCalls {
     }
   }
 
-  /** Cancels the pending calls. */
+  /** Cancels the pending calls, and closes the connections. */
   close(): void {
-    for (const call of this.#open.values()) call.cancel();
+    for (const call of this.#open) call.cancel();
+    for (const client of this.#kept.values()) client.close();
+    this.#kept.clear();
   }
 }
 
