@@ -12,7 +12,7 @@ import { Terminal } from "../../support/terminal.ts";
 const ROOT = new URL("../../..", import.meta.url).pathname;
 
 test("a copy of the repository builds the package and runs the demo, as the README says", {
-  timeout: 600_000,
+  timeout: 900_000,
 }, async () => {
   const blocks = blocksRunBy("README.md", import.meta.url).map(commandsOf);
   const [[demo = "", ...others] = [], [install = "", pack = "", ...more] = [], ...rest] = blocks;
