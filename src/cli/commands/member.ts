@@ -186,6 +186,6 @@ export function removalText(
   const advice =
     down === undefined
       ? "you can stop it and delete its data directory"
-      : `node ${down.id} is down and still a member. If you meant that one, keep node ${id} and add it again with balsa member add`;
+      : `node ${down.id} is down. If you meant that node, keep node ${id} and add it again with balsa member add`;
   return `node ${id} is removed from the cluster; ${advice}\n`;
 }

@@ -27,7 +27,10 @@ const AGAIN_MS = 500;
 
 const NOTHING = { code: 13, details: "no answer" };
 
-/** Unary calls, each on a new connection unless the endpoint is a node's own address: a load balancer then chooses a node again. */
+/**
+ * Unary calls, each on a new connection unless the endpoint is a node's own address: a load balancer then chooses a node
+ * again.
+ */
 export class NodeCalls {
   readonly #tls: ChannelTls | null;
   readonly #open = new Set<{ cancel(): void }>();
