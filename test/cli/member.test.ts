@@ -11,7 +11,5 @@ function answers(down: number) {
 test("member remove advises deleting the node's data only if no remaining member is down", () => {
   expect(removalText(3, answers(0))).toContain("delete its data directory");
   expect(removalText(3, answers(3))).toContain("delete its data directory");
-  expect(removalText(3, answers(2))).toMatch(
-    /^node 3 is removed .*; node 2 is down.* keep node 3/,
-  );
+  expect(removalText(3, answers(2))).toMatch(/^node 3 is removed .*; node 2 is down.* keep node 3/);
 });
