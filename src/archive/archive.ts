@@ -28,7 +28,7 @@ import {
 } from "./log-object.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
-const MANIFEST = "manifest.json";
+export const MANIFEST = "manifest.json";
 
 export interface StoredLog extends LogRange {
   readonly bytes: number;

@@ -155,6 +155,17 @@ export function decodeManifest(cluster: string, folder: string, content: Buffer)
   return manifest;
 }
 
+/** @throws Error if it is not the piece that the manifest has at this position */
+export async function decodePiece(
+  manifest: BaseManifest,
+  at: number,
+  content: Buffer,
+): Promise<Buffer> {
+  const piece = await decompress(content, { chunkSize: MIB });
+  if (createHash("sha256").update(piece).digest("hex") === manifest.pieces[at]) return piece;
+  throw new Error(`${pieceName(at)} is damaged`);
+}
+
 /** Reads the parts of the database file. @throws Error if a piece, or the whole, has another digest */
 export async function readPieces(
   manifest: BaseManifest,
@@ -163,11 +174,8 @@ export async function readPieces(
 ): Promise<void> {
   const whole = createHash("sha256");
   let written = 0;
-  for (const [at, sha256] of manifest.pieces.entries()) {
-    const piece = await decompress(await get(pieceName(at)), { chunkSize: MIB });
-    if (createHash("sha256").update(piece).digest("hex") !== sha256) {
-      throw new Error(`${pieceName(at)} is damaged`);
-    }
+  for (const at of manifest.pieces.keys()) {
+    const piece = await decodePiece(manifest, at, await get(pieceName(at)));
     whole.update(piece);
     await receive(piece, written);
     written += piece.length;

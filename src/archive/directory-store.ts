@@ -97,7 +97,8 @@ export class DirectoryStore implements ObjectStore {
       }
       if (key <= after || entry.name.startsWith(PARTIAL)) continue;
       const found = await statIfPresent(join(this.#root, key));
-      if (found !== null) yield { key, bytes: found.size, version: versionOf(found) };
+      if (found !== null)
+        yield { key, bytes: found.size, version: versionOf(found), modifiedMs: found.mtimeMs };
     }
   }
 

@@ -205,7 +205,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   stream(statement: Uint8Array, options: ResolvedCallOptions): RowStream {
-    const refusal = this.#isRefused(options) ? closedError(null) : null;
+    const refusal = this.#refusal(options);
     const start = (stream: RowStream): void => this.#submit(stream, refusal ?? this.#admit(stream));
     return new RowStream(this, this.#readTerms(statement, options), start);
   }
@@ -561,20 +561,25 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   // --- closing -------------------------------------------------------------------------------------------------
 
-  /** @throws BalsaError CLOSED after `close`, unless the call belongs to work that began before */
+  /** @throws BalsaError CLOSED after `close`, except for the steps of an operation; CANCELLED for those after `interrupt` */
   checkOpen(options: ResolvedCallOptions): void {
-    if (this.#isRefused(options)) throw closedError(null);
+    const refusal = this.#refusal(options);
+    if (refusal !== null) throw refusal;
   }
 
-  #isRefused({ operation }: ResolvedCallOptions): boolean {
-    return this.#isClosing && operation?.isOpen !== true && !isInTransaction();
+  #refusal({ operation }: ResolvedCallOptions): BalsaError | null {
+    if (operation !== undefined && operation.interruption !== this.interruption) {
+      return new BalsaError("CANCELLED", this.interruption?.message ?? "");
+    }
+    const isClosed = this.#isClosing && operation?.isOpen !== true && !isInTransaction();
+    return isClosed ? closedError(null) : null;
   }
 
   /** Begins work of several calls. `close` waits for `end`, and until then accepts calls with the options `steps`. */
   beginOperation(options: ResolvedCallOptions) {
     this.checkOpen(options);
     this.#operations += 1;
-    const operation = { isOpen: true };
+    const operation = { isOpen: true, interruption: this.interruption };
     const end = (): void => {
       operation.isOpen = false;
       this.#operations -= 1;
@@ -593,7 +598,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return result;
   }
 
-  /** Fails pending calls with CANCELLED, and open transactions when their function returns. The client stays usable. */
+  /** Fails pending calls with CANCELLED, later steps of operations, and transactions when they end. The client stays usable. */
   interrupt(message: string): void {
     this.interruption = { message };
     for (const call of this.#deadlines.calls()) {

@@ -162,7 +162,9 @@ export interface ResolvedCallOptions {
   /** HOST:PORT of the libSQL client for which a node makes the call. */
   readonly clientAddress?: string | undefined;
   /** Set for the steps of an operation that `close` waits for. */
-  readonly operation?: { readonly isOpen: boolean } | undefined;
+  readonly operation?:
+    | { readonly isOpen: boolean; readonly interruption: object | null }
+    | undefined;
   /** Undefined: the caller has no SQLite connection. */
   readonly tracker?: ConnectionTracker | undefined;
   /** The published call that this one is part of. */

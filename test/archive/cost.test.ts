@@ -26,7 +26,8 @@ test("three nodes under steady writes make at most five listings a minute", asyn
   }
   const count = (kind: string) => requests.filter((request) => request.startsWith(kind)).length;
   expect(count("list") / minutes).toBeLessThanOrEqual(5);
-  expect(requests.filter((request) => /^get .*\.gz$/.test(request))).toEqual([]);
+  expect(requests.filter((request) => /^get .*\/base\/.*\.gz$/.test(request))).toEqual([]);
+  expect(count("get") / minutes).toBeLessThanOrEqual(14);
   expect(count("put") / minutes).toBeLessThanOrEqual(6);
 });
 
@@ -62,6 +63,7 @@ class AgedStore extends MemoryStore {
         key: archive.logKey({ first: index, last: index, digest: "0".repeat(32) }),
         bytes: 30,
         version: "",
+        modifiedMs: 0,
       };
     }
   }

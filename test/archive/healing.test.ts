@@ -4,11 +4,13 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   truncateSync,
   utimesSync,
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { gzipSync } from "node:zlib";
 import { afterEach, expect, test } from "vitest";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -44,7 +46,8 @@ function rewrite(path: string, change: (content: Buffer) => void): void {
   const content = readFileSync(path);
   change(content);
   writeFileSync(path, content);
-  utimesSync(path, 1, 1);
+  const later = statSync(path).mtimeMs / 1_000 + 1;
+  utimesSync(path, later, later);
 }
 
 const flipByte = (content: Buffer) => void content.fill(~(content[20] ?? 0), 20, 21);
@@ -58,6 +61,8 @@ const LOSSES = {
   "a log object in the middle": () => rmSync(pathOf(/0003-0+3-/)),
   "a log object's content": () => truncateSync(pathOf(/0003-0+3-/)),
   "a byte of a piece": () => rewrite(pathOf(/00001\.gz/), flipByte),
+  "a piece's content to other gzip data": () =>
+    rewrite(pathOf(/00001\.gz/), (content) => gzipSync("other").copy(content.fill(0))),
   "a byte of a log object": () => rewrite(pathOf(/0003-0+3-/), flipByte),
   "a byte of the last log object": () => rewrite(pathOf(/0004-0+4-/), flipByte),
   "the end of a log object": () => truncateSync(pathOf(/0003-0+3-/), 30),
@@ -77,6 +82,25 @@ test.each(Object.entries(LOSSES))(
     });
     await cluster.pass(3_000);
     await restored;
+  },
+);
+
+test.each(["a byte of a piece", "the end of a log object"] as const)(
+  "after the loss of %s, a node that has never listed the object replaces it",
+  async (loss) => {
+    cluster = await ArchivingCluster.open(2);
+    const [leader, uploader] = [cluster.node(1), cluster.node(2)];
+    cluster.write("CREATE TABLE t (a)");
+    await cluster.pass(500, [leader]);
+    for (let count = 0; count < 3; count += 1) {
+      await cluster.pass(1_500, [uploader]);
+      cluster.write("INSERT INTO t VALUES (1)");
+    }
+    LOSSES[loss]();
+    uploader.archiver.stop();
+    cluster.nodes.pop();
+    await Promise.all([leader.archiver.archived(4, 1_000), cluster.pass(3_000)]);
+    await expectLatestRestores();
   },
 );
 

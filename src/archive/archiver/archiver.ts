@@ -430,8 +430,7 @@ export class Archiver {
     const { environment, log, logger, store, status } = this.#parts;
     const startedAtMs = environment.monotonicMs();
     const found = await view.read(depth);
-    // Without a usable copy, the damaged one must stay known.
-    if (view.copies.base !== null) this.#watched.watchFrom(view.copies.base.index);
+    this.#watched.watchFrom(view.copies.base?.index);
     const wasArchived = await this.#checkVolume(view, depth);
     if (depth === "all") this.#checkedAtMs = startedAtMs;
     if (found === "extended") this.#onDutyUntilMs = 0;

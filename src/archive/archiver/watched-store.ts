@@ -1,23 +1,23 @@
 /**
  * A store that notices objects whose content was changed after their upload, and lists the damaged ones as empty.
  *
- * It remembers the version of each object from its upload or its first listing, and reads only objects whose version changes.
- * An intact archive therefore costs no additional request.
+ * It remembers the version of each object, and reads one if that changes. Of other nodes' uploads it reads each log object once,
+ * and a piece of a copy only if it was written after its manifest. Objects that were there at the start are trusted.
  */
 
-import { promisify } from "node:util";
-import { gunzip } from "node:zlib";
+import { posix } from "node:path";
 import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { isLost } from "../archive.ts";
+import { isLost, MANIFEST } from "../archive.ts";
+import { decodeManifest, decodePiece } from "../base-copy.ts";
 import { decodeLogObject, parseLogObjectName } from "../log-object.ts";
 import type { ObjectStore, StoredObject } from "../store.ts";
 
 /** The log index in the key of a piece or of a log object. Manifests are read with every listing anyway. */
 const WATCHED = /\/(\d{16})-.*\.gz$/;
 
-const decompress = promisify(gunzip);
+const PIECE = /\/base\/.*\.gz$/;
 
 export class WatchedStore implements ObjectStore {
   readonly name: string;
@@ -25,6 +25,7 @@ export class WatchedStore implements ObjectStore {
   readonly #logger: Pick<Logger, "error">;
   readonly #known = new Map<string, { readonly version: string; readonly isIntact: boolean }>();
   #from: LogIndex = 0;
+  #isStarting = true;
 
   constructor(store: ObjectStore, logger: Pick<Logger, "error">) {
     this.name = store.name;
@@ -32,8 +33,9 @@ export class WatchedStore implements ObjectStore {
     this.#logger = logger;
   }
 
-  /** Forgets the objects before the copy with this index, so that memory does not grow with the archive's age. */
-  watchFrom(index: LogIndex): void {
+  /** Called after each read of the archive. Forgets the objects before the newest copy, so that memory does not grow with age. */
+  watchFrom(index: LogIndex = this.#from): void {
+    this.#isStarting = false;
     if (index === this.#from) return;
     this.#from = index;
     for (const key of this.#known.keys()) if (!this.#isWatched(key)) this.#known.delete(key);
@@ -46,15 +48,32 @@ export class WatchedStore implements ObjectStore {
   }
 
   async *list(prefix: string, after?: string): AsyncGenerator<StoredObject> {
+    // A manifest sorts after its pieces.
+    const pieces: StoredObject[] = [];
     for await (const object of this.#store.list(prefix, after)) {
-      const { key, version } = object;
-      let known = this.#known.get(key);
-      if (known?.version !== version && this.#isWatched(key)) {
-        known = { version, isIntact: known === undefined || (await this.#isIntact(key)) };
-        this.#known.set(key, known);
+      if (PIECE.test(object.key)) {
+        pieces.push(object);
+        continue;
       }
-      yield known?.isIntact === false ? { ...object, bytes: 0 } : object;
+      for (const piece of pieces.splice(0)) {
+        if (object.key !== `${posix.dirname(piece.key)}/${MANIFEST}`) yield piece;
+        else yield await this.#checked(piece, piece.modifiedMs <= object.modifiedMs);
+      }
+      yield await this.#checked(object, false);
     }
+    yield* pieces;
+  }
+
+  /** @param isTrusted whether it counts as intact if it is listed for the first time */
+  async #checked(object: StoredObject, isTrusted: boolean): Promise<StoredObject> {
+    const { key, version } = object;
+    let known = this.#known.get(key);
+    if (known?.version !== version && this.#isWatched(key)) {
+      const isAssumed = known === undefined && (isTrusted || this.#isStarting);
+      known = { version, isIntact: isAssumed || (await this.#isIntact(key)) };
+      this.#known.set(key, known);
+    }
+    return known?.isIntact === false ? { ...object, bytes: 0 } : object;
   }
 
   get(key: string): Promise<Buffer> {
@@ -77,23 +96,30 @@ export class WatchedStore implements ObjectStore {
     return Number(WATCHED.exec(key)?.[1] ?? -1) >= this.#from;
   }
 
-  /** Checks a log object by the digest in its name, and a piece by gzip's checksum. @throws an error of the store */
+  /** Checks a log object by the digest in its name, and a piece by that in its manifest. @throws an error of the store */
   async #isIntact(key: string): Promise<boolean> {
-    const content = await this.#store.get(key).catch((error: unknown) => {
-      if (isLost(error)) return Buffer.alloc(0);
-      throw error;
-    });
-    const [cluster = "", ...path] = key.split("/");
-    const range = parseLogObjectName(path.at(-1) ?? "");
+    const read = (name: string) =>
+      this.#store.get(`${posix.dirname(key)}/${name}`).catch((error: unknown) => {
+        if (isLost(error)) return Buffer.alloc(0);
+        throw error;
+      });
+    const [cluster = "", , folder = ""] = key.split("/");
+    const name = posix.basename(key);
+    const range = parseLogObjectName(name);
+    const content = await read(name);
+    const manifest = range === null ? await read(MANIFEST) : Buffer.alloc(0);
     try {
-      await (range === null ? decompress(content) : decodeLogObject(cluster, range, content));
+      if (range !== null) await decodeLogObject(cluster, range, content);
+      else
+        await decodePiece(
+          decodeManifest(cluster, folder, manifest),
+          parseInt(name, 10) - 1,
+          content,
+        );
       return true;
     } catch (error) {
       const facts = { archive: this.name, key, error: messageOf(error) };
-      this.#logger.error(
-        facts,
-        "an archived object was changed and is damaged; it will be replaced",
-      );
+      this.#logger.error(facts, "an archived object is damaged; it will be replaced");
       return false;
     }
   }

@@ -113,6 +113,7 @@ export class StagedBlob {
         return this.#written(results, index);
       });
     }
+    this.#client.checkOpen(this.#options);
     return this.#written(await tx.batch([statement]), 0);
   }
 

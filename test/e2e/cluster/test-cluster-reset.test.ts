@@ -1,5 +1,6 @@
 /** `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as those of a service do. */
 
+import { PassThrough } from "node:stream";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/index.ts";
@@ -93,6 +94,24 @@ test.for(["pessimistic", "optimistic"] as const)(
     await db.exec("DROP TABLE t");
   },
 );
+
+test("reset() cancels an upload and a staged blob, whose ids the next test uses again", async () => {
+  const db = cluster.connect();
+  const source = new PassThrough();
+  const upload = db.blob.write("old", source);
+  const staged = await db.blob.stage("staged", Buffer.from("old"));
+  await resetAndCheck();
+  const next = [
+    await db.blob.stage("a", Buffer.from("a")),
+    await db.blob.stage("b", Buffer.from("b")),
+  ];
+  source.end("old");
+  await expect(upload).rejects.toMatchObject({ code: "CANCELLED" });
+  await expect(staged.publish()).rejects.toMatchObject({ code: "CANCELLED" });
+  for (const blob of next) await blob.publish();
+  expect(`${await db.blob.read("a")}${await db.blob.read("b")}`).toBe("ab");
+  await resetAndCheck();
+});
 
 test("reset() heals all faults, and ends the calls of a service's own client", async () => {
   const service = connect(cluster.url, { deadlineMs: 600_000 });
