@@ -38,11 +38,14 @@ export function jsonText(value: Value): string {
 
 /** One row as a JSON object on one line. Repeated names are numbered as in SQLite's subqueries: `id`, `id:1`. */
 export function jsonRow(columns: readonly string[], row: readonly Value[]): string {
-  const seen = new Map<string, number>();
+  const seen = new Set<string>();
   const members = columns.map((column, at) => {
-    const times = seen.get(column) ?? 0;
-    seen.set(column, times + 1);
-    const name = times === 0 ? column : `${column}:${times}`;
+    let name = column;
+    for (let number = 1; seen.has(name); number += 1) {
+      // Another column may have this name itself.
+      if (!columns.includes(`${column}:${number}`)) name = `${column}:${number}`;
+    }
+    seen.add(name);
     return `${JSON.stringify(name)}:${jsonText(row[at] ?? null)}`;
   });
   return `{${members.join(",")}}`;

@@ -10,7 +10,15 @@ import {
 } from "../client/index.ts";
 import { resolveConnectOptions } from "../client/options.ts";
 import { toConnectOptions } from "../client/url.ts";
-import { DAY_MS, parseEndpoints, parseWhole, type TlsFlags, tlsOf, tlsOptions } from "./options.ts";
+import {
+  DAY_MS,
+  parseEndpoints,
+  parseWhole,
+  shellWord,
+  type TlsFlags,
+  tlsOf,
+  tlsOptions,
+} from "./options.ts";
 import { CliError, EXIT } from "./result.ts";
 
 export interface ConnectionOptions extends TlsFlags {
@@ -80,6 +88,21 @@ function applyUrl(command: Command): void {
   const isOtherToken = token !== undefined && (process.env["BALSA_TOKEN"] || token) !== token;
   if (isOtherToken && source === "env") throw conflict("BALSA_TOKEN");
   command.setOptionValue("fromUrl", { token, discover, connectTimeoutMs, silenceMs, limits });
+}
+
+/** The connection's flags on the command line, each after a space, for a command to run next. A URL with a token becomes `URL`. */
+export function connectionFlags(command: Command): string {
+  const given = command.parent?.args.map((word) => word.split("=")[0]) ?? [];
+  const hasToken = command.opts<ConnectionOptions>().fromUrl?.token !== undefined;
+  return command.options
+    .filter(
+      ({ long = "" }) => /^--(url|endpoints|tls-|deadline-ms)/.test(long) && given.includes(long),
+    )
+    .map((option) => {
+      const value = String(command.getOptionValue(option.attributeName()));
+      return ` ${option.long} ${option.long === "--url" && hasToken ? "URL" : shellWord(value)}`;
+    })
+    .join("");
 }
 
 /** The options of a client. */

@@ -1,10 +1,11 @@
 /** Reads and writes CSV as RFC 4180 describes it. */
 
-const NEEDS_QUOTES = /[",\r\n]/;
+const NEEDS_QUOTES = /^$|[",\r\n]/;
 
-export function csvLine(fields: readonly string[]): string {
+/** Null is an empty field, and an empty text is `""`. */
+export function csvLine(fields: readonly (string | null)[]): string {
   const quoted = fields.map((field) =>
-    NEEDS_QUOTES.test(field) ? `"${field.replaceAll('"', '""')}"` : field,
+    field !== null && NEEDS_QUOTES.test(field) ? `"${field.replaceAll('"', '""')}"` : field,
   );
   return `${quoted.join(",")}\n`;
 }

@@ -2,10 +2,11 @@
 /** Entry point of the command `balsa`. */
 
 import { runProgram } from "./program.ts";
+import { outputEnd } from "./shutdown.ts";
 
-// The end of a pipe (`balsa sql … | head`) is not a failure.
-const statusOf = (error: NodeJS.ErrnoException) => (error.code === "EPIPE" ? 0 : 1);
-process.stdout.on("error", (error) => process.exit(statusOf(error)));
+// Exiting here would cut a command short between two writes.
+process.stdout.on("error", (error) => outputEnd.abort(error));
+process.stderr.on("error", () => {});
 
 const status = await runProgram(
   process.argv.slice(2),
@@ -15,4 +16,10 @@ const status = await runProgram(
   },
   process.stderr.isTTY === true,
 );
-process.stdout.write("", (error) => process.exit(error ? statusOf(error) : status));
+process.stdout.write("", (last) => {
+  const error: NodeJS.ErrnoException | null | undefined = outputEnd.signal.reason ?? last;
+  // The end of a pipe (`balsa sql … | head`) is not a failure.
+  if (!error || error.code === "EPIPE") process.exit(status);
+  process.stderr.write(`balsa: the output is incomplete: ${error.message}\n`);
+  process.exit(status || 1);
+});

@@ -74,6 +74,11 @@ export function tlsFlags(dir: string, name: string): string[] {
   return ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key];
 }
 
+/** A text as one word of a shell's command line. */
+export function shellWord(text: string): string {
+  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
+
 /** Accepts `HOST:PORT`. */
 export function parseHostPort(text: string): string {
   const wrong = new InvalidArgumentError(

@@ -22,8 +22,8 @@ const TABLES = {
 
 const LINES = {
   csv: csvLine,
-  list: (fields: readonly string[]) => `${fields.join("|")}\n`,
-  tabs: (fields: readonly string[]) => `${fields.join("\t")}\n`,
+  list: (fields: readonly (string | null)[]) => `${fields.join("|")}\n`,
+  tabs: (fields: readonly (string | null)[]) => `${fields.join("\t")}\n`,
 } as const;
 
 /** Named as in sqlite3; `jsonl` prints an object on each line. */
@@ -109,7 +109,7 @@ export class RowPrinter {
       case "line": {
         const width = Math.max(...columns.map(({ length }) => length));
         const lines = columns.map((column, at) => {
-          return `${column.padStart(width)} = ${plainText(row[at] ?? null)}\n`;
+          return `${column.padStart(width)} = ${plainText(row[at] ?? null) ?? ""}\n`;
         });
         return (this.#isFirst ? "" : "\n") + lines.join("");
       }
@@ -150,8 +150,7 @@ function isOf<T extends object>(modes: T, mode: Mode): mode is Mode & keyof T {
   return mode in modes;
 }
 
-/** As sqlite3 prints it: NULL is empty, and text is unchanged. */
-function plainText(value: Value): string {
-  if (value === null) return "";
-  return typeof value === "string" ? value : cellText(value);
+/** Text is unchanged, and NULL is left to the format. */
+function plainText(value: Value): string | null {
+  return value === null || typeof value === "string" ? value : cellText(value);
 }

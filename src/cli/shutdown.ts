@@ -27,6 +27,12 @@ export function onStopSignals(stop: (why: string) => void, abandon: () => void):
   };
 }
 
+/**
+ * Aborted with the error when standard output takes no more, as after `| head`. A command that could print without end stops
+ * then; all others finish their work.
+ */
+export const outputEnd = new AbortController();
+
 /** Calls `stop` at the end of standard input, which also ends when the parent process does. */
 export function onInputEnd(stop: (why: string) => void): void {
   const ended = () => stop("end of standard input");

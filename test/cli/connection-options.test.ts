@@ -1,6 +1,10 @@
 import { Command } from "commander";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { clientOptions, connectionOptions } from "../../src/cli/connection-options.ts";
+import {
+  clientOptions,
+  connectionFlags,
+  connectionOptions,
+} from "../../src/cli/connection-options.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { createToken } from "../../src/tls/token.ts";
 
@@ -30,6 +34,20 @@ test("BALSA_URL and --url set the options of the client", () => {
   };
   expect(optionsOf({}, "--url", URL)).toEqual(options);
   expect(optionsOf({ BALSA_URL: URL })).toEqual(options);
+});
+
+test("the flags for the next command are those that were given, without a token", () => {
+  const flagsOf = (...argv: string[]) => {
+    const program = new Command().enablePositionalOptions();
+    const command = connectionOptions(program.command("load"), "", 1).action(() => {});
+    program.parse(["load", ...argv], { from: "user" });
+    return connectionFlags(command);
+  };
+  expect(flagsOf("--endpoints=a:1,b:2", "--tls-ca", "my ca")).toBe(
+    " --endpoints a:1,b:2 --tls-ca 'my ca'",
+  );
+  expect(flagsOf("--url", "balsa://a?discover=false")).toBe(" --url 'balsa://a?discover=false'");
+  expect(flagsOf("--url", URL)).toBe(" --url URL");
 });
 
 test("a flag replaces its part of BALSA_URL, and TLS stays", () => {

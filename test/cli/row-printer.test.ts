@@ -59,6 +59,10 @@ test("the names of columns can be added to lines, and left out of tables", () =>
   expect(print("table", [[1, 2]], false)).toBe("+---+---+\n| 1 | 2 |\n+---+---+\n");
 });
 
+test("an empty text differs from NULL in CSV", () => {
+  expect(print("csv", [["", null]])).toBe('"",\n');
+});
+
 test("a result without rows shows its columns as a table, and nothing as JSON", () => {
   expect(print("column", [])).toBe("id  name\n");
   expect(print("json", [])).toBe("");

@@ -27,6 +27,7 @@ describe("values", () => {
     expect(jsonRow(['a"b', "n"], ["x\n", null])).toBe('{"a\\"b":"x\\n","n":null}');
     expect(jsonRow([], [])).toBe("{}");
     expect(jsonRow(["id", "id", "id"], [1, 2, 3])).toBe('{"id":1,"id:1":2,"id:2":3}');
+    expect(jsonRow(["a", "a", "a:1"], [1, 2, 3])).toBe('{"a":1,"a:2":2,"a:1":3}');
   });
 });
 

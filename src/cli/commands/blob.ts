@@ -10,7 +10,7 @@ import { PRIVATE_FILE } from "../../std/files.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { checkTarget } from "../files.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
-import { withInterrupt } from "../shutdown.ts";
+import { outputEnd, withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
 
 const STANDARD = "-";
@@ -76,7 +76,11 @@ async function getBlob(
       path === null ? "the output is incomplete" : "no file was written",
       async (signal) => {
         const bytes = db.blob.createReadStream(name);
-        if (path === null) return pipeline(bytes, process.stdout, { signal, end: false });
+        if (path === null) {
+          return pipeline(bytes, process.stdout, { signal, end: false }).catch((error: unknown) => {
+            if (!outputEnd.signal.aborted) throw error;
+          });
+        }
         await pipeline(bytes, createWriteStream(part, { mode: PRIVATE_FILE }), { signal });
         await rename(part, path);
       },

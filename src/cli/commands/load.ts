@@ -12,8 +12,14 @@ import { controlOf, ScriptKeys } from "../../sql/control-statement.ts";
 import { BalsaError, SqlError } from "../../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../../sql/limits.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
-import { parseWhole } from "../options.ts";
+import {
+  type ConnectionOptions,
+  clientOptions,
+  connectionFlags,
+  connectionOptions,
+} from "../connection-options.ts";
+import { DumpInternals } from "../dump-internals.ts";
+import { parseWhole, shellWord } from "../options.ts";
 import { PostponedStatements } from "../postponed-statements.ts";
 import {
   CliError,
@@ -49,16 +55,23 @@ export function define(command: Command, output: Output, finish: Finish): void {
         .default(1),
     )
     .addHelpText("after", HELP_END)
-    .action(async (file: string, options) => finish(await loadFile(file, options, output)));
+    .action(async (file: string, options) => {
+      finish(await loadFile(file, options, connectionFlags(command), output));
+    });
   connectionOptions(command, "for each request, with retries", 60_000);
 }
 
-/** @throws CliError that names the failed statement, and the command that continues */
-async function loadFile(file: string, options: LoadOptions, output: Output): Promise<ExitCode> {
+/** `flags`: those of the connection. @throws CliError that names the failed statement, and the command that continues */
+async function loadFile(
+  file: string,
+  options: LoadOptions,
+  flags: string,
+  output: Output,
+): Promise<ExitCode> {
   const size = file === STANDARD ? null : sizeOf(file);
   const source = file === STANDARD ? process.stdin : createReadStream(file);
   const db = connect(clientOptions(options));
-  const load = new Load(db, file);
+  const load = new Load(db, file, new DumpInternals(output));
   load.onProgress = (done) => output.progress({ step: "loading", done, total: size });
   const forget = onStopSignals(
     () => load.stop(source),
@@ -67,14 +80,9 @@ async function loadFile(file: string, options: LoadOptions, output: Output): Pro
   try {
     await load.run(readStatements(source), options.from);
     output.out(`${load.executed} statements were executed\n`);
-    if (load.hadStatistics) {
-      output.err(
-        "The statistics of the query planner were skipped; create them with: balsa sql ANALYZE\n",
-      );
-    }
     return EXIT.ok;
   } catch (error) {
-    throw load.explain(error);
+    throw load.explain(error, flags);
   } finally {
     forget();
     await db.close({ deadlineMs: 0 });
@@ -108,13 +116,8 @@ const DEFER = { sql: "PRAGMA defer_foreign_keys = ON" };
 /** Skipped: a request is a transaction, and settings of a connection do not apply. */
 const MARK =
   /^(begin(\s+\w+)?(\s+transaction)?|(commit|end)(\s+transaction)?|pragma\s+auto_vacuum\b.*)$/i;
-/** Dumps create virtual tables this way. */
-const SCHEMA_BY_HAND = /^pragma\s+writable_schema\s*=\s*(on|1)/i;
-const VIRTUAL_TABLES =
-  "the dump creates virtual tables by writing to the schema, which a cluster refuses. Load it with sqlite3 into a new file " +
-  "and create a cluster from that (balsa import), or replace these lines by CREATE VIRTUAL TABLE";
-/** Statistics of the query planner, which only ANALYZE may write. */
-const STATISTICS = /^(analyze\s+sqlite_|(delete\s+from|insert\s+into)\s+"?sqlite_stat\d)/i;
+const BEGIN = /^begin\b/i;
+const END = /^(commit|end|rollback(\s+transaction)?$)/i;
 
 const ORPHANS =
   "foreign keys refer to missing rows, or to each other in more rows than fit into one request. " +
@@ -123,12 +126,11 @@ const ORPHANS =
 class Load {
   /** Statements that took effect. */
   executed = 0;
-  /** The file contained statistics of the query planner, which were skipped. */
-  hadStatistics = false;
   /** Receives the position in the file up to which statements were sent, in bytes. */
   onProgress: (bytes: number) => void = () => {};
   #sentBytes = 0;
   readonly #db: Database;
+  readonly #internals: DumpInternals;
   readonly #postponed = new PostponedStatements();
   /** The current file, and its first statement that was neither executed nor postponed. */
   #file: string;
@@ -141,8 +143,9 @@ class Load {
   #isRead = false;
   #failed: FileStatement | null = null;
 
-  constructor(db: Database, file: string) {
+  constructor(db: Database, file: string, internals: DumpInternals) {
     this.#db = db;
+    this.#internals = internals;
     this.#file = file;
   }
 
@@ -188,22 +191,22 @@ class Load {
   /** Drops statements that a cluster does not need, such as BEGIN. */
   async *#select(statements: AsyncIterable<FileStatement>): AsyncGenerator<FileStatement, void> {
     const keys = new ScriptKeys();
+    let begun: number | null = null;
     for await (const statement of statements) {
       const { text, number, line } = statement;
-      if (SCHEMA_BY_HAND.test(text) && number >= this.#next) {
-        throw new CliError(
-          EXIT.failed,
-          `statement ${number} (line ${line}): ${text}: ${VIRTUAL_TABLES}`,
-        );
-      }
+      if (BEGIN.test(text)) begun = line;
+      else if (END.test(text)) begun = null;
       const control = controlOf(text);
       keys.note(control);
       if (control.kind === "defer") this.#defersKeys ||= !control.isOff;
-      else if (STATISTICS.test(text)) this.hadStatistics = true;
       else if (number >= this.#next && control.kind !== "keys" && !MARK.test(text)) {
+        if (this.#internals.skips(text, `statement ${number} (line ${line}): `)) continue;
         yield { ...statement, isKeysOff: keys.isOff === true };
       }
     }
+    if (begun === null) return;
+    const message = `the BEGIN in line ${begun} has no COMMIT; check whether the file is cut off, or has an unclosed quote`;
+    throw new CliError(EXIT.failed, message);
   }
 
   /** Statements with foreign keys on and off go into different requests. */
@@ -295,7 +298,7 @@ class Load {
   }
 
   /** Reports what failed, what was executed, and the command that continues. */
-  explain(error: unknown): CliError {
+  explain(error: unknown, flags: string): CliError {
     const message = messageOf(error);
     const why = isFromCluster(error) ? `${error.code}: ${message}` : message;
     const { number, line } = this.#failed ?? {};
@@ -304,8 +307,10 @@ class Load {
         ? `statement ${number} (line ${line}): `
         : "";
     const rest: string[] = [];
-    if (!this.#isRead) rest.push(`balsa load ${this.#file} --from ${this.#next}`);
-    if (this.#postponed.count > 0) rest.push(`balsa load ${this.#postponed.path}`);
+    if (!this.#isRead)
+      rest.push(`balsa load ${shellWord(this.#file)} --from ${this.#next}${flags}`);
+    if (this.#postponed.count > 0)
+      rest.push(`balsa load ${shellWord(this.#postponed.path)}${flags}`);
     const isUnknown = error instanceof BalsaError && error.outcome === "unknown";
     const doubt = isUnknown ? `First check whether statement ${this.#next} took effect. ` : "";
     const isNothing = this.executed === 0 && this.#postponed.count === 0 && !isUnknown;

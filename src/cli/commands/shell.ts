@@ -3,7 +3,7 @@
 import { fstatSync, readFileSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
+import { createInterface, type Interface } from "node:readline";
 import type { Command } from "commander";
 import { BalsaError, type ClusterStatus, type Database } from "../../client/index.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
@@ -23,7 +23,7 @@ import {
 import { colored } from "../shell/colors.ts";
 import { DOT_COMMANDS } from "../shell/dot-commands.ts";
 import { isInterruption, Shell } from "../shell/shell.ts";
-import { onStopSignals } from "../shutdown.ts";
+import { onStopSignals, outputEnd } from "../shutdown.ts";
 
 const HISTORY_LINES = 1_000;
 const KEYWORDS = [
@@ -38,6 +38,7 @@ const KEYWORDS = [
 
 const HELP_HINT =
   "Statements end with a semicolon. .help lists the commands, and .quit or Ctrl-D leaves.\n";
+const NO_COMMIT = "the input ends before the COMMIT of its transaction, which was rolled back";
 /** What users of other shells type. It is no SQL, so the shell would wait for the rest of a statement. */
 const OF_OTHER_SHELLS = /^\s*(?:(?:help|exit|quit|\?)\s*;?\s*$|\\)/i;
 
@@ -46,7 +47,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .description("run SQL interactively; .help in the shell lists its commands")
     .addHelpText(
       "after",
-      "\nIf the input is not a terminal, the shell works as sqlite3 -bail: it stops with status 1 at the first error.",
+      "\nIf the input is not a terminal, the shell stops with status 1 at the first error.",
     );
   connectionOptions(command, "for each statement", 60_000);
   command.action(async (options: ConnectionOptions) => {
@@ -80,22 +81,24 @@ async function runInput(shell: Shell): Promise<ExitCode> {
   const bytes = found.isFile() ? found.size : null;
   const cancel = () => void shell.cancel();
   const forget = onStopSignals(cancel, cancel);
+  const onOutputEnd = () => shell.signal.aborted || cancel();
+  outputEnd.signal.addEventListener("abort", onOutputEnd);
   try {
     await shell.script({ pieces: process.stdin, name: "the input", place: "line ", bytes });
+    if (shell.isInTransaction) throw new CliError(EXIT.failed, NO_COMMIT);
     await shell.close();
     return EXIT.ok;
   } catch (error) {
     const wasOpen = shell.isInTransaction;
     // The first error is the one to report.
     await shell.close().catch(() => {});
-    if (!wasOpen || !isInterruption(causeOf(error))) throw error;
-    throw new CliError(
-      EXIT.failed,
-      `${errorText(error)}, but the open transaction was rolled back`,
-      error,
-    );
+    if (!isInterruption(causeOf(error))) throw error;
+    const why = outputEnd.signal.aborted ? "the output was closed: " : "";
+    const undone = wasOpen ? ", but the open transaction was rolled back" : "";
+    throw new CliError(EXIT.failed, why + errorText(error) + undone, error);
   } finally {
     forget();
+    outputEnd.signal.removeEventListener("abort", onOutputEnd);
   }
 }
 
@@ -130,21 +133,40 @@ async function converse(shell: Shell, db: Database): Promise<ExitCode> {
     input.setPrompt(shell.prompt);
     input.prompt();
   });
-  input.setPrompt(shell.prompt);
-  input.prompt();
-  for await (const line of input) {
-    if (!shell.isPending && OF_OTHER_SHELLS.test(line)) shell.output.err(HELP_HINT);
-    else await shell.type(line).catch((error: unknown) => showError(shell, error));
-    if (shell.isOver) break;
-    input.setPrompt(shell.prompt);
-    input.prompt();
-  }
-  input.close();
-  await shell.close().catch((error: unknown) => showError(shell, error));
+  const status = await answerLines(shell, input);
   if (history.length > 0) {
     writeFileSync(historyFile, `${history.toReversed().join("\n")}\n`, { mode: PRIVATE_FILE });
   }
-  return EXIT.ok;
+  return status;
+}
+
+/** Also after a signal or the loss of the terminal, it ends by rolling back an open transaction. */
+async function answerLines(shell: Shell, input: Interface): Promise<ExitCode> {
+  let isStopped = false;
+  const stop = () => {
+    isStopped = true;
+    shell.cancel();
+    input.close();
+  };
+  const forget = onStopSignals(stop, stop);
+  // A terminal that is gone cannot be reset.
+  process.stdin.on("error", () => {});
+  try {
+    input.setPrompt(shell.prompt);
+    input.prompt();
+    for await (const line of input) {
+      if (!shell.isPending && OF_OTHER_SHELLS.test(line)) shell.output.err(HELP_HINT);
+      else await shell.type(line).catch((error: unknown) => showError(shell, error));
+      if (shell.isOver || isStopped) break;
+      input.setPrompt(shell.prompt);
+      input.prompt();
+    }
+  } finally {
+    input.close();
+    await shell.close().catch((error: unknown) => showError(shell, error));
+    forget();
+  }
+  return isStopped ? EXIT.failed : EXIT.ok;
 }
 
 function showError(shell: Shell, thrown: unknown): void {

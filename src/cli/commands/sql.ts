@@ -18,6 +18,7 @@ import { DAY_MS, parseWhole } from "../options.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { RowPrinter } from "../row-printer.ts";
+import { outputEnd } from "../shutdown.ts";
 
 interface SqlOptions extends ConnectionOptions {
   readonly consistency: Consistency;
@@ -128,7 +129,10 @@ async function showRows(
     printer.all(columns, rows);
   } else {
     const rows = statement.iterate();
-    for await (const row of rows) printer.add(rows.columns, row);
+    for await (const row of rows) {
+      if (outputEnd.signal.aborted) return;
+      printer.add(rows.columns, row);
+    }
     printer.end(rows.columns);
   }
 }

@@ -52,6 +52,14 @@ interface DotCommand {
 
 export const DOT_COMMANDS: readonly DotCommand[] = [
   {
+    names: [".bail"],
+    usage: "on",
+    help: "stop a script at its first error, as the shell always does",
+    run: (_shell, [state]) => {
+      if (!isOn(state)) throw new CliError(EXIT.usage, "a script always stops at its first error");
+    },
+  },
+  {
     names: [".consistency"],
     usage: "?LEVEL?",
     help: `consistency of reads: ${CONSISTENCIES.join(", ")}`,

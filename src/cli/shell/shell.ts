@@ -11,6 +11,7 @@ import type { Consistency } from "../../sql/statement.ts";
 import { placedStatements, type SplitStatement, tokenize } from "../../sql/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { utf8Lines } from "../../std/utf8.ts";
+import { DumpInternals } from "../dump-internals.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { type Mode, RowPrinter } from "../row-printer.ts";
@@ -22,6 +23,8 @@ import { InsertQueue, LineError, type QueuedInsert } from "./insert-queue.ts";
 
 const WAITING =
   "other writes wait until COMMIT or ROLLBACK; after 30 s without a statement it is rolled back\n";
+const NO_END =
+  "the statement has no end; check for an unclosed quote or comment, or a trigger without END";
 /** Longest time between two statements of a transaction. The nodes have a limit too. */
 const IDLE_MS = 300_000;
 /** Longest time for which collected inserts wait for more input. */
@@ -55,6 +58,7 @@ export class Shell implements ShellState {
   /** For BEGIN and everything up to its COMMIT, and for the state that statements leave. */
   readonly #connection: SqlConnection;
   readonly #transaction: DumpTransaction;
+  readonly #internals: DumpInternals;
   readonly #typed: Source = { pending: "", line: 0, first: 0, queue: null };
   #isRunning = false;
   /** Aborted by the first Ctrl-C, and by the second. */
@@ -70,6 +74,7 @@ export class Shell implements ShellState {
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
     this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
     this.#transaction = new DumpTransaction(this.#connection, db, output);
+    this.#internals = new DumpInternals(output);
     this.output = {
       ...output,
       out: (text) => (this.#file === null ? output.out(text) : appendFileSync(this.#file.fd, text)),
@@ -162,6 +167,7 @@ export class Shell implements ShellState {
         }
         // The last statement needs no semicolon.
         if (source.pending !== "") await this.#line(source, ";");
+        if (source.pending !== "") throw new CliError(EXIT.failed, NO_END);
       } finally {
         // Also before an error of the input itself.
         await queue.flush();
@@ -181,9 +187,12 @@ export class Shell implements ShellState {
   async #line(source: Source, text: string): Promise<void> {
     const { pending, queue } = source;
     source.line += 1;
-    if (pending === "" && text.startsWith(".")) {
-      await queue?.flush();
-      await this.#run(() => this.#command(text.trimEnd()));
+    // A line that begins with # is a comment.
+    if (pending === "" && (text.startsWith(".") || text.startsWith("#"))) {
+      if (text.startsWith(".")) {
+        await queue?.flush();
+        await this.#run(() => this.#command(text.trimEnd()));
+      }
       source.first = source.line + 1;
       return;
     }
@@ -199,7 +208,8 @@ export class Shell implements ShellState {
       if (statement.end === null) break;
       end = statement.end;
       const mayWait = !this.hasTimer && this.#file?.isOnce !== true;
-      if (mayWait && queue?.add(statement, source.first) === true) {
+      if (queue !== null && this.#internals.skips(statement.text)) this.#executed += 1;
+      else if (mayWait && queue?.add(statement, source.first) === true) {
         if (queue.isFull) await queue.flush();
       } else {
         await queue?.flush();

@@ -133,6 +133,14 @@ test("balsa load keeps rows that refer to missing ones in a file, and loads the 
   rmSync(join(path, ".."), { recursive: true });
 });
 
+test("balsa load refuses a dump that is cut off", async () => {
+  for (const end of ["", "INSERT INTO t VALUES('cu"]) {
+    const { code, err } = await load(["BEGIN;", TABLE, ...rows(2), end]);
+    expect(err).toMatch(/the BEGIN in line 1 has no COMMIT.*\nNothing was loaded/);
+    expect(code).toBe(1);
+  }
+});
+
 test("a failed balsa load continues with the printed option --from", async () => {
   const lines = [TABLE, ...rows(15_000)];
   lines[14_000] = "INSERT INTO t VALUES(1);";
@@ -155,7 +163,9 @@ test("a failed balsa load prints each command that continues on a line of its ow
   ]);
   expect(code).toBe(1);
   const [, rest = "", postponed = ""] =
-    /To continue:\nbalsa load (.+) --from \d+\nbalsa load (.+)\n$/.exec(err) ?? [];
+    /To continue:\nbalsa load (.+) --from \d+ --endpoints \S+\nbalsa load (.+) --endpoints \S+\n$/.exec(
+      err,
+    ) ?? [];
   expect(rest).toBe(join(home, "file.sql"));
   expect(readFileSync(postponed, "utf8")).toContain("INSERT INTO child VALUES(20000);");
   rmSync(join(postponed, ".."), { recursive: true });
@@ -173,7 +183,7 @@ test("Ctrl-C ends balsa load after a request, and prints how many statements wer
   loading.child.kill("SIGINT");
   expect((await loading.ended).code).toBe(1);
   const from = Number(
-    /interrupted\n.*To continue:\nbalsa load - --from (\d+)$/m.exec(loading.err)?.[1],
+    /interrupted\n.*To continue:\nbalsa load - --from (\d+) --endpoints/.exec(loading.err)?.[1],
   );
   expect(await count("t")).toBe(from - 2);
 });

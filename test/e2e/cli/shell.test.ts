@@ -71,7 +71,7 @@ test("a transaction in the shell takes effect at COMMIT, and not at ROLLBACK or 
     "BEGIN;INSERT INTO u VALUES (1);COMMIT;BEGIN;INSERT INTO u VALUES (2);ROLLBACK;\n" +
       "BEGIN;INSERT INTO u VALUES (3);\nSELECT * FROM u;",
   );
-  expect(both).toEqual({ code: 0, out: "1\n3\n", err: "" });
+  expect(both).toEqual({ code: 1, out: "1\n3\n", err: expect.stringMatching(/before the COMMIT/) });
   expect((await shell("SELECT * FROM u;")).out).toBe("1\n");
   const nested = await shell("BEGIN; INSERT INTO u VALUES (4);\nBEGIN;");
   expect(nested).toMatchObject({ code: 1, err: expect.stringMatching(/within a transaction/) });
@@ -265,6 +265,48 @@ test("inserts from an open pipe are executed, and Ctrl-C says how many statement
   expect(command.err).toBe(
     "balsa: line 5: interrupted; the 4 statements before this one were executed\n",
   );
+});
+
+test.each([
+  "SELECT 'O'Brien';\nSELECT 2;",
+  "CREATE TRIGGER never AFTER INSERT ON t BEGIN SELECT 2;\nSELECT 3;",
+  "/* open\nSELECT 2;",
+])("input that ends inside a statement is an error: %j", async (rest) => {
+  expect(await shell(`.bail on\n# it's a comment\nSELECT 1;\n${rest}`)).toEqual({
+    code: 1,
+    out: "1\n",
+    err: expect.stringMatching(/^balsa: line 4: the statement has no end/),
+  });
+});
+
+test("a closed output stops a script with status 1, and undoes the parts of its transaction", async () => {
+  const command = new RunningCommand(["shell", "--endpoints", cluster.endpoints.join()], "pipe");
+  const rows = inserts("cut", 90, () => `'${"x".repeat(90_000)}'`).join("\n");
+  command.child.stdout?.destroy();
+  command.child.stdin?.write(`BEGIN;\nCREATE TABLE cut (a);\n${rows}\n.print unread\n`);
+  expect((await command.ended).code).toBe(1);
+  expect(command.err).toMatch(/in parts.*the output was closed: .*rolled back/s);
+  expect((await shell(".tables cut")).out).toBe("");
+});
+
+test("a dump may have statistics and sequences, but no virtual tables", async () => {
+  const done = await shell(`BEGIN;
+    CREATE TABLE analyzed (id INTEGER PRIMARY KEY AUTOINCREMENT);
+    ANALYZE sqlite_schema;
+    INSERT INTO sqlite_stat1 VALUES('analyzed',NULL,'1');
+    PRAGMA writable_schema=ON;
+    CREATE TABLE IF NOT EXISTS sqlite_sequence(name,seq);
+    DELETE FROM sqlite_sequence;
+    INSERT INTO sqlite_sequence VALUES('analyzed',7);
+    PRAGMA writable_schema=OFF;
+    COMMIT;
+    INSERT INTO analyzed DEFAULT VALUES RETURNING id;
+    INSERT INTO sqlite_schema VALUES('table','f','f',0,'CREATE VIRTUAL TABLE f USING fts5(x)');`);
+  expect(done).toEqual({
+    code: 1,
+    out: "8\n",
+    err: expect.stringMatching(/^The statistics .*\nbalsa: line 12: the dump creates virtual/),
+  });
 });
 
 test("a query plan is printed as a tree", async () => {
