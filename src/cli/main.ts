@@ -1,12 +1,20 @@
 #!/usr/bin/env node
 /** Entry point of the command `balsa`. */
 
+import { closeSync } from "node:fs";
+import { isatty } from "node:tty";
 import { runProgram } from "./program.ts";
 import { outputEnd } from "./shutdown.ts";
 
 // Exiting here would cut a command short between two writes.
 process.stdout.on("error", (error) => outputEnd.abort(error));
 process.stderr.on("error", () => {});
+
+// At its exit, Node crashes if it cannot reset a terminal that has been closed.
+const terminals = [0, 1, 2].filter((fd) => isatty(fd));
+process.on("exit", () => {
+  for (const fd of terminals) if (!isatty(fd)) closeSync(fd);
+});
 
 const status = await runProgram(
   process.argv.slice(2),
