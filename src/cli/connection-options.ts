@@ -90,7 +90,7 @@ function applyUrl(command: Command): void {
   command.setOptionValue("fromUrl", { token, discover, connectTimeoutMs, silenceMs, limits });
 }
 
-/** The connection's flags on the command line, each after a space, for a command to run next. A URL with a token becomes `URL`. */
+/** The connection's flags on the command line, each after a space, to repeat them. A URL with a token becomes `URL`. */
 export function connectionFlags(command: Command): string {
   const given = command.parent?.args.map((word) => word.split("=")[0]) ?? [];
   const hasToken = command.opts<ConnectionOptions>().fromUrl?.token !== undefined;

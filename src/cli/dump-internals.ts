@@ -17,11 +17,12 @@ export class DumpInternals {
     this.#output = output;
   }
 
-  /** Whether a statement is left out. Says so at the first statistics. @throws CliError for a virtual table. `place` begins its message */
+  /** Whether a statement is left out. @throws CliError for a virtual table; `place` begins its message */
   skips(text: string, place = ""): boolean {
     if (VIRTUAL_TABLE.test(text)) {
       const message =
-        "the dump creates virtual tables by writing to the schema, which a cluster refuses. Load it with sqlite3 into a new file " +
+        "the dump creates virtual tables by writing to the schema, which a cluster refuses. " +
+        "Load it with sqlite3 into a new file " +
         "and create a cluster from that (balsa import), or replace these lines by CREATE VIRTUAL TABLE";
       throw new CliError(EXIT.failed, place + message);
     }
