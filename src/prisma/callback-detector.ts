@@ -1,68 +1,84 @@
 /**
- * Detects that the function of a `$transaction` awaits the calling code.
+ * Detects that the function of an open `$transaction` has started the calling code, and awaits it.
  *
- * Prisma neither passes that function to its adapter nor runs it in an asynchronous context that the adapter could mark. So this
- * reads V8's asynchronous stack, which lists the functions that await the current one. If Prisma renames its method, nothing is
- * detected. See docs/decisions/adapters.md.
+ * The asynchronous context says whose function it is, and V8's asynchronous stack says that a function awaits it. If Prisma
+ * renames its method, nothing is detected. See docs/decisions/adapters.md.
  */
 
+import { AsyncLocalStorage } from "node:async_hooks";
+import { promiseHooks } from "node:v8";
 import { BalsaError } from "../sql/errors.ts";
+import { nextTick, nextTurn } from "../std/timers.ts";
 
-/** Prisma's method that awaits the start of a transaction, and further down its function. */
+/** Prisma's method that awaits ENGINE_METHOD for the start of a transaction, and then calls and awaits its function. */
 const METHOD = "_transactionWithCallback";
+const ENGINE_METHOD = "transaction";
 const FRAMES_MAX = 200;
 
-/** One call of `$transaction` on the stack. */
-interface TransactionFrame {
-  /** Offset in Prisma's source at which the method is waiting. */
-  readonly position: number;
-  /** The code that awaits the transaction. It tells the transaction from one of another Prisma client and database. */
-  readonly callers: string;
-}
+/** The transaction in whose function the code was started. */
+const context = new AsyncLocalStorage<object>();
+// Before Node 24, only promises that are made after the first use have a context of their own.
+context.run({}, () => {});
 
 /** For the transactions of one Prisma client. */
 export class CallbackDetector {
-  /** The frames of the open transactions at their start. */
-  readonly #open = new Set<TransactionFrame>();
+  /** The open transactions that have a function. */
+  readonly #open = new Set<object | undefined>();
 
   get hasOpen(): boolean {
     return this.#open.size > 0;
   }
 
-  /** Notes a transaction that the calling code starts, and returns a function for its end. @throws as `refuseInside` */
-  start(): () => void {
-    const frames = transactionFrames();
-    this.refuseInside(frames);
-    const [own] = frames;
-    if (own === undefined) return () => {};
-    this.#open.add(own);
-    return () => void this.#open.delete(own);
+  /** Begins a transaction. Return the result to Prisma without waiting for anything else. @throws as `refuseInside` */
+  async start<T extends object>(begin: () => Promise<T>): Promise<T> {
+    this.refuseInside();
+    const hasFunction = awaitedByMethod()[0] === ENGINE_METHOD;
+    const transaction = await begin();
+    if (!hasFunction) return transaction;
+    await nextTurn();
+    this.#open.add(transaction);
+    passToFunction(transaction);
+    return transaction;
+  }
+
+  end(transaction: object): void {
+    this.#open.delete(transaction);
   }
 
   /** @throws BalsaError NESTED_CALL if the function of an open transaction awaits the calling code */
-  refuseInside(frames = transactionFrames()): void {
-    for (const { callers, position } of frames) {
-      for (const start of this.#open) {
-        if (callers !== start.callers || position <= start.position) continue;
-        const message =
-          "a write through prisma inside prisma.$transaction would cause a deadlock, because it waits for the transaction " +
-          "to end: use the tx that the function receives";
-        throw new BalsaError("NESTED_CALL", message);
-      }
-    }
+  refuseInside(): void {
+    if (!this.#open.has(context.getStore())) return;
+    // The context also reaches writes that are not awaited, and those of other requests that Prisma sends in the same tick.
+    if (awaitedByMethod().every((name) => name === ENGINE_METHOD)) return;
+    const message =
+      "a write through prisma inside prisma.$transaction would cause a deadlock, because it waits for the transaction " +
+      "to end: use the tx that the function receives";
+    throw new BalsaError("NESTED_CALL", message);
   }
 }
 
-/** The calls of `$transaction` that await the calling code, innermost first. */
-function transactionFrames(): TransactionFrame[] {
-  const sites = callSites();
-  return sites.flatMap((site, at) => {
-    if (site.getFunctionName() !== METHOD) return [];
-    const callers = sites
-      .slice(at + 1)
-      .map((each) => `${each.getFileName()}:${each.getPosition()}`);
-    return [{ position: site.getPosition(), callers: callers.join() }];
+/**
+ * Sets the context of each promise reaction until Prisma has called the function.
+ * Call it in a turn of its own: these reactions are then only those that pass the transaction up to METHOD.
+ */
+function passToFunction(transaction: object): void {
+  const stop = promiseHooks.createHook({
+    before: () => context.enterWith(transaction),
+    init: () => {
+      if (!callSites().some((site) => site.getFunctionName() === METHOD && !site.isAsync())) return;
+      // The function makes its first promise. Node 24 has not called `before` for what was awaited without a hook.
+      context.enterWith(transaction);
+      stop();
+    },
   });
+  // Prisma does not call the function if it has given up waiting.
+  nextTick(() => stop());
+}
+
+/** For each call of METHOD that awaits the calling code, innermost first: the name of the function that it awaits. */
+function awaitedByMethod(): (string | null)[] {
+  const names = callSites().map((site) => site.getFunctionName());
+  return names.filter((_name, at) => names[at + 1] === METHOD);
 }
 
 function callSites(): NodeJS.CallSite[] {

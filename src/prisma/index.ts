@@ -4,6 +4,7 @@ import { ConnectionTracker } from "../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { routeOf } from "../client/sql-text.ts";
+import { runInScope } from "../client/transaction/transaction-scope.ts";
 import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { DEFAULT_LIMITS } from "../sql/limits.ts";
@@ -104,8 +105,12 @@ class PrismaConnection extends Queryable {
     const tracker = new ConnectionTracker();
     const callbacks = new CallbackDetector();
     super((sql, args) => {
-      if (callbacks.hasOpen && routeOf(sql) !== "read") callbacks.refuseInside();
-      return executeAlone(new SqlConnection(db, { tracker }), sql, args);
+      const execute = () => executeAlone(new SqlConnection(db, { tracker }), sql, args);
+      if (!callbacks.hasOpen) return execute();
+      // A function may await any read, because Prisma merges those of several requests. So none waits for the writes behind it.
+      if (routeOf(sql) === "read") return runInScope(callbacks, execute);
+      callbacks.refuseInside();
+      return execute();
     }, format);
     this.#callbacks = callbacks;
     this.#db = db;
@@ -122,17 +127,15 @@ class PrismaConnection extends Queryable {
   }
 
   /** SQLite's transactions are serializable, and Prisma offers no other level for it. */
-  async startTransaction(): Promise<PrismaTransaction> {
-    const onEnd = this.#callbacks.start();
-    const connection = new SqlConnection(this.#db, {
-      isForOneTransaction: true,
-      tracker: this.#tracker,
+  startTransaction(): Promise<PrismaTransaction> {
+    return this.#callbacks.start(async () => {
+      const connection = new SqlConnection(this.#db, {
+        isForOneTransaction: true,
+        tracker: this.#tracker,
+      });
+      await mapped(connection.query("BEGIN"));
+      return new PrismaTransaction(connection, this.format, this.#callbacks);
     });
-    await mapped(connection.query("BEGIN")).catch((error: unknown) => {
-      onEnd();
-      throw error;
-    });
-    return new PrismaTransaction(connection, this.format, onEnd);
   }
 
   async dispose(): Promise<void> {
@@ -145,22 +148,22 @@ class PrismaTransaction extends Queryable {
   /** Prisma calls `commit` and `rollback` instead of sending SQL. */
   readonly options = { usePhantomQuery: true };
   readonly #connection: SqlConnection;
-  readonly #onEnd: () => void;
+  readonly #callbacks: CallbackDetector;
 
-  constructor(connection: SqlConnection, format: TimestampFormat, onEnd: () => void) {
+  constructor(connection: SqlConnection, format: TimestampFormat, callbacks: CallbackDetector) {
     super((sql, args) => connection.queryRaw(sql, args), format);
     this.#connection = connection;
-    this.#onEnd = onEnd;
+    this.#callbacks = callbacks;
   }
 
   commit(): Promise<void> {
-    this.#onEnd();
+    this.#callbacks.end(this);
     return this.#send("COMMIT");
   }
 
   /** Also called after a commit that failed, which has rolled back. */
   async rollback(): Promise<void> {
-    this.#onEnd();
+    this.#callbacks.end(this);
     if (this.#connection.isInTransaction) await this.#send("ROLLBACK");
   }
 

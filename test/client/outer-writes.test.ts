@@ -5,6 +5,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
 import { connect } from "../../src/client/index.ts";
 import { BalsaDialect } from "../../src/kysely/index.ts";
 import { PrismaBalsa } from "../../src/prisma/index.ts";
+import { nextTurn } from "../../src/std/timers.ts";
 import { gate } from "../support/gate.ts";
 import { ReplayCluster } from "./replay-cluster.ts";
 
@@ -41,12 +42,13 @@ async function prisma(): Promise<Orm> {
     await null;
     return await adapter.startTransaction();
   };
+  const engine = { transaction: async () => await start() };
   async function _transactionWithCallback(run: () => Promise<void>) {
-    const transaction = await start();
+    const started = await engine.transaction();
     try {
       await run();
     } finally {
-      await transaction.commit();
+      await started.commit();
     }
   }
   async function send(text: string) {
@@ -101,13 +103,67 @@ test.each(ORMS)(
   async (_name, open) => {
     const [orm, other] = [await open(), await open()];
     const [entered, written] = [gate(), gate()];
-    const own = orm.transaction(async () => {
+    const request = async (on: Orm, run: () => Promise<void>) => void (await on.transaction(run));
+    const own = request(orm, async () => {
       entered.open();
       await written.opened;
     });
     await entered.opened;
-    await other.transaction(async () => void (await orm.send(WRITE)));
-    written.open();
+    // With two reactions, the asynchronous stack ends at `request`, as it does for the first transaction.
+    const second = request(other, async () => void (await orm.send(WRITE)));
+    second.then(written.open, written.open);
+    await second;
     await own;
   },
 );
+
+test("Prisma refuses the write also if the transaction is awaited only later", async () => {
+  const orm = await prisma();
+  const [entered, awaited] = [gate(), gate()];
+  const transaction = orm.transaction(async () => {
+    entered.open();
+    await awaited.opened;
+    await orm.send(WRITE);
+  });
+  await entered.opened;
+  awaited.open();
+  const error = await (async () => await transaction)().catch((error) => error);
+  expect(error).toMatchObject({ code: "NESTED_CALL" });
+});
+
+test("Prisma accepts a write and a transaction that the function does not await", async () => {
+  const orm = await prisma();
+  const started: Promise<unknown>[] = [];
+  await orm.transaction(async () => {
+    started.push(
+      orm.send(WRITE),
+      orm.transaction(async () => {}),
+    );
+    await nextTurn();
+  });
+  await Promise.all(started);
+  expect(cluster.executed).toEqual([WRITE]);
+});
+
+test("a read in Prisma's function does not wait for a write of the same turn", async () => {
+  const orm = await prisma();
+  await orm.send(WRITE);
+  const node = cluster.node(0);
+  const held: (() => void)[] = [];
+  node.script = (request, stream) => {
+    if (request.body.kind !== "execute") return cluster.serveTransactions(request, stream);
+    held.push(() => stream.fail(request.id, "REFUSED"));
+    return true;
+  };
+  const shared = gate();
+  const write = shared.opened.then(() => orm.send(WRITE)).catch(() => {});
+  await orm.transaction(async () => {
+    await nextTurn();
+    shared.open();
+    await shared.opened;
+    await orm.send("SELECT 1");
+  });
+  await expect.poll(() => held).toHaveLength(1);
+  held[0]?.();
+  await write;
+});
