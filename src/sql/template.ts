@@ -26,10 +26,12 @@ export class SqlFragment {
 /** What `${…}` may contain: a value, a list of values after `IN`, or another template. */
 export type TemplateValue = BindValue | readonly BindValue[] | SqlFragment;
 
-/** Where a `${…}` stands: `IN ${…}`, `IN (${…})`, as the first term of ORDER BY or GROUP BY, or anywhere else. */
+/** Where a `${…}` stands: `IN ${…}`, `IN (${…})`, as a whole term of ORDER BY or GROUP BY, or anywhere else. */
 type Place = "in" | "in-parentheses" | "term" | "expression";
 
-const AFTER_TERM = /^(?:[,);?]|ASC|DESC|COLLATE|NULLS|LIMIT|HAVING|ORDER)$/;
+/** Words that end a list of terms. */
+const AFTER_TERMS = /^(?:;|LIMIT|HAVING|WINDOW|UNION|INTERSECT|EXCEPT|SELECT)$/;
+const AFTER_TERM = /^(?:[,)?]|ASC|DESC|COLLATE|NULLS|ORDER|ROWS|RANGE|GROUPS)$/;
 
 /** A template in the source is the same frozen array at each call. */
 const known = new WeakMap<TemplateStringsArray, readonly Place[]>();
@@ -100,13 +102,29 @@ function findPlaces(strings: readonly (string | undefined)[]): Place[] {
     const [before, after] = [words[index - 1], words[index + 1] ?? ""];
     if (before === "IN") return "in";
     if (before === "(" && words[index - 2] === "IN" && after === ")") return "in-parentheses";
-    return before === "BY" && AFTER_TERM.test(after) ? "term" : "expression";
+    return isTerm(words, index) ? "term" : "expression";
   });
   if (!indexAt.has(text.length - 1)) throw invalid("the template ends inside quotes or a comment");
   if (tokens.filter(({ kind }) => kind === "parameter").length > places.length) {
     throw invalid("the template has a parameter such as ? or :name: interpolate its value instead");
   }
   return places;
+}
+
+/** Whether this word is all of a term in the list after a BY, apart from parentheses and its direction. */
+function isTerm(words: readonly string[], index: number): boolean {
+  let [start, end] = [index - 1, index + 1];
+  while (words[start] === "(" && words[end] === ")") [start, end] = [start - 1, end + 1];
+  const after = words[end] ?? "";
+  if (!AFTER_TERM.test(after) && !AFTER_TERMS.test(after)) return false;
+  if (words[start] !== ",") return words[start] === "BY";
+  for (let at = start, depth = 0; at >= 0 && depth >= 0; at -= 1) {
+    const word = words[at] ?? "";
+    if (word === ")") depth += 1;
+    else if (word === "(") depth -= 1;
+    else if (depth === 0 && (word === "BY" || AFTER_TERMS.test(word))) return word === "BY";
+  }
+  return false;
 }
 
 function badValue(number: number, problem: string): BalsaError {

@@ -12,7 +12,10 @@ test.each<[SqlFragment, string, unknown[]]>([
   [sql`${1} ${sql`AND ${2}${sql``}`} ${3}`, "?  AND ?    ?", [1, 2, 3]],
   [sql`DELETE FROM t ${sql`-- all?`} WHERE a`, "DELETE FROM t  -- all?\n WHERE a", []],
   [sql`1 -${sql`-1`}`, "1 - -1 ", []],
-  [sql`ORDER BY ${sql`name`}, ${1}`, "ORDER BY  name , ?", [1]],
+  [sql`ORDER BY ${sql`name`} LIMIT 1, ${1}`, "ORDER BY  name  LIMIT 1, ?", [1]],
+  [sql`ORDER BY max(a, ${1}), abs(${2})`, "ORDER BY max(a, ?), abs(?)", [1, 2]],
+  [sql`SELECT f(a ORDER BY b), ${1}, c`, "SELECT f(a ORDER BY b), ?, c", [1]],
+  [sql`GROUP BY a UNION SELECT b, ${1}`, "GROUP BY a UNION SELECT b, ?", [1]],
   [sql`ORDER BY ${1} = id`, "ORDER BY ? = id", [1]],
 ])("template %# binds its values", (fragment, text, args) => {
   expect({ ...fragment }).toEqual({ sql: text, args });
@@ -36,6 +39,10 @@ test.each<[() => unknown, RegExp]>([
   [() => sql`VALUES (${[1, 2]})`, /array, which can only follow IN/],
   [() => sql`a IN (${[1]}, 2)`, /array/],
   [() => sql`ORDER BY ${"name"}`, /constant, not a column/],
+  [() => sql`ORDER BY v IS NULL, ${"name"}`, /constant, not a column/],
+  [() => sql`ORDER BY max(a, b) DESC, (${"name"}) LIMIT 1`, /constant, not a column/],
+  [() => sql`GROUP BY a, ${"name"} UNION SELECT 1`, /constant, not a column/],
+  [() => sql`OVER (ORDER BY a, ${"name"} ROWS 1 PRECEDING)`, /constant, not a column/],
   [() => sql`ORDER BY ${"name"} DESC`, /constant, not a column/],
   [() => sql("SELECT 1" as never), /is a tag/],
   [() => sql(["SELECT 1"] as never), /is a tag/],
