@@ -1,6 +1,6 @@
 /** Optimistic transactions: what the client sends, and when it runs the function again. */
 
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
@@ -76,14 +76,9 @@ test("after a conflict the function runs again, and in its last attempt it holds
   ]);
 });
 
-test("retries do not make a transaction optimistic, and a warning says so once", async () => {
-  const warn = vi.spyOn(process, "emitWarning").mockReturnValue();
-  onTestFinished(() => warn.mockRestore());
-  await db.transaction(insert, { locking: "pessimistic", retries: 3 });
-  expect(warn).not.toHaveBeenCalled();
+test("retries do not make a transaction optimistic", async () => {
   for (const retries of [0, 1, 3]) await db.transaction(insert, { retries });
-  expect([cluster.replays.length, cluster.begins]).toEqual([0, 4]);
-  expect(warn.mock.calls).toMatchObject([[expect.any(String), { code: "BALSA_DEFAULT_LOCKING" }]]);
+  expect([cluster.replays.length, cluster.begins]).toEqual([0, 3]);
 });
 
 test.each([

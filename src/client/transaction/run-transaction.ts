@@ -51,7 +51,6 @@ async function runAttempts<T>(
 ): Promise<T> {
   const { locking, retries } = options.call;
   const canChoose = !options.readOnly && options.foreignKeys;
-  if (canChoose && locking === undefined && retries > 0) warnOfDefaultLocking();
   const guarded = unlessInterrupted(client, run);
   let conflicts = canChoose && locking === "optimistic" ? 0 : CONFLICTS_MAX;
   for (let left = retries; ; left -= 1) {
@@ -101,17 +100,6 @@ function needsPessimistic(cause: BalsaError): BalsaError {
     "this transaction cannot be optimistic, because it is too long or too slow, or changes the schema: " +
     'set locking: "pessimistic"';
   return new BalsaError("REFUSED", message, { cause });
-}
-
-let hasWarned = false;
-
-function warnOfDefaultLocking(): void {
-  if (hasWarned) return;
-  hasWarned = true;
-  const message =
-    "retries does not make a transaction optimistic, so other writes wait for it: " +
-    'set locking: "optimistic", or locking: "pessimistic" if that is intended';
-  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_DEFAULT_LOCKING" });
 }
 
 async function runHeld<T>(
