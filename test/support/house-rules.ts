@@ -83,7 +83,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   knex: { values: ["sql", "client"], types: [], packages: ["knex"] },
   kysely: { values: ["std", "sql", "client"], types: [], packages: ["kysely"] },
   opentelemetry: { values: ["sql", "client"], types: [], packages: ["@opentelemetry/api"] },
-  prisma: { values: ["sql", "client"], types: [], packages: [] },
+  prisma: { values: ["std", "sql", "client"], types: [], packages: [] },
   sqlite3: { values: ["std", "sql", "client"], types: [], packages: [] },
   typeorm: { values: ["std", "sql", "client"], types: [], packages: ["typeorm"] },
   libsql: {
