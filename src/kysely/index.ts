@@ -17,7 +17,7 @@ import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database, Row } from "../client/index.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../client/to-database.ts";
-import { reserveScope } from "../client/transaction/transaction-scope.ts";
+import { enableScopes, reserveScope } from "../client/transaction/transaction-scope.ts";
 import { BalsaError } from "../sql/errors.ts";
 import { checkNames } from "../sql/option-names.ts";
 import { quoteName } from "../sql/tokenizer.ts";
@@ -93,6 +93,7 @@ class BalsaDriver implements Driver {
 
   constructor(database: Database) {
     this.#database = database;
+    enableScopes();
   }
 
   async init(): Promise<void> {}

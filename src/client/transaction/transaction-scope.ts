@@ -26,6 +26,11 @@ export async function runInScope<T>(client: object, run: () => Promise<T>): Prom
   }
 }
 
+/** Call it well before `reserveScope`. Before Node 24, all promises that are older than the first scope share one context. */
+export function enableScopes(): void {
+  scopes.run({ client: null, isOpen: false, outer: undefined }, () => {});
+}
+
 /**
  * Reserves a scope for the calling code and all that it awaits or starts from now on, for a transaction that is still beginning.
  *
