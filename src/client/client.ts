@@ -16,7 +16,7 @@ import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
-import { NodeCalls, type Route, survey } from "./admin/survey.ts";
+import { NodeCalls, Pools, type Route, survey } from "./admin/survey.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
 import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
 import { Connection } from "./connection/connection.ts";
@@ -62,6 +62,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   interruption: { readonly message: string } | null = null;
   /** In the form that the encoders need. */
   readonly requestLimits: Limits;
+  readonly #pools = new Pools();
   readonly #router: Router;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueue(this);
@@ -247,7 +248,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
         ? this.#statusOf(route.endpoint, timeoutMs)
         : relayed.status(route, timeoutMs);
     const known = this.#router.members.map(({ address }) => address);
-    const answers = await survey({ endpoints, known, discover, ask });
+    const answers = await survey({ endpoints, known, pools: this.#pools, discover, ask });
     relayed.close();
     return summarize(answers, endpoints);
   }

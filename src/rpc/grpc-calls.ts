@@ -2,7 +2,8 @@
 
 import type { Readable } from "node:stream";
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
-import { type Failure, toFailure } from "../sql/errors.ts";
+import type { NodeStatus } from "../ports/node-service.ts";
+import { type Failure, failure, toFailure } from "../sql/errors.ts";
 import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 
@@ -65,4 +66,13 @@ export function remainingMs(timeoutMs: number, deadline: Date | number): number 
   const leftMs = Math.floor(untilMs - Date.now());
   if (leftMs <= 0) return null;
   return timeoutMs === 0 ? leftMs : Math.min(timeoutMs, leftMs);
+}
+
+/** This node can neither answer a call nor relay it. The fact `relay` tells the client that another node may succeed. */
+export function notRelayed(
+  { id, address }: Pick<NodeStatus, "id" | "address">,
+  message: string,
+  code: "UNAVAILABLE" | "NOT_SERVING" = "UNAVAILABLE",
+): Failure {
+  return failure(code, message, "not-applied", { relay: String(id), address });
 }

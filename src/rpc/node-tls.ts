@@ -40,6 +40,7 @@ export class NodeTls {
   readonly #handshakes = new Map<string, (secure: TLSSocket) => void>();
   /** Connections whose other end has a certificate. */
   readonly #certified = new Map<TLSSocket, X509Certificate>();
+  readonly #checkedPerCall = new WeakSet<Socket>();
   /** The current certificates, which the server uses. */
   #served: SecureContext;
   /** Days that were left when the expiry was logged last; null: it was not. */
@@ -140,9 +141,18 @@ export class NodeTls {
     return true;
   }
 
-  /** Closes all connections, in both directions, whose other end has the certificate of this node id. */
+  /**
+   * Exempts a gRPC connection from `closeNode`, because it may carry the answer to the removal of the node that relays it.
+   * Access control refuses its further calls, and closes it later.
+   */
+  checksEachCall(socket: Socket): void {
+    this.#checkedPerCall.add(socket);
+  }
+
+  /** Closes the other connections, in both directions, whose other end has the certificate of this node id. */
   closeNode(id: number): void {
     for (const [secure, { subjectAltName }] of this.#certified) {
+      if (this.#checkedPerCall.has(secure)) continue;
       const role = roleOf(subjectAltName);
       if (role.kind === "node" && role.id === id) secure.destroy();
     }

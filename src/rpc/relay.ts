@@ -1,5 +1,6 @@
 /**
  * Relays a gRPC call to the node that its header `balsa-node` names, for clients that cannot choose a node.
+ * A call whose header `balsa-cluster-id` names another cluster is refused.
  * Messages pass undecoded. The other node checks the caller's credentials and limits, and the call ends when either side ends.
  */
 
@@ -14,12 +15,14 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { openChannel } from "../client/connection/channel.ts";
-import type { NodeService, NodeStatus } from "../ports/node-service.ts";
+import type { NodeService } from "../ports/node-service.ts";
 import { type Failure, failure } from "../sql/errors.ts";
 import type { Method } from "../wire/codec.ts";
 import { CLUSTER_METHODS } from "../wire/generated/methods.ts";
 import {
+  CLUSTER_ID_KEY,
   connectionError,
+  metadataFor,
   NODE_KEY,
   RELAYED_FOR_KEY,
   same,
@@ -27,7 +30,13 @@ import {
   toGrpc,
 } from "../wire/status.ts";
 import type { Access } from "./access/access.ts";
-import { holdOneMessage, PREFIX_BYTES, type UnaryCall, type UnaryCallback } from "./grpc-calls.ts";
+import {
+  holdOneMessage,
+  notRelayed,
+  PREFIX_BYTES,
+  type UnaryCall,
+  type UnaryCallback,
+} from "./grpc-calls.ts";
 import type { NodeTls } from "./node-tls.ts";
 
 /** `leader`, or one or two ids: the call passes the first node on its way to the second. */
@@ -114,6 +123,8 @@ export class Relay {
 
   /** Null: the call is for this node. */
   #hopOf(metadata: Metadata, { path }: AnyMethod): Hop | Failure | null {
+    const foreign = this.#refuseForeign(metadata);
+    if (foreign !== null) return foreign;
     const header = metadata.get(NODE_KEY).join(",");
     if (header === "" || header === "any") return null;
     if (!ROUTE.test(header)) {
@@ -144,6 +155,20 @@ export class Relay {
       return notRelayed(own, `node ${to} is not connected to node ${own.id}`);
     }
     return { from: own.id, to, address: member.address, route: route.join(",") };
+  }
+
+  /** A node of no cluster has nothing to change or hand out, and passes the header on. */
+  #refuseForeign(metadata: Metadata): Failure | null {
+    const [meant] = metadata.get(CLUSTER_ID_KEY);
+    if (meant === undefined) return null;
+    const own = this.#parts.node.status();
+    if (own.clusterId === "" || own.clusterId === meant) return null;
+    const message = `node ${own.id} at ${own.address} belongs to cluster ${own.clusterId}, not to ${meant}`;
+    // A member's address was given to this node, which says nothing about the client's endpoints.
+    if (metadata.get(RELAYED_FOR_KEY).length > 0) return failure("UNAVAILABLE", message);
+    const facts = { cluster: own.clusterId, address: own.address };
+    const advice = "an endpoint must lead to the nodes of one cluster";
+    return failure("WRONG_CLUSTER", `${message}: ${advice}`, "not-applied", facts);
   }
 
   #unary(method: AnyMethod, hop: Hop, call: UnaryCall, callback: UnaryCallback): void {
@@ -208,8 +233,7 @@ export class Relay {
     ended: (why: Failure | null) => void,
   ): ClientDuplexStream<Buffer, Buffer> {
     const { delegation, clientAddress = "" } = this.#parts.access.callerOf(call);
-    const metadata = new Metadata();
-    metadata.set(NODE_KEY, hop.route);
+    const metadata = metadataFor(hop.route, call.metadata.get(CLUSTER_ID_KEY)[0]?.toString());
     metadata.set(RELAYED_FOR_KEY, clientAddress);
     const { client, release } = this.#channelTo(hop.address, delegation);
     const options = { deadline: call.getDeadline() };
@@ -258,11 +282,6 @@ export class Relay {
     };
     return { client: channel.client, release };
   }
-}
-
-/** The fact `relay` tells the client that another node may succeed. */
-function notRelayed({ id }: NodeStatus, message: string): Failure {
-  return failure("UNAVAILABLE", message, "not-applied", { relay: String(id) });
 }
 
 function lost({ from, to }: Hop, { code, details }: StatusObject): Failure {

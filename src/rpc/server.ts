@@ -133,13 +133,13 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     http2: (socket) => {
       access.connected(socket);
       if (socket.destroyed) return;
+      tls?.checksEachCall(socket);
       clients.add(socket);
       injector.injectConnection(socket);
     },
     http1: (socket, admit) => {
       access.connected(socket);
-      if (socket.destroyed) return;
-      http.accept(socket, admit);
+      if (!socket.destroyed) http.accept(socket, admit);
     },
     makeRoom: () => access.makeRoom(),
     peer: (socket) => {

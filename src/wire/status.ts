@@ -12,7 +12,10 @@ import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 /** Key of the trailing metadata with the encoded balsa.v1.Failure. */
 export const FAILURE_KEY = "balsa-failure-bin";
 
-/** Initial metadata of a stream: the id of the node's cluster, once it is formed. */
+/**
+ * Metadata of a call: the id of the cluster that it is meant for. In the initial metadata of a stream: the id of the node's
+ * cluster, once it is formed.
+ */
 export const CLUSTER_ID_KEY = "balsa-cluster-id";
 
 /** Initial metadata of a stream: the HOST:PORT that the node advertises. */
@@ -27,10 +30,11 @@ export const NODE_KEY = "balsa-node";
 /** Metadata of a relayed call: HOST:PORT of the client. */
 export const RELAYED_FOR_KEY = "balsa-relayed-for";
 
-/** Metadata of a call that this node must answer; undefined or empty: any node. */
-export function metadataFor(node: number | string = ""): Metadata {
+/** Metadata of a call that this node of this cluster must answer; undefined or empty: any. */
+export function metadataFor(node: number | string = "", cluster = ""): Metadata {
   const metadata = new Metadata();
   if (node !== "") metadata.set(NODE_KEY, String(node));
+  if (cluster !== "") metadata.set(CLUSTER_ID_KEY, cluster);
   return metadata;
 }
 

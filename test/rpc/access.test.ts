@@ -8,6 +8,8 @@ import { Access, type Caller } from "../../src/rpc/access/access.ts";
 import type { NodeTls } from "../../src/rpc/node-tls.ts";
 import type { Users } from "../../src/sql/users.ts";
 import { createToken, hashToken } from "../../src/tls/token.ts";
+import { sentFailure } from "../../src/wire/status.ts";
+import { FakeNode } from "./fake-node.ts";
 import { SILENT } from "./loopback.ts";
 
 const WRITER: Caller = { user: "writer", role: "write", delegation: null };
@@ -17,6 +19,7 @@ let users: Users | null;
 let access: Access;
 let notify: () => void;
 const node: ConstructorParameters<typeof Access>[0]["node"] = {
+  status: () => new FakeNode().current,
   users: () => users,
   isMember: (id) => id === 2,
   isRemoved: false,
@@ -189,6 +192,25 @@ test("a second connection from the same host and port is closed", () => {
   const sockets = [new Socket(), new Socket()];
   for (const socket of sockets) access.connected(socket);
   expect(sockets.map(({ destroyed }) => destroyed)).toEqual([false, true]);
+});
+
+test.each([
+  ["that has never caught up", { lagMs: -1 }, false, "UNAVAILABLE"],
+  ["that was removed", {}, true, "NOT_SERVING"],
+  ["that has only lost its leader", {}, false, "UNAUTHENTICATED"],
+])("an unknown token at a node %s", async (_name, state, isRemoved, code) => {
+  access.close();
+  vi.useFakeTimers();
+  const status = () => ({ ...node.status(), ...state });
+  const query = () => {
+    throw new Error("no leader");
+  };
+  access = new Access({ node: { ...node, status, query, isRemoved }, tls: TLS, logger: SILENT });
+  const { sendStatus } = begin("/balsa.v1.Cluster/Status", createToken());
+  await vi.advanceTimersByTimeAsync(1_000);
+  const refusal = sentFailure(sendStatus.mock.calls[0]?.[0]);
+  expect(refusal?.code).toBe(code);
+  expect(refusal?.facts["relay"]).toBe(code === "UNAUTHENTICATED" ? undefined : "1");
 });
 
 test("a removed node reports its status, but hands out nothing of its database", () => {

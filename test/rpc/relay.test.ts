@@ -1,10 +1,13 @@
 /** Calls that one node relays to another. */
 
 import { once } from "node:events";
+import { type AddressInfo, connect, createServer } from "node:net";
+import { pipeline } from "node:stream";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { NodeCalls } from "../../src/client/admin/survey.ts";
 import { openChannel } from "../../src/client/connection/channel.ts";
-import { formatAddress } from "../../src/rpc/addresses.ts";
+import { ClusterAdmin } from "../../src/client/index.ts";
+import { formatAddress, parseAddress } from "../../src/rpc/addresses.ts";
 import type { RunningServer } from "../../src/rpc/server.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../src/wire/generated/methods.ts";
 import { fromGrpc, metadataFor, NODE_KEY, same } from "../../src/wire/status.ts";
@@ -43,8 +46,8 @@ function stream(node: string, request?: object) {
   return { call, failed };
 }
 
-function transfer(node: number) {
-  const route = { endpoint: follower.current.address, node };
+function transfer(node: number, cluster = "") {
+  const route = { endpoint: follower.current.address, node, cluster };
   const request = { to: 2, timeoutMs: 0 };
   return new NodeCalls(null).call(route, CLUSTER_METHODS.transferLeadership, request, 50_000);
 }
@@ -98,4 +101,70 @@ test("a call that cannot be relayed is not applied, and says why", async () => {
   expect(await stream("leader").failed).toMatchObject({ code: "NO_LEADER" });
   follower.isRemoved = true;
   await expect(transfer(1)).rejects.toThrow("node 2 was removed");
+});
+
+test("a call for another cluster is refused by the first node and by the second", async () => {
+  const other = "d".repeat(32);
+  leader.onTransfer = () => expect.unreachable();
+  const refusal = { code: "WRONG_CLUSTER", outcome: "not-applied" };
+  for (const node of [1, 2]) await expect(transfer(node, other)).rejects.toMatchObject(refusal);
+  follower.become({ clusterId: other });
+  await expect(transfer(1, other)).rejects.toThrow(/node 1 at .* belongs to cluster c+, not to d+/);
+});
+
+/** A client of a load balancer that asks `choose` for the node of each connection. */
+async function adminBehind(choose: () => FakeNode): Promise<ClusterAdmin> {
+  const balancer = createServer((socket) => {
+    pipeline(socket, connect(parseAddress(choose().current.address)), socket, () => {});
+  });
+  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  const endpoints = [`127.0.0.1:${(balancer.address() as AddressInfo).port}`];
+  const admin = new ClusterAdmin({ endpoints, deadlineMs: 50_000 });
+  closeLater(async () => {
+    admin.close();
+    balancer.close();
+  });
+  return admin;
+}
+
+async function outsider(state: Partial<FakeNode["current"]>): Promise<FakeNode> {
+  const node = new FakeNode();
+  const address = formatAddress((await serve(node)).address);
+  node.become({ address, members: [], ...state });
+  return node;
+}
+
+test("a load balancer that has led to two clusters is reported, and gets no change", async () => {
+  const foreign = await outsider({ clusterId: "d".repeat(32) });
+  const next = [foreign];
+  const admin = await adminBehind(() => next.shift() ?? leader);
+  await admin.status();
+  await admin.status();
+  expect((await admin.status()).problems).toMatchObject([{ code: "TWO_CLUSTERS" }]);
+  await expect(admin.addUser("app", "admin")).rejects.toMatchObject({ code: "WRONG_CLUSTER" });
+  expect([...leader.settings, ...foreign.settings]).toEqual([]);
+});
+
+test("a change does not reach another cluster that the search for the leader has missed", async () => {
+  const foreign = await outsider({ clusterId: "d".repeat(32) });
+  leader.become({ members: leader.current.members.slice(0, 1) });
+  let chosen = leader;
+  const admin = await adminBehind(() => chosen);
+  const status = leader.status.bind(leader);
+  leader.status = () => {
+    chosen = foreign;
+    return status();
+  };
+  await expect(admin.addUser("app", "admin")).rejects.toMatchObject({ code: "WRONG_CLUSTER" });
+  expect(foreign.settings).toEqual([]);
+});
+
+test.each([
+  ["blank", { clusterId: "", role: "blank" }],
+  ["removed", { unavailableReason: "removed", role: "follower" }],
+] as const)("status passes over a %s node behind a load balancer", async (_name, state) => {
+  const next = [await outsider({ id: 4, leader: 0, ...state })];
+  const admin = await adminBehind(() => next.shift() ?? follower);
+  const { nodes } = await admin.status();
+  expect(nodes.map(({ status }) => status?.id).sort()).toEqual([1, 2]);
 });

@@ -1,5 +1,6 @@
 /** What one user of a node with TLS can hold, over a real port with a fake node. */
 
+import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from "node:http2";
 import { tmpdir } from "node:os";
@@ -20,6 +21,7 @@ const OVERLOADED = "8";
 let dir: string;
 let node: FakeNode;
 let address: Address;
+let tls: NodeTls;
 let snapshots: number;
 
 beforeEach(async () => {
@@ -27,7 +29,7 @@ beforeEach(async () => {
   const nodes = new Map([1, 2].map((id) => [id, []]));
   writeCertificates({ dir, nodes, clients: ["ana", "eva", "admin"], days: 365 });
   const files = certificateOf(dir, "node-1");
-  const tls = new NodeTls({ id: 1, files, allowsPlain: false, logger: SILENT });
+  tls = new NodeTls({ id: 1, files, allowsPlain: false, logger: SILENT });
   node = new FakeNode();
   node.knownUsers = { roles: { ana: "write", eva: "write" }, tokens: {} };
   node.isMember = (id) => id === 1;
@@ -212,4 +214,19 @@ test("only the certificate of a member gets a snapshot", async () => {
     await new Promise((resolve) => socket.once("close", resolve));
     expect(snapshots).toBe(name === "node-1" ? 1 : 0);
   }
+});
+
+test("the gRPC connection of a removed node stays open for its answers, but gets no new call", async () => {
+  const session = connect(`https://127.0.0.1:${address.port}`, credentials("node-2"));
+  closeLater(async () => session.destroy());
+  const ask = async () => {
+    const call = begin(session, "Cluster/Status").end(Buffer.alloc(5)).resume();
+    const [headers] = await once(call, "response");
+    return headers["grpc-status"];
+  };
+  node.isMember = () => true;
+  expect(await ask()).toBeUndefined();
+  node.isMember = (id) => id === 1;
+  tls.closeNode(2);
+  expect(await ask()).toBe("16");
 });

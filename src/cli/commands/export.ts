@@ -8,8 +8,8 @@ import { open, rm } from "node:fs/promises";
 import { resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { exportDatabase } from "../../client/admin/database-export.ts";
-import { type Route, routeTo } from "../../client/admin/survey.ts";
-import type { EndpointStatus } from "../../client/index.ts";
+import { type EndpointStatus, ofOneCluster } from "../../client/admin/status.ts";
+import { type Route, routeTo, untilRelayed } from "../../client/admin/survey.ts";
 import { readExtensions } from "../../machine/extension/extension-files.ts";
 import { copyStopped, makePlain } from "../../machine/import-export/export-database.ts";
 import type { ExtensionOptions } from "../../sql/extension.ts";
@@ -125,11 +125,13 @@ async function takeCopy(
   try {
     let received = 0;
     const request = { ...route, ...securityOf(options), stale, silenceMs, signal };
-    const { index, node } = await exportDatabase(request, async (piece, { bytes }) => {
-      await writeFully(file, piece, received);
-      received += piece.length;
-      output.progress({ step, done: received, total: bytes });
-    });
+    const { index, node } = await untilRelayed(() =>
+      exportDatabase(request, async (piece, { bytes }) => {
+        await writeFully(file, piece, received);
+        received += piece.length;
+        output.progress({ step, done: received, total: bytes });
+      }),
+    );
     return { index, from: `node ${node} at ${address}` };
   } finally {
     await file.close();
@@ -138,9 +140,8 @@ async function takeCopy(
 
 async function chooseNode(options: ExportOptions): Promise<{ route: Route; address: string }> {
   const { node } = options;
-  const { nodes } = await withAdmin({ ...options, deadlineMs: STATUS_MS_MAX }, (admin) =>
-    admin.status(),
-  );
+  const all = await withAdmin({ ...options, deadlineMs: STATUS_MS_MAX }, (admin) => admin.status());
+  const nodes = ofOneCluster(all.nodes, options.endpoints);
   const found = pick(nodes, node)?.status;
   if (found != null) return { route: routeTo(nodes, found), address: found.address };
   const states = nodes.map(({ endpoint, status, error }) => {

@@ -22,10 +22,10 @@ import {
   type ClusterStatus,
   type EndpointStatus,
   type NodeStatus,
+  ofOneCluster,
   summarize,
-  twoClusters,
 } from "./status.ts";
-import { NodeCalls, type Route, routeTo, survey } from "./survey.ts";
+import { NodeCalls, Pools, type Route, routeTo, survey, untilRelayed } from "./survey.ts";
 
 /** As for `connect`; options of SQL calls have no effect. `deadlineMs` includes the search for the leader. */
 export type ClusterAdminOptions = ConnectOptions;
@@ -56,8 +56,6 @@ const PAUSE_MS = 100;
 const STATUS_MS_MAX = 2_000;
 /** The same before a call that one certain node must answer. */
 const BUSY_MS_MAX = 10_000;
-/** Attempts of a call that nodes could not relay: a load balancer may choose another node next time. */
-const RELAY_ATTEMPTS_MAX = 3;
 
 /** A user of the cluster. */
 export interface UserStatus {
@@ -82,6 +80,7 @@ export class ClusterAdmin {
   readonly #calls: NodeCalls;
   /** Members that some node named, because the given endpoints may leave the cluster. */
   readonly #learnt = new Set<string>();
+  readonly #pools = new Pools();
 
   /** Connects on the first call. Takes the arguments of `connect`. @throws BalsaError INVALID_ARGUMENT as `connect` */
   constructor(target: ConnectTarget, options?: ClusterAdminOptions) {
@@ -99,7 +98,8 @@ export class ClusterAdmin {
   async #statusWithin(timeoutMs: number): Promise<ClusterStatus> {
     const endpoints = this.#endpoints;
     const ask = (route: Route) => this.#calls.status(route, timeoutMs);
-    const answers = await survey({ endpoints, known: this.#learnt, discover: true, ask });
+    const [known, pools] = [this.#learnt, this.#pools];
+    const answers = await survey({ endpoints, known, pools, discover: true, ask });
     const named = answers.flatMap(({ status }) => status?.members ?? []);
     for (const { address } of named) if (address !== "") this.#learnt.add(address);
     return summarize(answers, endpoints);
@@ -346,38 +346,17 @@ export class ClusterAdmin {
   }
 
   async #call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
-    for (let attempt = 1; ; attempt += 1) {
-      try {
-        return await this.#calls.call(route, method, request, timeoutMs);
-      } catch (error) {
-        const isNotRelayed = error instanceof BalsaError && error.facts["relay"] !== undefined;
-        if (!isNotRelayed || attempt === RELAY_ATTEMPTS_MAX) throw error;
-      }
+    try {
+      return await untilRelayed(() => this.#calls.call(route, method, request, timeoutMs));
+    } catch (error) {
+      if (error instanceof BalsaError) this.#pools.note({ ...route, status: null, error });
+      throw error;
     }
   }
 }
 
 function silentNode(id: number): BalsaError {
   return new BalsaError("UNAVAILABLE", `node ${id} does not answer; see balsa status`);
-}
-
-/**
- * Leaves out discovered nodes of other clusters: the address of a member that is gone may have been given to one.
- * @throws BalsaError WRONG_CLUSTER if the endpoints belong to two
- */
-function ofOneCluster(
-  nodes: readonly EndpointStatus[],
-  endpoints: readonly string[],
-): readonly EndpointStatus[] {
-  const seen = nodes.flatMap(({ endpoint, status }) => {
-    const isKnown = status !== null && status.clusterId !== "" && endpoints.includes(endpoint);
-    return isKnown ? [{ id: status.clusterId, address: endpoint }] : [];
-  });
-  const [own] = seen;
-  if (own === undefined) return nodes;
-  const other = seen.find(({ id }) => id !== own.id);
-  if (other !== undefined) throw twoClusters(own, other);
-  return nodes.filter(({ status }) => status === null || ["", own.id].includes(status.clusterId));
 }
 
 function noLeader(nodes: readonly EndpointStatus[]): BalsaError {

@@ -9,7 +9,8 @@ import type { SecurityOptions } from "../options.ts";
 import type { Transaction } from "../transaction/transaction.ts";
 import { ClusterAdmin } from "./cluster-admin.ts";
 import { ContentDigest, type NodeContent, type TableDigest } from "./content-digest.ts";
-import { routeTo } from "./survey.ts";
+import { ofOneCluster } from "./status.ts";
+import { routeTo, untilRelayed } from "./survey.ts";
 
 export interface ReadContentsOptions extends SecurityOptions {
   readonly endpoints: readonly string[];
@@ -49,19 +50,21 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
   try {
     for (let attempt = 1; ; attempt += 1) {
       const { members } = await admin.leader();
-      const { nodes: answers } = await admin.status();
+      const answers = ofOneCluster((await admin.status()).nodes, endpoints);
       const nodes = members.map((member) => {
         return new NamedDigest(
-          new ContentDigest({ ...routeTo(answers, member), ...security, deep, silenceMs }),
+          () => new ContentDigest({ ...routeTo(answers, member), ...security, deep, silenceMs }),
           member.id,
         );
       });
       const cancel = () => {
-        for (const { digest } of nodes) digest.cancel();
+        for (const node of nodes) node.cancel();
       };
       signal?.addEventListener("abort", cancel, { once: true });
       try {
         if (signal?.aborted === true) cancel();
+        // Slow preparations must not block writes.
+        await Promise.all(nodes.map((node) => node.prepare()));
         if (onProgress !== undefined) await reportProgress(db, nodes, onProgress);
         const indexes = await openAtOnce(db, nodes);
         if (new Set(indexes).size === 1) {
@@ -83,12 +86,31 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
 
 /** Adds the node's id to its errors. */
 class NamedDigest {
-  readonly digest: ContentDigest;
+  digest: ContentDigest;
   readonly id: number;
+  readonly #start: () => ContentDigest;
+  #isCancelled = false;
 
-  constructor(digest: ContentDigest, id: number) {
-    this.digest = digest;
+  constructor(start: () => ContentDigest, id: number) {
+    this.#start = start;
+    this.digest = start();
     this.id = id;
+  }
+
+  /** Resolves when the node is ready to take its snapshot. */
+  prepare(): Promise<void> {
+    let attempts = 0;
+    const ready = () => {
+      attempts += 1;
+      if (attempts > 1 && !this.#isCancelled) this.digest = this.#start();
+      return this.digest.ready;
+    };
+    return this.of(untilRelayed(ready));
+  }
+
+  cancel(): void {
+    this.#isCancelled = true;
+    this.digest.cancel();
   }
 
   async of<T>(promise: Promise<T>): Promise<T> {
@@ -106,8 +128,6 @@ class NamedDigest {
 
 /** Opens a snapshot on each node while a transaction blocks writes. @returns their log indexes */
 async function openAtOnce(db: Database, nodes: readonly NamedDigest[]): Promise<number[]> {
-  // Slow preparations must not block writes.
-  await Promise.all(nodes.map((node) => node.of(node.digest.ready)));
   const hold = async (tx: Transaction) => {
     await tx.prepare("SELECT 1").get();
     for (const { digest } of nodes) digest.open();

@@ -62,7 +62,7 @@ export class ContentDigest {
       CLUSTER_METHODS.digest.path,
       same,
       same,
-      metadataFor(options.node),
+      metadataFor(options.node, options.cluster),
     );
     this.#silence = setTimeout(() => {
       this.#isSilent = true;

@@ -48,7 +48,7 @@ export async function exportDatabase(
     same,
     same,
     request,
-    metadataFor(options.node),
+    metadataFor(options.node, options.cluster),
     {},
   );
   const silence = new Silence(call, silenceMs);

@@ -41,6 +41,29 @@ export function twoClusters(one: SeenCluster, other: SeenCluster): BalsaError {
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint: other.address } });
 }
 
+/**
+ * Leaves out discovered nodes of other clusters: the address of a member that is gone may have been given to one.
+ * @throws BalsaError WRONG_CLUSTER if the endpoints belong to two
+ */
+export function ofOneCluster(
+  nodes: readonly EndpointStatus[],
+  endpoints: readonly string[],
+): readonly EndpointStatus[] {
+  const mixed = nodes.find(
+    ({ endpoint, error }) => error?.code === "WRONG_CLUSTER" && endpoints.includes(endpoint),
+  );
+  if (mixed?.error != null) throw mixed.error;
+  const seen = nodes.flatMap(({ endpoint, status }) => {
+    const isKnown = status !== null && status.clusterId !== "" && endpoints.includes(endpoint);
+    return isKnown ? [{ id: status.clusterId, address: endpoint }] : [];
+  });
+  const [own] = seen;
+  if (own === undefined) return nodes;
+  const other = seen.find(({ id }) => id !== own.id);
+  if (other !== undefined) throw twoClusters(own, other);
+  return nodes.filter(({ status }) => status === null || ["", own.id].includes(status.clusterId));
+}
+
 /** The node at this address was one of the client's cluster, and is now another's. */
 export function replacedCluster(endpoint: string): BalsaError {
   const message = `${endpoint} belongs to another cluster than before, perhaps after a restore: restart this client`;

@@ -17,6 +17,8 @@ export interface Route {
   readonly endpoint: string;
   /** Id of the node that must answer: any other one relays the call. Absent or `any`: the node at the endpoint. */
   readonly node?: number | "any" | undefined;
+  /** Id of the cluster that the call is meant for: a node of another one refuses it. Absent or empty: any. */
+  readonly cluster?: string | undefined;
 }
 
 /** When no node could relay a request, a node has this much longer to answer at its own address. */
@@ -24,6 +26,9 @@ const DIRECT_MS = 500;
 
 /** When the only endpoint is silent for this long, it is asked again: a load balancer may have chosen a node that hangs. */
 const AGAIN_MS = 500;
+
+/** Attempts of a call that nodes could not relay: a load balancer may choose another node next time. */
+const ATTEMPTS_MAX = 5;
 
 const NOTHING = { code: 13, details: "no answer" };
 
@@ -45,7 +50,7 @@ export class NodeCalls {
   async call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
     const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
     const encoded = method.request.encode(request);
-    const { endpoint } = route;
+    const { endpoint, node, cluster } = route;
     const kept = this.#kept.get(endpoint);
     const isReady = kept?.getChannel().getConnectivityState(false) === connectivityState.READY;
     const client = isReady ? kept : openChannel(endpoint, this.#tls, { "grpc.enable_channelz": 0 });
@@ -57,7 +62,7 @@ export class NodeCalls {
           if (error === null && answer !== undefined) resolve(answer);
           else reject(toError(fromGrpc(error ?? NOTHING, outcome)));
         };
-        const call = { path: method.path, request: encoded, timeoutMs, node: route.node };
+        const call = { path: method.path, request: encoded, timeoutMs, node, cluster };
         const pending = callUnary(client, call, same, done);
         this.#open.add(pending);
       });
@@ -96,32 +101,81 @@ export class NodeCalls {
   }
 }
 
+/** Repeats a call that the node which a load balancer chose has neither answered nor relayed. */
+export async function untilRelayed<T>(call: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await call();
+    } catch (error) {
+      if (!isNotRelayed(error) || attempt === ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
+function isNotRelayed(error: unknown): boolean {
+  return error instanceof BalsaError && error.facts["relay"] !== undefined;
+}
+
+/** Remembers the clusters behind each load balancer, because a single survey may meet the nodes of only one. */
+export class Pools {
+  /** By endpoint and cluster id, the address of a node. */
+  readonly #seen = new Map<string, Map<string, string>>();
+
+  note({ endpoint, status, error }: EndpointStatus): void {
+    const cluster = status?.clusterId ?? error?.facts["cluster"] ?? "";
+    const address = status?.address ?? error?.facts["address"] ?? "";
+    if (cluster === "" || address === endpoint) return;
+    const clusters = this.#seen.get(endpoint) ?? new Map<string, string>();
+    if (clusters.size < 2) this.#seen.set(endpoint, clusters.set(cluster, address));
+  }
+
+  /** An error for each of these endpoints that has led to two clusters. */
+  conflicts(endpoints: readonly string[]): EndpointStatus[] {
+    return [...this.#seen].flatMap(([endpoint, clusters]) => {
+      if (clusters.size < 2 || !endpoints.includes(endpoint)) return [];
+      const both = [...clusters].map(([id, address]) => `${id} at ${address}`).join(" and ");
+      const fix = "keep the nodes of one in the load balancer, and restart this client";
+      const message = `${endpoint} has led to two clusters, ${both}: ${fix}`;
+      const error = new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
+      return { endpoint, status: null, error };
+    });
+  }
+}
+
 export interface Survey {
   readonly endpoints: readonly string[];
   /** Further addresses at which nodes were seen before. */
   readonly known: Iterable<string>;
+  /** What earlier surveys have seen. */
+  readonly pools: Pools;
   /** Whether to ask the members that the answers name. */
   readonly discover: boolean;
   /** Never rejects. */
   ask(route: Route): Promise<EndpointStatus>;
 }
 
-/** Returns the answers of the endpoints in their order, then those of the other nodes. */
-export async function survey({
-  endpoints,
-  known,
-  discover,
-  ask,
-}: Survey): Promise<EndpointStatus[]> {
+/** Returns the answers of the endpoints in their order, then those of the other nodes, then the conflicts of `pools`. */
+export async function survey(options: Survey): Promise<EndpointStatus[]> {
+  const { endpoints, pools } = options;
+  const ask = async (route: Route) => {
+    const answer = await options.ask(route);
+    pools.note(answer);
+    return answer;
+  };
+  return [...(await askAll({ ...options, ask })), ...pools.conflicts(endpoints)];
+}
+
+async function askAll({ endpoints, known, discover, ask }: Survey): Promise<EndpointStatus[]> {
   const direct = new Map<string, Promise<EndpointStatus>>();
   const askAt = (endpoint: string) => {
     const answer = direct.get(endpoint) ?? ask({ endpoint });
     direct.set(endpoint, answer);
     return answer;
   };
-  const [only] = endpoints;
-  if (discover && only !== undefined && endpoints.length === 1)
-    direct.set(only, askTwice(only, ask));
+  for (const endpoint of discover ? new Set(endpoints) : []) {
+    const first = endpoints.length === 1 ? askTwice(endpoint, ask) : ask({ endpoint });
+    direct.set(endpoint, askPastOutsiders(first, { endpoint, node: "any" }, ask));
+  }
   for (const address of [...endpoints, ...known]) void askAt(address);
   const answers = await Promise.all([...new Set(endpoints)].map(askAt));
   if (!discover) return answers;
@@ -143,6 +197,27 @@ export async function survey({
   }
 }
 
+/** Whether a load balancer has chosen a node that cannot speak for the cluster, such as a blank or removed one. */
+function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: Route): boolean {
+  if (status === null) return isNotRelayed(error) && error.facts["address"] !== endpoint;
+  if (status.address === endpoint || status.id === node) return false;
+  return status.clusterId === "" || status.unavailableReason !== "";
+}
+
+async function askPastOutsiders(
+  first: Promise<EndpointStatus>,
+  route: Route,
+  ask: Survey["ask"],
+): Promise<EndpointStatus> {
+  let answer = await first;
+  for (let attempt = 1; attempt < ATTEMPTS_MAX && isOutsider(answer, route); attempt += 1) {
+    const next = await ask(route);
+    if (next.status === null && !isOutsider(next, route)) return answer;
+    if (next.status !== null || answer.status === null) answer = next;
+  }
+  return answer;
+}
+
 async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointStatus> {
   let timer: NodeJS.Timeout | undefined;
   const second = new Promise<EndpointStatus>((resolve) => {
@@ -162,13 +237,14 @@ async function askBehind(
   ask: Survey["ask"],
 ): Promise<EndpointStatus> {
   const via = balancer.endpoint;
+  const route = { endpoint: via, node: id, cluster: balancer.status?.clusterId };
   const relay = async () => ({
-    ...(await ask({ endpoint: via, node: id })),
+    ...(await askPastOutsiders(ask(route), route, ask)),
     endpoint: address,
     via,
   });
   const relayed = [relay(), relay()] as const;
-  const clusters = ["", balancer.status?.clusterId];
+  const clusters = ["", route.cluster];
   let timer: NodeJS.Timeout | undefined;
   const answer = await new Promise<EndpointStatus>((resolve) => {
     const take = (one: EndpointStatus) => {
@@ -188,11 +264,12 @@ function isOf(id: number): (answer: EndpointStatus) => boolean {
   return ({ status }) => status?.id === id;
 }
 
-/** The route to a member, by the answers of a survey. */
+/** The route to a member, by the answers of a survey that `ofOneCluster` has checked. */
 export function routeTo(
   answers: readonly EndpointStatus[],
   { id, address }: Pick<MemberStatus, "id" | "address">,
 ): Route {
   const answer = answers.find(isOf(id)) ?? answers.find(({ endpoint }) => endpoint === address);
-  return { endpoint: answer?.via ?? answer?.endpoint ?? address, node: id };
+  const cluster = answers.find(({ status }) => status?.clusterId)?.status?.clusterId;
+  return { endpoint: answer?.via ?? answer?.endpoint ?? address, node: id, cluster };
 }

@@ -90,11 +90,12 @@ export function callUnary<T>(
     readonly request: Buffer;
     readonly timeoutMs: number;
     readonly node?: number | string | undefined;
+    readonly cluster?: string | undefined;
   },
   decode: (bytes: Buffer) => T,
   answer: (error: ServiceError | null, response?: T) => void,
 ): { cancel(): void } {
-  const { path, request, timeoutMs, node } = call;
+  const { path, request, timeoutMs, node, cluster } = call;
   let isOverdue = false;
   const timer = setTimeout(() => {
     isOverdue = true;
@@ -108,7 +109,7 @@ export function callUnary<T>(
     same,
     decode,
     request,
-    metadataFor(node),
+    metadataFor(node, cluster),
     (error, response) => {
       clearTimeout(timer);
       if (!isOverdue) answer(error, response);

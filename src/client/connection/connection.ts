@@ -263,9 +263,10 @@ export class Connection {
       nextTick(answer, this.#lostBecause, null);
       return;
     }
+    const target = { node: route, cluster: this.clusterId };
     callUnary(
       client,
-      { path: method.path, request: method.request.encode(request), timeoutMs, node: route },
+      { path: method.path, request: method.request.encode(request), timeoutMs, ...target },
       method.response.decode,
       (error, response) => {
         if (error !== null || response === undefined) {

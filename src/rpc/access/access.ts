@@ -23,6 +23,7 @@ import { roleOf as certificateRole, identityOf } from "../../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
 import { RELAYED_FOR_KEY, toGrpc } from "../../wire/status.ts";
 import { currentIndex } from "../admin/export-stream.ts";
+import { notRelayed } from "../grpc-calls.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { RefusalPace } from "../sql/refusal-pace.ts";
 import { AuditLog } from "./audit-log.ts";
@@ -94,7 +95,10 @@ interface OpenCall {
 }
 
 export interface AccessParts {
-  readonly node: Pick<NodeService, "users" | "query" | "watch" | "isMember" | "isRemoved">;
+  readonly node: Pick<
+    NodeService,
+    "status" | "users" | "query" | "watch" | "isMember" | "isRemoved"
+  >;
   readonly tls: NodeTls | null;
   readonly logger: Logger;
   /** Memory of gRPC calls that the users share. Default 256 MiB. */
@@ -285,7 +289,8 @@ export class Access {
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
-      if (this.#parts.node.isRemoved && OF_MEMBERS.has(path)) return answer.refused(REMOVED);
+      if (this.#parts.node.isRemoved && OF_MEMBERS.has(path))
+        return answer.refused(this.#removed());
       if (needed === "admin" && this.#parts.tls !== null) {
         this.audit.administered({ user: found.user, method: path });
       }
@@ -305,19 +310,36 @@ export class Access {
   ): void {
     if (this.#waiting >= WAITING_MAX) {
       this.audit.write("warn", facts, why.message);
-      return answer(why);
+      return answer(this.#unconfirmed(credentials, why));
     }
     this.#waiting += 1;
     setTimeout(
       async () => {
-        await currentIndex(this.#parts.node, CATCH_UP_MS).catch(() => undefined);
+        const index = await currentIndex(this.#parts.node, CATCH_UP_MS).catch(() => null);
         this.#waiting -= 1;
         const found = this.#callerOf(credentials);
-        if (!("role" in found)) this.audit.write("warn", facts, found.message);
-        answer(found);
+        if ("role" in found) return answer(found);
+        this.audit.write("warn", facts, found.message);
+        answer(index === null ? this.#unconfirmed(credentials, found) : found);
       },
       Math.max(REFUSAL_MS_MIN, this.#pace.rest(1)),
     );
+  }
+
+  /** A refusal without the leader. It must not be final if this node may never have seen the credentials. */
+  #unconfirmed(credentials: Credentials, why: Failure): Failure {
+    if (credentials.kind === "none") return why;
+    if (this.#parts.node.isRemoved) return this.#removed();
+    const own = this.#parts.node.status();
+    if (own.lagMs >= 0 && why !== NOT_YET) return why;
+    const message = `node ${own.id} cannot check the credentials: it has not joined a cluster or caught up with it yet`;
+    return notRelayed(own, message);
+  }
+
+  #removed(): Failure {
+    const own = this.#parts.node.status();
+    const message = `node ${own.id} was removed from the cluster: use another one`;
+    return notRelayed(own, message, "NOT_SERVING");
   }
 
   #denied(user: string, needed: Role, method: string): Failure {
@@ -411,6 +433,5 @@ const NO_CREDENTIALS = unauthenticated(
   "credentials are missing: a token (option token, or BALSA_TOKEN) or a client certificate (tls.cert, or --tls-cert)",
 );
 const BAD_TOKEN = unauthenticated("the token is unknown, was removed or has expired");
-const REMOVED = failure("NOT_SERVING", "this node was removed from the cluster: use another one");
 const NOT_YET = failure("UNAVAILABLE", "this node has no database yet, so it knows no users");
 const CHANGED = failure("UNAVAILABLE", "the role of the user has changed");

@@ -4,6 +4,7 @@ import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
+import { connect as connectHttp2 } from "node:http2";
 import { request } from "node:https";
 import { type AddressInfo, createServer, Socket } from "node:net";
 import { tmpdir } from "node:os";
@@ -167,6 +168,21 @@ function testClients(name: string): void {
     expect(await count(`libSQL ${name}`)).toBe(3);
   });
 
+  test("large requests without credentials take no node out of the balancer", async () => {
+    for (let round = 0; round < 3; round += 1) {
+      const options = { ca: readFileSync(balancer.ca) };
+      const session = connectHttp2(`https://${balancer.endpoint}`, options).on("error", () => {});
+      const headers = { ":method": "POST", ":path": "/balsa.v1.Sql/Execute", te: "trailers" };
+      const call = session.request({ ...headers, "content-type": "application/grpc" });
+      call.end(Buffer.alloc(200_000));
+      await new Promise((resolve) =>
+        call.on("response", resolve).on("error", resolve).on("close", resolve),
+      );
+      session.destroy();
+    }
+    expect(await pipeline("SELECT 1", null)).toMatchObject({ results: [{ type: "ok" }] });
+  });
+
   test("a user has no more rights than without a load balancer", async () => {
     for (let round = 0; round < 3; round += 1) {
       const reader = connect(optionsOf(tokens.reader));
@@ -278,6 +294,18 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
         await useEverything(`cut ${role}`);
         await cluster.heal();
         await healthy();
+      }
+    });
+
+    // The last test, because the cluster stays smaller.
+    test("commands pass over a removed node that is still in the balancer", async () => {
+      const id = await nodeThat("follower");
+      expect(await balsa("member", "remove", "--id", `${id}`)).toMatchObject({ code: 0 });
+      const isRefused = async () => (await pipeline("SELECT 1", null)).code === "NOT_SERVING";
+      await vi.waitUntil(isRefused, deadlineMs);
+      for (let round = 0; round < 3; round += 1) {
+        expect((await balsa("verify")).out).toMatch(/are the same/);
+        expect(await balsa("export", join(dir, `removed-${round}.db`))).toMatchObject({ code: 0 });
       }
     });
   });
