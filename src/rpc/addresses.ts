@@ -45,7 +45,7 @@ export interface Exposure {
 
 /**
  * For a node without TLS: refuses addresses beyond loopback unless `--insecure` is given.
- * @throws BalsaError REFUSED that names the way out
+ * @throws BalsaError REFUSED that names the fix
  */
 export function checkExposure({ listen, advertise, insecure }: Exposure): void {
   if (insecure) return;

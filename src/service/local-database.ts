@@ -27,7 +27,7 @@ export class LocalDatabase {
    *
    * Refused as on a node: statements that write, Balsa's own tables, and pragmas that change the connection.
    *
-   * @throws BalsaError REFUSED, with the way out; INVALID_ARGUMENT for another number of statements; UNAVAILABLE while this
+   * @throws BalsaError REFUSED, which says why; INVALID_ARGUMENT for another number of statements; UNAVAILABLE while this
    *   node has no database yet, or lacks a write of `node.db`; CLOSED after the node was closed; SqlError if it does not parse.
    */
   prepare<R extends object = Row>(sql: string): LocalStatement<R> {

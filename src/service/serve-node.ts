@@ -56,7 +56,7 @@ export interface ServedNode {
 /** Most time for a stop. */
 const STOP_MS_MAX = 8_000;
 
-/** @throws BalsaError INVALID_ARGUMENT or REFUSED with the way out. */
+/** @throws BalsaError INVALID_ARGUMENT or REFUSED */
 export function checkNetwork(options: NetworkOptions): Network {
   const { tls, insecure } = options;
   const listen = parseAddress(options.listen);

@@ -25,7 +25,7 @@ export interface FileAtStartParts {
   holds(mark: EntryId): boolean;
 }
 
-/** @throws BalsaError FILE_CHANGED with the way out */
+/** @throws BalsaError FILE_CHANGED */
 export async function checkFileAtStart(
   parts: FileAtStartParts,
   isAccepted: boolean,

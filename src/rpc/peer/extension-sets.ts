@@ -15,7 +15,7 @@ export function describeExtensions(extensions: readonly Extension[]): string[] {
   );
 }
 
-/** What differs, on which side, and the way out; null if nothing does. */
+/** What differs, on which side, and the fix; null if nothing does. */
 export function extensionConflict(
   mine: readonly string[],
   other: readonly string[],
