@@ -7,7 +7,7 @@ import type { ChannelTls } from "../../tls/credentials.ts";
 import type { Method } from "../../wire/codec.ts";
 import type { MemberStatus } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
-import { fromGrpc, same } from "../../wire/status.ts";
+import { fromGrpc, NODE_KEY, same } from "../../wire/status.ts";
 import { callUnary, openChannel } from "../connection/channel.ts";
 import type { EndpointStatus } from "./status.ts";
 
@@ -238,11 +238,12 @@ async function askBehind(
 ): Promise<EndpointStatus> {
   const via = balancer.endpoint;
   const route = { endpoint: via, node: id, cluster: balancer.status?.clusterId };
-  const relay = async () => ({
-    ...(await askPastOutsiders(ask(route), route, ask)),
-    endpoint: address,
-    via,
-  });
+  const relay = async (): Promise<EndpointStatus> => {
+    const answer = { ...(await askPastOutsiders(ask(route), route, ask)), endpoint: address, via };
+    if (answer.status === null || answer.status.id === id) return answer;
+    const message = `node ${answer.status.id} answers in its place at ${via}: the header ${NODE_KEY} must reach the nodes`;
+    return { ...answer, status: null, error: new BalsaError("UNAVAILABLE", message) };
+  };
   const relayed = [relay(), relay()] as const;
   const clusters = ["", route.cluster];
   let timer: NodeJS.Timeout | undefined;
