@@ -152,8 +152,9 @@ export class Archive {
     await this.#store.removeLeftovers(`${this.cluster}/`);
   }
 
-  async putPiece(folder: string, name: string, content: Uint8Array): Promise<void> {
-    await this.#store.put(`${this.cluster}/base/${folder}/${name}`, content, true);
+  /** @returns its version in the store */
+  putPiece(folder: string, name: string, content: Uint8Array): Promise<string> {
+    return this.#store.put(`${this.cluster}/base/${folder}/${name}`, content, true);
   }
 
   /** Makes the copy count. */

@@ -51,6 +51,8 @@ export interface BaseManifest extends Engine {
   readonly pieces: readonly string[];
   /** Size of each stored piece, so that a listing reveals one that was truncated. */
   readonly pieceBytes: readonly number[];
+  /** Version that the store gave each piece, so that a listing reveals one that was overwritten. */
+  readonly pieceVersions: readonly string[];
   /** Digest of the stored values: `readFileContent(path).digest` of the copy. No other node has confirmed it. */
   readonly contentDigest: string;
   /** Null: the archive has all entries between the copy before and this one. */
@@ -94,20 +96,21 @@ export function pieceName(piece: number): string {
 export async function writePieces(
   copy: OutgoingSnapshot,
   facts: BaseFacts,
-  put: (folder: string, name: string, content: Uint8Array) => Promise<void>,
+  put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
 ): Promise<BaseManifest> {
   const { index, term, bytes, digest: sha256, timeMs = 0 } = copy.manifest;
   const folder = baseFolder({ index, sha256, node: facts.node });
   const pieces: string[] = [];
   const pieceBytes: number[] = [];
+  const pieceVersions: string[] = [];
   for (let from = 0; from < bytes; from += PIECE_BYTES) {
     const piece = await readPiece(copy, from, Math.min(PIECE_BYTES, bytes - from));
     const stored = await compress(piece, { level: 1 });
-    await put(folder, pieceName(pieces.length), stored);
+    pieceVersions.push(await put(folder, pieceName(pieces.length), stored));
     pieceBytes.push(stored.length);
     pieces.push(createHash("sha256").update(piece).digest("hex"));
   }
-  const rest = { index, term, timeMs, bytes, sha256, pieces, pieceBytes };
+  const rest = { index, term, timeMs, bytes, sha256, pieces, pieceBytes, pieceVersions };
   return { balsa: "base", version: VERSION, ...rest, ...facts };
 }
 

@@ -97,8 +97,7 @@ export class DirectoryStore implements ObjectStore {
       }
       if (key <= after || entry.name.startsWith(PARTIAL)) continue;
       const found = await statIfPresent(join(this.#root, key));
-      if (found !== null)
-        yield { key, bytes: found.size, version: versionOf(found), modifiedMs: found.mtimeMs };
+      if (found !== null) yield { key, bytes: found.size, version: versionOf(found) };
     }
   }
 

@@ -165,12 +165,10 @@ export class S3Store implements ObjectStore {
     const root = this.#options.prefix;
     const from = after === "" ? {} : { StartAfter: root + after };
     for await (const page of this.#pages({ Prefix: root + prefix, ...from })) {
-      for (const { Key = "", Size = 0, ETag = "", LastModified } of page.Contents ?? []) {
+      for (const { Key = "", Size = 0, ETag = "" } of page.Contents ?? []) {
         const key = Key.slice(root.length);
         // Not every store begins after `after`.
-        if (key <= after) continue;
-        const version = ETag.replaceAll('"', "");
-        yield { key, bytes: Size, version, modifiedMs: LastModified?.getTime() ?? 0 };
+        if (key > after) yield { key, bytes: Size, version: ETag.replaceAll('"', "") };
       }
     }
   }

@@ -6,8 +6,6 @@ export interface StoredObject {
   readonly bytes: number;
   /** Changes when the object is written: an ETag, or the size and modification time of a file. */
   readonly version: string;
-  /** When it was written, by the clock of the store, ms since 1970. */
-  readonly modifiedMs: number;
 }
 
 /** Keys have the form of relative paths: `a/b.gz`. */

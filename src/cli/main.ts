@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /** Entry point of the command `balsa`. */
 
-import { closeSync } from "node:fs";
+import { closeSync, fstatSync, writeFileSync } from "node:fs";
 import { isatty } from "node:tty";
 import { runProgram } from "./program.ts";
 import { outputEnd } from "./shutdown.ts";
@@ -9,6 +9,18 @@ import { outputEnd } from "./shutdown.ts";
 // Exiting here would cut a command short between two writes.
 process.stdout.on("error", (error) => outputEnd.abort(error));
 process.stderr.on("error", () => {});
+
+// Node's own stream ignores a short write to a file, as on a disk that has just become full.
+if (fstatSync(1).isFile()) {
+  process.stdout._write = (chunk, _encoding, done) => {
+    try {
+      writeFileSync(1, chunk);
+    } catch (error) {
+      return done(error as Error);
+    }
+    done();
+  };
+}
 
 // At its exit, Node crashes if it cannot reset a terminal that has been closed.
 const terminals = [0, 1, 2].filter((fd) => isatty(fd));

@@ -8,6 +8,7 @@ import {
   placedStatements,
   type SplitStatement,
   type Token,
+  tokenize,
 } from "../sql/tokenizer.ts";
 import { CliError, EXIT } from "./result.ts";
 
@@ -106,7 +107,10 @@ export async function* readStatements(
     );
   }
   text += decode();
-  yield* take(true);
+  // An open comment would swallow the semicolon.
+  const isInComment = tokenize(`${text}\n;`).at(-1)?.end !== text.length + 2;
+  yield* take(!isInComment);
+  if (isInComment) throw new CliError(EXIT.failed, `a comment after line ${line} has no end`);
 }
 
 function countLines(text: string, from: number, to: number): number {

@@ -49,7 +49,7 @@ export class CallbackDetector {
   refuseInside(): void {
     if (!this.#open.has(context.getStore())) return;
     // The context also reaches writes that are not awaited, and those of other requests that Prisma sends in the same tick.
-    if (awaitedByMethod().every((name) => name === ENGINE_METHOD)) return;
+    if (!isAwaitedByFunction()) return;
     const message =
       "a write through prisma inside prisma.$transaction would cause a deadlock, because it waits for the transaction " +
       "to end: use the tx that the function receives";
@@ -57,18 +57,25 @@ export class CallbackDetector {
   }
 }
 
+/** Whether the function of any `$transaction` awaits the calling code. */
+export function isAwaitedByFunction(): boolean {
+  return awaitedByMethod().some((name) => name !== ENGINE_METHOD);
+}
+
 /**
  * Sets the context of each promise reaction until Prisma has called the function.
  * Call it in a turn of its own: these reactions are then only those that pass the transaction up to METHOD.
  */
 function passToFunction(transaction: object): void {
+  let isCalled = false;
   const stop = promiseHooks.createHook({
-    before: () => context.enterWith(transaction),
+    before: () => (isCalled ? stop() : context.enterWith(transaction)),
+    // Node 24 does not call `before` for what was awaited without a hook, and Prisma's promises restore their own context.
     init: () => {
-      if (!callSites().some((site) => site.getFunctionName() === METHOD && !site.isAsync())) return;
-      // The function makes its first promise. Node 24 has not called `before` for what was awaited without a hook.
-      context.enterWith(transaction);
-      stop();
+      if (callSites().some((site) => site.getFunctionName() === METHOD && !site.isAsync())) {
+        isCalled = true;
+        context.enterWith(transaction);
+      } else if (isCalled) stop();
     },
   });
   // Prisma does not call the function if it has given up waiting.

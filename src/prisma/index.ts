@@ -11,7 +11,7 @@ import { DEFAULT_LIMITS } from "../sql/limits.ts";
 import { checkNames } from "../sql/option-names.ts";
 import type { StatementResult } from "../sql/result.ts";
 import type { BindValue, Value } from "../sql/value.ts";
-import { CallbackDetector } from "./callback-detector.ts";
+import { CallbackDetector, isAwaitedByFunction } from "./callback-detector.ts";
 import { toPrismaError } from "./errors.ts";
 import {
   type ResultSet,
@@ -107,9 +107,9 @@ class PrismaConnection extends Queryable {
     super((sql, args) => {
       const execute = () => executeAlone(new SqlConnection(db, { tracker }), sql, args);
       if (!callbacks.hasOpen) return execute();
-      // A function may await any read, because Prisma merges those of several requests. So none waits for the writes behind it.
-      if (routeOf(sql) === "read") return runInScope(callbacks, execute);
-      callbacks.refuseInside();
+      if (routeOf(sql) !== "read") callbacks.refuseInside();
+      // Such a read must not wait for the writes behind the transaction.
+      else if (isAwaitedByFunction()) return runInScope(callbacks, execute);
       return execute();
     }, format);
     this.#callbacks = callbacks;

@@ -63,7 +63,6 @@ class AgedStore extends MemoryStore {
         key: archive.logKey({ first: index, last: index, digest: "0".repeat(32) }),
         bytes: 30,
         version: "",
-        modifiedMs: 0,
       };
     }
   }

@@ -4,7 +4,6 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
-  statSync,
   truncateSync,
   utimesSync,
   writeFileSync,
@@ -46,8 +45,7 @@ function rewrite(path: string, change: (content: Buffer) => void): void {
   const content = readFileSync(path);
   change(content);
   writeFileSync(path, content);
-  const later = statSync(path).mtimeMs / 1_000 + 1;
-  utimesSync(path, later, later);
+  utimesSync(path, 1, 1);
 }
 
 const flipByte = (content: Buffer) => void content.fill(~(content[20] ?? 0), 20, 21);

@@ -27,7 +27,7 @@ export class MemoryStore implements ObjectStore {
     for (const key of keys.sort()) {
       this.listed += 1;
       const content = this.objects.get(key) ?? Buffer.alloc(0);
-      yield { key, bytes: content.length, version: versionOf(content), modifiedMs: 0 };
+      yield { key, bytes: content.length, version: versionOf(content) };
     }
   }
 

@@ -55,6 +55,13 @@ describe("an SQL file", () => {
     expect((await read(text))[0]?.effect).toBe(effect);
   });
 
+  test("an SQL file that ends inside a comment is refused, unless that is a line comment", async () => {
+    await expect(read("SELECT 1;\nSELECT 2; /* x\nSELECT 3;")).rejects.toThrow(
+      "after line 2 has no end",
+    );
+    expect(await read("SELECT '/*'; -- /* x")).toHaveLength(1);
+  });
+
   test("an SQL file that is not UTF-8 is refused with the line", async () => {
     const latin = Buffer.from("SELECT 1;\nSELECT 'caf\xe9';", "latin1");
     await expect(read(latin)).rejects.toThrow(/line 1 is not UTF-8/);

@@ -145,6 +145,33 @@ test("Prisma accepts a write and a transaction that the function does not await"
   expect(cluster.executed).toEqual([WRITE]);
 });
 
+test("a read through Prisma waits for a write of its turn while another request has a transaction", async () => {
+  const orm = await prisma();
+  const [entered, sent] = [gate(), gate()];
+  const other = orm.transaction(async () => {
+    entered.open();
+    await sent.opened;
+  });
+  await entered.opened;
+  const node = cluster.node(0);
+  const order: string[] = [];
+  node.script = (request, stream) => {
+    const { kind } = request.body;
+    if (kind === "query") order.push("read");
+    if (kind !== "execute") return cluster.serveTransactions(request, stream);
+    // A read that has not waited is in the same frame, or in an earlier one.
+    setImmediate(() => {
+      order.push("write");
+      stream.fail(request.id, "REFUSED");
+    });
+    return true;
+  };
+  await Promise.allSettled([orm.send(WRITE), orm.send("SELECT 1")]);
+  sent.open();
+  await other;
+  expect(order).toEqual(["write", "read"]);
+});
+
 test("a read in Prisma's function does not wait for a write of the same turn", async () => {
   const orm = await prisma();
   await orm.send(WRITE);

@@ -159,7 +159,7 @@ export class BaseUploader {
         // Lets the node do something else.
         await new Promise<void>((resolve) => environment.defer(resolve));
         if (this.#isStopped()) throw new Error("the node is stopping");
-        await archive.putPiece(folder, name, content);
+        return archive.putPiece(folder, name, content);
       });
     } finally {
       copy.release();

@@ -2,7 +2,7 @@
  * A store that notices objects whose content was changed after their upload, and lists the damaged ones as empty.
  *
  * It remembers the version of each object, and reads one if that changes. Of other nodes' uploads it reads each log object once,
- * and a piece of a copy only if it was written after its manifest. Objects that were there at the start are trusted.
+ * and a piece of a copy only if its manifest records another version. Objects that were there at the start are trusted.
  */
 
 import { posix } from "node:path";
@@ -55,22 +55,23 @@ export class WatchedStore implements ObjectStore {
         pieces.push(object);
         continue;
       }
-      for (const piece of pieces.splice(0)) {
-        if (object.key !== `${posix.dirname(piece.key)}/${MANIFEST}`) yield piece;
-        else yield await this.#checked(piece, piece.modifiedMs <= object.modifiedMs);
-      }
-      yield await this.#checked(object, false);
+      const waiting = pieces.splice(0);
+      const isOwn = ({ key }: StoredObject) => object.key === `${posix.dirname(key)}/${MANIFEST}`;
+      yield* waiting.filter((piece) => !isOwn(piece));
+      let manifest: Promise<Buffer> | undefined;
+      const readManifest = () => (manifest ??= this.#read(object.key));
+      for (const piece of waiting.filter(isOwn)) yield await this.#checked(piece, readManifest);
+      yield await this.#checked(object, readManifest);
     }
     yield* pieces;
   }
 
-  /** @param isTrusted whether it counts as intact if it is listed for the first time */
-  async #checked(object: StoredObject, isTrusted: boolean): Promise<StoredObject> {
+  async #checked(object: StoredObject, readManifest: () => Promise<Buffer>): Promise<StoredObject> {
     const { key, version } = object;
     let known = this.#known.get(key);
     if (known?.version !== version && this.#isWatched(key)) {
-      const isAssumed = known === undefined && (isTrusted || this.#isStarting);
-      known = { version, isIntact: isAssumed || (await this.#isIntact(key)) };
+      const isTrusted = known === undefined && this.#isStarting;
+      known = { version, isIntact: isTrusted || (await this.#isIntact(object, readManifest)) };
       this.#known.set(key, known);
     }
     return known?.isIntact === false ? { ...object, bytes: 0 } : object;
@@ -97,30 +98,42 @@ export class WatchedStore implements ObjectStore {
   }
 
   /** Checks a log object by the digest in its name, and a piece by that in its manifest. @throws an error of the store */
-  async #isIntact(key: string): Promise<boolean> {
-    const read = (name: string) =>
-      this.#store.get(`${posix.dirname(key)}/${name}`).catch((error: unknown) => {
-        if (isLost(error)) return Buffer.alloc(0);
-        throw error;
-      });
+  async #isIntact(
+    { key, version }: StoredObject,
+    readManifest: () => Promise<Buffer>,
+  ): Promise<boolean> {
     const [cluster = "", , folder = ""] = key.split("/");
     const name = posix.basename(key);
     const range = parseLogObjectName(name);
-    const content = await read(name);
-    const manifest = range === null ? await read(MANIFEST) : Buffer.alloc(0);
+    if (range !== null) {
+      const content = await this.#read(key);
+      return (await this.#decoded(key, () => decodeLogObject(cluster, range, content))) !== null;
+    }
+    const text = await readManifest();
+    const manifest = await this.#decoded(key, () => decodeManifest(cluster, folder, text));
+    const at = Number.parseInt(name, 10) - 1;
+    if (manifest === null) return false;
+    if (manifest.pieceVersions[at] === version) return true;
+    const content = await this.#read(key);
+    return (await this.#decoded(key, () => decodePiece(manifest, at, content))) !== null;
+  }
+
+  /** A lost object is empty. */
+  #read(key: string): Promise<Buffer> {
+    return this.#store.get(key).catch((error: unknown) => {
+      if (isLost(error)) return Buffer.alloc(0);
+      throw error;
+    });
+  }
+
+  /** Logs a failure, and returns null for it. */
+  async #decoded<T>(key: string, decode: () => T | Promise<T>): Promise<T | null> {
     try {
-      if (range !== null) await decodeLogObject(cluster, range, content);
-      else
-        await decodePiece(
-          decodeManifest(cluster, folder, manifest),
-          parseInt(name, 10) - 1,
-          content,
-        );
-      return true;
+      return await decode();
     } catch (error) {
       const facts = { archive: this.name, key, error: messageOf(error) };
       this.#logger.error(facts, "an archived object is damaged; it will be replaced");
-      return false;
+      return null;
     }
   }
 }

@@ -79,10 +79,12 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
   {
     names: [".exit", ".quit"],
-    usage: "",
-    help: "leave the shell",
-    run: (shell) => {
+    usage: "?CODE?",
+    help: "leave the shell; a script fails if CODE is not 0",
+    run: (shell, [code = "0"]) => {
       shell.isOver = true;
+      if (code !== "0")
+        throw new CliError(EXIT.failed, `the script has ended with the code ${code}`);
     },
   },
   {

@@ -122,9 +122,12 @@ async function runHeld<T>(
     return new HeldSteps({ client, options, onOpen, onRefusal, onEnd: end });
   });
   const { steps } = shared;
+  const { interruption } = client;
   const takePlace: ((isOpening: boolean) => void) | undefined = readOnly
     ? undefined
-    : call.tracker?.order.reserve(() => steps.open(NO_BATCH));
+    : call.tracker?.order.reserve(
+        () => client.interruption === interruption && steps.open(NO_BATCH),
+      );
   try {
     // The function may look at `tx.served` before its first query.
     if (readOnly) await steps.open(NO_BATCH).opened;

@@ -1,12 +1,13 @@
 /** `balsa shell` with a file as its input. */
 
+import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { RunningCommand, until } from "../../cli/command.ts";
+import { MAIN, RunningCommand, until } from "../../cli/command.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-shell-"));
 let cluster: TestCluster;
@@ -39,6 +40,18 @@ test("the shell prints only results, and stops with status 1 at the first error"
   });
   expect((await shell(".tables\nSELECT count(*) AS n FROM t")).out).toBe("t\n2\n");
   expect(await shell(".nope\n")).toMatchObject({ code: 1 });
+});
+
+test("a script fails if it ends with .exit and a code, or if its output does not fit into the file", async () => {
+  expect(await shell(".exit 0\nSELECT nope;")).toMatchObject({ code: 0 });
+  expect(await shell(".exit 3\n")).toMatchObject({ code: 1 });
+  const command = `ulimit -f 2; exec "$@" shell --url ${cluster.url} > ${join(home, "small")}`;
+  const input = "SELECT hex(zeroblob(3000));";
+  const done = spawnSync("sh", ["-c", command, "sh", process.execPath, MAIN], {
+    input,
+    encoding: "utf8",
+  });
+  expect(done).toMatchObject({ status: 1, stderr: expect.stringContaining("EFBIG") });
 });
 
 test("the shell executes files with comments of several lines, and without a last semicolon", async () => {

@@ -1,8 +1,10 @@
 /** `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as those of a service do. */
 
 import { PassThrough } from "node:stream";
+import { Kysely, sql } from "kysely";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
+import { BalsaDialect } from "../../../src/kysely/index.ts";
 import { TestCluster } from "../../../src/testing/index.ts";
 
 let cluster: TestCluster;
@@ -94,6 +96,16 @@ test.for(["pessimistic", "optimistic"] as const)(
     await db.exec("DROP TABLE t");
   },
 );
+
+test("an adapter's transaction that has sent nothing before reset() does not block later writes", async () => {
+  const kysely = new Kysely({ dialect: new BalsaDialect({ database: cluster.connect() }) });
+  const old = await kysely.startTransaction().execute();
+  await resetAndCheck();
+  await sql`CREATE TABLE t (a)`.execute(kysely);
+  expect((await cluster.admin.activity()).requests).toEqual([]);
+  await expect(old.commit().execute()).rejects.toMatchObject({ code: "CANCELLED" });
+  await db.exec("DROP TABLE t");
+});
 
 test("reset() cancels an upload and a staged blob, whose ids the next test uses again", async () => {
   const db = cluster.connect();
