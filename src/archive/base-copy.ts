@@ -52,7 +52,7 @@ export interface BaseManifest extends Engine {
   /** Size of each stored piece, so that a listing reveals one that was truncated. */
   readonly pieceBytes: readonly number[];
   /** Version that the store gave each piece, so that a listing reveals one that was overwritten. */
-  readonly pieceVersions: readonly string[];
+  readonly pieceVersions?: readonly string[];
   /** Digest of the stored values: `readFileContent(path).digest` of the copy. No other node has confirmed it. */
   readonly contentDigest: string;
   /** Null: the archive has all entries between the copy before and this one. */

@@ -31,7 +31,11 @@ process.on("exit", () => {
 const status = await runProgram(
   process.argv.slice(2),
   {
-    out: (text) => void process.stdout.write(text),
+    out: (text) => {
+      process.stdout.write(text);
+      // The event would come after the next statement of a script has been sent.
+      if (process.stdout.errored !== null) outputEnd.abort(process.stdout.errored);
+    },
     err: (text) => void process.stderr.write(text),
   },
   process.stderr.isTTY === true,

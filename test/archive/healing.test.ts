@@ -102,6 +102,21 @@ test.each(["a byte of a piece", "the end of a log object"] as const)(
   },
 );
 
+test("a damaged copy is not trusted again when the copy that has replaced it is lost", async () => {
+  await begin();
+  const { archiver } = cluster.node(1);
+  LOSSES["a byte of a piece"]();
+  await Promise.all([archiver.archived(4, 1_000), cluster.pass(3_000)]);
+  const index = cluster.write("INSERT INTO t VALUES (1)");
+  rmSync(pathOf(/base\/0+4-.*00001\.gz/));
+  const restored = archiver.archived(index, 1_000).then(() => {
+    archiver.stop();
+    return expectLatestRestores();
+  });
+  await cluster.pass(3_000);
+  await restored;
+});
+
 test("objects that were written again with the same content are read once, and not replaced", async () => {
   await begin();
   for (const pattern of [/00001\.gz/, /0003-0+3-/]) rewrite(pathOf(pattern), () => {});

@@ -430,7 +430,7 @@ export class Archiver {
     const { environment, log, logger, store, status } = this.#parts;
     const startedAtMs = environment.monotonicMs();
     const found = await view.read(depth);
-    this.#watched.watchFrom(view.copies.base?.index);
+    if (this.#watched.watchFrom(view.copies.base?.index)) return this.#read(view, "all");
     const wasArchived = await this.#checkVolume(view, depth);
     if (depth === "all") this.#checkedAtMs = startedAtMs;
     if (found === "extended") this.#onDutyUntilMs = 0;

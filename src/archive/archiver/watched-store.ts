@@ -33,12 +33,17 @@ export class WatchedStore implements ObjectStore {
     this.#logger = logger;
   }
 
-  /** Called after each read of the archive. Forgets the objects before the newest copy, so that memory does not grow with age. */
-  watchFrom(index: LogIndex = this.#from): void {
+  /**
+   * Called after each read of the archive. Forgets the objects before the newest copy, so that memory does not grow with age.
+   * @returns whether that copy is older than the watched objects, so that the read has not checked it
+   */
+  watchFrom(index: LogIndex = this.#from): boolean {
+    const before = this.#from;
     this.#isStarting = false;
-    if (index === this.#from) return;
     this.#from = index;
+    if (index <= before) return index < before;
     for (const key of this.#known.keys()) if (!this.#isWatched(key)) this.#known.delete(key);
+    return false;
   }
 
   async put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string> {
@@ -113,7 +118,7 @@ export class WatchedStore implements ObjectStore {
     const manifest = await this.#decoded(key, () => decodeManifest(cluster, folder, text));
     const at = Number.parseInt(name, 10) - 1;
     if (manifest === null) return false;
-    if (manifest.pieceVersions[at] === version) return true;
+    if (manifest.pieceVersions?.[at] === version) return true;
     const content = await this.#read(key);
     return (await this.#decoded(key, () => decodePiece(manifest, at, content))) !== null;
   }

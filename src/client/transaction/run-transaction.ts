@@ -121,8 +121,7 @@ async function runHeld<T>(
     const onOpen = () => takePlace?.(true);
     return new HeldSteps({ client, options, onOpen, onRefusal, onEnd: end });
   });
-  const { steps } = shared;
-  const { interruption } = client;
+  const { steps, interruption } = shared;
   const takePlace: ((isOpening: boolean) => void) | undefined = readOnly
     ? undefined
     : call.tracker?.order.reserve(
@@ -228,7 +227,15 @@ function share<S extends TransactionSteps>(
     onEnd: (error) => end(abortedBy(error)),
     onRefusal: (error) => end(error instanceof BalsaError ? error : abortedBy(error)),
   });
-  const shared: Shared<S> = { client, options, steps, calls: new OpenCalls(), ended: null };
+  const { interruption } = client;
+  const shared: Shared<S> = {
+    client,
+    interruption,
+    options,
+    steps,
+    calls: new OpenCalls(),
+    ended: null,
+  };
   return shared;
 }
 

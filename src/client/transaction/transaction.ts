@@ -27,6 +27,8 @@ const NO_BATCH = new Uint8Array(0);
 
 /** What all transactions nested in one share. */
 export interface Shared<S extends TransactionSteps = TransactionSteps> {
+  /** That of the client when the transaction began. */
+  readonly interruption: Client["interruption"];
   readonly client: Client;
   readonly options: ResolvedTransactionOptions;
   readonly steps: S;
@@ -213,7 +215,10 @@ export class Transaction {
         "the transaction has ended: await each statement in it",
       );
     }
-    if (this.#shared.ended !== null) throw this.#shared.ended;
+    const { client, interruption, ended } = this.#shared;
+    if (ended !== null) throw ended;
+    if (client.interruption !== interruption)
+      throw new BalsaError("CANCELLED", client.interruption?.message ?? "");
     if (!this.#isNesting) return;
     const message = "a nested transaction is open: use the tx that its function receives";
     throw new BalsaError("INVALID_ARGUMENT", message);

@@ -46,12 +46,13 @@ test("a script fails if it ends with .exit and a code, or if its output does not
   expect(await shell(".exit 0\nSELECT nope;")).toMatchObject({ code: 0 });
   expect(await shell(".exit 3\n")).toMatchObject({ code: 1 });
   const command = `ulimit -f 2; exec "$@" shell --url ${cluster.url} > ${join(home, "small")}`;
-  const input = "SELECT hex(zeroblob(3000));";
+  const input = "SELECT hex(zeroblob(3000));\nCREATE TABLE after_output (a);\n";
   const done = spawnSync("sh", ["-c", command, "sh", process.execPath, MAIN], {
     input,
     encoding: "utf8",
   });
   expect(done).toMatchObject({ status: 1, stderr: expect.stringContaining("EFBIG") });
+  expect((await shell(".tables")).out).not.toContain("after_output");
 });
 
 test("the shell executes files with comments of several lines, and without a last semicolon", async () => {

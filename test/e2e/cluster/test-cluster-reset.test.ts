@@ -101,9 +101,10 @@ test("an adapter's transaction that has sent nothing before reset() does not blo
   const kysely = new Kysely({ dialect: new BalsaDialect({ database: cluster.connect() }) });
   const old = await kysely.startTransaction().execute();
   await resetAndCheck();
+  await expect(sql`CREATE TABLE old (a)`.execute(old)).rejects.toMatchObject({ code: "CANCELLED" });
   await sql`CREATE TABLE t (a)`.execute(kysely);
   expect((await cluster.admin.activity()).requests).toEqual([]);
-  await expect(old.commit().execute()).rejects.toMatchObject({ code: "CANCELLED" });
+  await old.rollback().execute();
   await db.exec("DROP TABLE t");
 });
 
