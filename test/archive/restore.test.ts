@@ -480,9 +480,9 @@ describe("checks", () => {
       await other.pass(2_000);
       const [copy] = await other.archive.bases();
       if (copy === undefined) throw new Error("the other cluster has an archive");
-      await other.archive.readBase(copy, (piece) => {
+      await other.archive.readBase(copy, async (piece) => {
         const stored = gzipSync(piece, { level: 1 });
-        return cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
+        await cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
       });
       await cluster.archive.putManifest({ ...copy, missing: null });
       const message = /two different log entries 3:/;
