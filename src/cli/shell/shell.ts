@@ -247,7 +247,7 @@ export class Shell implements ShellState {
   }
 
   async #mayCombine(): Promise<boolean> {
-    // After an error, a script's transaction is rolled back, unless a person goes on with it.
+    // After an error, a script's transaction is rolled back, unless the shell is interactive.
     if (this.isInTransaction && !this.isInteractive) return true;
     const hasKeys = !this.isInTransaction && this.#connection.state.keys !== "off";
     if (!this.isInTransaction)
