@@ -45,7 +45,7 @@ coverage: build ## lines of src/ that `make test` executes in its own processes;
 
 sim: install ## simulator: SEEDS=200 FROM=1 for many seeds, SEED=123 repeats one, SHRINK=1 shortens its faults
 	@npm run --silent sim -- $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200)) $(if $(FROM),--from $(FROM)) \
-	  $(if $(WITHOUT),--without $(WITHOUT)) $(if $(ONLY),--only $(ONLY)) $(if $(MACHINE),--machine $(MACHINE)) $(if $(SHRINK),--shrink)
+	  $(if $(WITHOUT),--without $(WITHOUT)) $(if $(ONLY),--only $(ONLY)) $(if $(ENGINE),--engine $(ENGINE)) $(if $(SHRINK),--shrink)
 
 mutants: install ## mutation tests: ONLY=A3,D9 for some guards
 	@npm run --silent mutants -- $(if $(ONLY),--only $(ONLY))
@@ -64,10 +64,10 @@ compat: build ## run applications and other languages' clients: ONLY=Prisma for 
 	@npm run --silent compat -- "$(SUITES)" $(if $(ONLY),"$(ONLY)")
 
 demo: build ## kill the leader of three nodes while they store 135,233 cities
-	@node --import tsx cluster/demo.ts
+	@node --import tsx cluster/demo/failover.ts
 
 demo-restore: build ## delete the data and all three nodes, and restore the second before from the archive
-	@node --import tsx cluster/demo-restore.ts
+	@node --import tsx cluster/demo/restore.ts
 
 cluster: build ## development cluster of three nodes; Ctrl-C stops it
 	@node dist/cli/main.js cluster --dir cluster/data

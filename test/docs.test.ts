@@ -4,10 +4,10 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
 import * as client from "../src/client/index.ts";
+import * as node from "../src/embedded/index.ts";
+import { BALSA_CODES } from "../src/model/errors.ts";
+import { PROBLEMS } from "../src/model/problems.ts";
 import { checkOptions, type NodeOptions } from "../src/node/config.ts";
-import * as node from "../src/service/index.ts";
-import { BALSA_CODES } from "../src/sql/errors.ts";
-import { PROBLEMS } from "../src/sql/problems.ts";
 import * as testing from "../src/testing/index.ts";
 import { blocksOf, GUIDES, untestedBlocks } from "./support/guide-blocks.ts";
 import { isNode, readSourceFiles, type SyntaxNode, walk } from "./support/source-file.ts";
@@ -16,17 +16,17 @@ const ROOT = new URL("..", import.meta.url).pathname;
 const ENTRIES = [
   "src/archive/index.ts",
   "src/client/index.ts",
-  "src/drizzle/index.ts",
-  "src/knex/index.ts",
-  "src/kysely/index.ts",
+  "src/adapters/drizzle/index.ts",
+  "src/adapters/knex/index.ts",
+  "src/adapters/kysely/index.ts",
   "src/libsql/index.ts",
   "src/migrate/index.ts",
-  "src/opentelemetry/index.ts",
-  "src/prisma/index.ts",
-  "src/service/index.ts",
-  "src/sqlite3/index.ts",
+  "src/adapters/opentelemetry/index.ts",
+  "src/adapters/prisma/index.ts",
+  "src/embedded/index.ts",
+  "src/adapters/sqlite3/index.ts",
   "src/testing/index.ts",
-  "src/typeorm/index.ts",
+  "src/adapters/typeorm/index.ts",
 ];
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
@@ -196,8 +196,8 @@ describe("docs/API.md", () => {
     const { message } = (await node.openNode(unknown).catch((error: Error) => error)) as Error;
     const options = /the options are (.*)/.exec(message)?.[1]?.split(", ") ?? [];
     expect(options).toContain("heartbeatMs");
-    // machineVersion is for tests of upgrades.
-    expect(options.filter((name) => !rows.includes(name))).toEqual(["machineVersion"]);
+    // engineVersion is for tests of upgrades.
+    expect(options.filter((name) => !rows.includes(name))).toEqual(["engineVersion"]);
   });
 
   test("the defaults and ranges of a node's options in docs/API.md are those of the program", () => {

@@ -46,11 +46,15 @@ const RULES: { readonly [name: string]: Case } = {
     rule: importMatrix,
     folders: SRC,
     broken: [
-      ["src/sql/a.ts", 'import { b } from "../wire/b.ts";', /sql does not import wire\/b.ts.*std/],
+      [
+        "src/model/a.ts",
+        'import { b } from "../wire/b.ts";',
+        /model does not import wire\/b.ts.*std/,
+      ],
       [
         "src/raft/a.ts",
-        'import { v } from "../sql/value.ts";',
-        /raft does not import sql\/value.ts/,
+        'import { v } from "../model/value.ts";',
+        /raft does not import model\/value.ts/,
       ],
       ["src/raft/a.ts", 'import "node:fs";', /raft is pure: no node:fs/],
       ["src/log/a.ts", 'import { e } from "../raft/effect.ts";', /as types also raft/],
@@ -80,54 +84,54 @@ const RULES: { readonly [name: string]: Case } = {
   "a file has at most 800 lines": {
     rule: fileLength,
     folders: ALL,
-    broken: [["src/sql/a.ts", long(801, "//"), /801 lines; split/]],
+    broken: [["src/model/a.ts", long(801, "//"), /801 lines; split/]],
   },
   "a function has at most 70 lines": {
     rule: functionLength,
     folders: ALL,
     broken: [
-      ["src/sql/a.ts", `function f() {\n${long(69, ";")}}`, /function of 71 lines/],
-      ["src/sql/a.ts", `class C { m() {\n${long(69, ";")}} }`, /function of 71 lines/],
-      ["src/sql/a.ts", `const f = () => {\n${long(69, ";")}}`, /function of 71 lines/],
+      ["src/model/a.ts", `function f() {\n${long(69, ";")}}`, /function of 71 lines/],
+      ["src/model/a.ts", `class C { m() {\n${long(69, ";")}} }`, /function of 71 lines/],
+      ["src/model/a.ts", `const f = () => {\n${long(69, ";")}}`, /function of 71 lines/],
     ],
   },
   "a line has at most 130 columns": {
     rule: lineLength,
     folders: ALL,
     broken: [
-      ["src/sql/a.ts", `const a = "${"x".repeat(120)}";`, /133 columns; break/],
-      ["src/sql/a.ts", `// ${"x".repeat(128)}`, /131 columns/],
+      ["src/model/a.ts", `const a = "${"x".repeat(120)}";`, /133 columns; break/],
+      ["src/model/a.ts", `// ${"x".repeat(128)}`, /131 columns/],
     ],
   },
   "a file opens with a comment": {
     rule: opensWithComment,
     folders: ["src", "cluster"],
-    broken: [["src/sql/a.ts", "export const a = 1;", /open the file with a comment/]],
+    broken: [["src/model/a.ts", "export const a = 1;", /open the file with a comment/]],
   },
   "a file is named after what it holds": {
     rule: namedFiles,
     folders: ALL,
     broken: [
-      ["src/sql/utils.ts", "", /drawer; name the file/],
-      ["src/sql/sql-helpers.ts", "", /drawer/],
-      ["src/sql/common.ts", "", /drawer/],
-      ["src/sql/sqlValue.ts", "", /kebab-case/],
+      ["src/model/utils.ts", "", /drawer; name the file/],
+      ["src/model/sql-helpers.ts", "", /drawer/],
+      ["src/model/common.ts", "", /drawer/],
+      ["src/model/sqlValue.ts", "", /kebab-case/],
     ],
   },
   "nothing is left for later": {
     rule: noLeftovers,
     folders: ALL.filter((folder) => folder !== "test"),
-    broken: [["src/sql/a.ts", `// ${"TO"}DO: the rest`, /left behind; do it/]],
+    broken: [["src/model/a.ts", `// ${"TO"}DO: the rest`, /left behind; do it/]],
   },
   "exports have names": {
     rule: namedExports,
     folders: SRC,
-    broken: [["src/sql/a.ts", "export default 1;", /export it by its name/]],
+    broken: [["src/model/a.ts", "export default 1;", /export it by its name/]],
   },
   "no path of one machine": {
     rule: noMachinePaths,
     folders: ALL,
-    broken: [["src/sql/a.ts", `const dir = "/${"home"}/me/data";`, /relative to the repository/]],
+    broken: [["src/model/a.ts", `const dir = "/${"home"}/me/data";`, /relative to the repository/]],
   },
 };
 
@@ -139,7 +143,7 @@ describe("house rules", () => {
   const files = readSourceFiles(ROOT, ALL);
 
   test("the house rules read the files of src and test", () => {
-    expect(files.some((file) => file.path === "src/sql/errors.ts")).toBe(true);
+    expect(files.some((file) => file.path === "src/model/errors.ts")).toBe(true);
     expect(files.some((file) => file.path === "test/tidy.test.ts")).toBe(true);
   });
 
@@ -157,18 +161,18 @@ describe("house rules", () => {
   test("no files import each other in a circle", () => {
     expect(importCycles(files.filter(({ path }) => path.startsWith("src/")))).toEqual([]);
     const circle = [
-      sourceFile("src/a.ts", 'import { b } from "./sql/b.ts";'),
-      sourceFile("src/sql/b.ts", 'import type { A } from "../a.ts";'),
+      sourceFile("src/a.ts", 'import { b } from "./model/b.ts";'),
+      sourceFile("src/model/b.ts", 'import type { A } from "../a.ts";'),
     ];
-    expect(importCycles(circle)).toEqual(["src/a.ts -> src/sql/b.ts -> src/a.ts"]);
+    expect(importCycles(circle)).toEqual(["src/a.ts -> src/model/b.ts -> src/a.ts"]);
   });
 
   test("code that the house rules allow has no findings", () => {
-    const root = sourceFile("src/service/open-node.ts", 'import { log } from "../log/log.ts";');
+    const root = sourceFile("src/server/open-node.ts", 'import { log } from "../log/log.ts";');
     const types = sourceFile("src/log/a.ts", 'import type { Entry } from "../raft/entry.ts";');
     const named = sourceFile("src/log/a.ts", 'import { type Entry } from "../raft/entry.ts";');
     const core = sourceFile("src/raft/a.ts", "export const o = { Date: 1 }; o.Date; Math.min(1);");
-    const pattern = sourceFile("src/sql/a.ts", `//\nconst a =\n  /${"x".repeat(200)}/;`);
+    const pattern = sourceFile("src/model/a.ts", `//\nconst a =\n  /${"x".repeat(200)}/;`);
     expect(lineLength(pattern)).toEqual([]);
     expect([root, types, named].flatMap(importMatrix)).toEqual([]);
     expect(pureCore(core)).toEqual([]);

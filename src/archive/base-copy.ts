@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import type { OutgoingSnapshot } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
-import type { Engine } from "./engine.ts";
+import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText } from "./log-object.ts";
 
 const VERSION = 1;
@@ -28,7 +28,7 @@ export interface MissingEntries {
 }
 
 /** Its engine executes the entries after the copy, until one names another. A change of the engine starts a new copy. */
-export interface BaseManifest extends Engine {
+export interface BaseManifest extends EngineIdentity {
   readonly balsa: "base";
   readonly version: number;
   readonly cluster: string;
@@ -69,7 +69,7 @@ export type BaseFacts = Pick<
   | "madeAtMs"
   | "contentDigest"
   | "missing"
-  | keyof Engine
+  | keyof EngineIdentity
 >;
 
 export function baseFolder({

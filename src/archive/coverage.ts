@@ -1,7 +1,7 @@
 /** Lists an archive for the planner (planner.ts): which moments can be restored, and from which objects. */
 
+import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
 import { isError } from "../std/error-message.ts";
 import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
 import { type BaseManifest, baseFolder, pieceName } from "./base-copy.ts";

@@ -4,22 +4,22 @@
  * Each leader logs its engine with its first SQL. The manifest of a copy has the engine of the leader at that entry.
  */
 
+import { BalsaError } from "../model/errors.ts";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
-import { decodeEngine, type Engine, engineDifferences } from "./engine.ts";
+import { decodeEngine, type EngineIdentity, engineDifferences } from "./engine-identity.ts";
 
 /** The engines of the SQL after a copy of the database. */
 class LoggedEngines {
-  readonly #base: Engine;
+  readonly #base: EngineIdentity;
   #hasSql = false;
 
-  constructor(base: Engine) {
+  constructor(base: EngineIdentity) {
     this.#base = base;
   }
 
   /** Yields the first entry with SQL, and each later one that names its engine. Call it with all entries in order. */
-  *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: Engine }> {
+  *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: EngineIdentity }> {
     for (const { index, kind, payload } of entries) {
       if (kind !== "command") continue;
       const { action, engine } = decodeCommand(payload);
@@ -36,7 +36,7 @@ class LoggedEngines {
 export class LeaderEngines {
   #term: Term = 0;
 
-  *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: Engine }> {
+  *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: EngineIdentity }> {
     for (const { index, term, kind, payload } of entries) {
       if (kind !== "command" || term === this.#term) continue;
       const { action, engine } = decodeCommand(payload);
@@ -47,20 +47,23 @@ export class LeaderEngines {
 }
 
 /** Names of the extensions that a restore of the copy needs, and that `engine` lacks. */
-export function missingExtensions(base: Engine, engine: Pick<Engine, "extensions">): string[] {
+export function missingExtensions(
+  base: EngineIdentity,
+  engine: Pick<EngineIdentity, "extensions">,
+): string[] {
   const names = base.extensions.map(({ name }) => name);
   return names.filter((name) => !engine.extensions.some((other) => other.name === name));
 }
 
 /** Finds the first entry that no single engine can restore from a copy. */
 export class EngineChange {
-  readonly #base: Engine;
+  readonly #base: EngineIdentity;
   readonly #logged: LoggedEngines;
-  #first: Engine | null = null;
+  #first: EngineIdentity | null = null;
   /** Null: there is none so far. */
   index: LogIndex | null = null;
 
-  constructor(base: Engine) {
+  constructor(base: EngineIdentity) {
     this.#base = base;
     this.#logged = new LoggedEngines(base);
   }
@@ -78,12 +81,12 @@ export class EngineChange {
 /** Stops a replay before it executes SQL that the cluster has executed with another engine. */
 export class EngineGuard {
   readonly #logged: LoggedEngines;
-  readonly #own: Engine;
+  readonly #own: EngineIdentity;
   readonly #isAllowed: boolean;
   /** Describes the first entry that was admitted despite another engine; null: none was. */
   warning: string | null = null;
 
-  constructor(base: Engine, own: Engine, isAllowed: boolean) {
+  constructor(base: EngineIdentity, own: EngineIdentity, isAllowed: boolean) {
     this.#logged = new LoggedEngines(base);
     this.#own = own;
     this.#isAllowed = isAllowed;

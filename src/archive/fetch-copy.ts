@@ -1,13 +1,13 @@
 /** Downloads an archived copy of the database, and checks its pages and its stored values. */
 
 import { open, rm } from "node:fs/promises";
-import { checkAndDigest } from "../machine/content/whole-file.ts";
-import { isSqliteError } from "../machine/machine-fault.ts";
-import type { Extension } from "../sql/extension.ts";
+import { checkAndDigest } from "../engine/content/whole-file.ts";
+import { isSqliteError } from "../engine/engine-fault.ts";
+import type { Extension } from "../model/extension.ts";
 import { PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
 import { type BaseManifest, baseFolder } from "./base-copy.ts";
-import { engineDifferences, ownEngine } from "./engine.ts";
+import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
 export type FetchedCopy =
   /** The file has the digest of the stored values that its manifest records. */

@@ -5,8 +5,8 @@
  * written to the archive, and there is no telling which entries are right.
  */
 
+import { BalsaError } from "../model/errors.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
 import { checksum } from "../std/crc.ts";
 import { type Archive, ArchiveDamaged, type StoredLog } from "./archive.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogObject } from "./log-object.ts";

@@ -1,7 +1,7 @@
 /** Opens the place where an archive is kept, from its URL. */
 
 import { fileURLToPath } from "node:url";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { DirectoryStore } from "./directory-store.ts";
 import { type ArchiveCredentials, parseS3Url, S3Store } from "./s3-store.ts";

@@ -5,14 +5,14 @@
  * damaged object, or a copy that leads to other results than the cluster had, the restore is planned again without it.
  */
 
-import { LogReplay, ReplayDiffers } from "../machine/import-export/log-replay.ts";
-import { MachineFault } from "../machine/machine-fault.ts";
-import { verdictCodec } from "../machine/state-machine/majority-verdict.ts";
-import type { DigestMismatch, Verdict } from "../ports/machine.ts";
+import { EngineFault } from "../engine/engine-fault.ts";
+import { LogReplay, ReplayDiffers } from "../engine/import-export/log-replay.ts";
+import { verdictCodec } from "../engine/state-machine/majority-verdict.ts";
+import { BalsaError } from "../model/errors.ts";
+import type { KnownExtension } from "../model/extension.ts";
+import type { ClusterSettings } from "../model/settings.ts";
+import type { DigestMismatch, Verdict } from "../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
-import type { KnownExtension } from "../sql/extension.ts";
-import type { ClusterSettings } from "../sql/settings.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
 import { baseFolder, isReplaced } from "./base-copy.ts";
@@ -23,8 +23,8 @@ import {
   type RestorePlan,
   type RestoreTarget,
 } from "./coverage.ts";
-import { ownEngine } from "./engine.ts";
 import { EngineGuard, missingExtensions } from "./engine-guard.ts";
+import { ownEngine } from "./engine-identity.ts";
 import { type FetchedCopy, fetchCopy } from "./fetch-copy.ts";
 import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
@@ -227,7 +227,7 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
       damage.set(baseFolder(plan.base), problem);
       return null;
     }
-    if (!(error instanceof MachineFault)) throw error;
+    if (!(error instanceof EngineFault)) throw error;
     const message = `the log cannot be replayed on the copy of entry ${plan.base.index}: ${error.message}`;
     throw new BalsaError("INTERNAL", message, { cause: error });
   } finally {

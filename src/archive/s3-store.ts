@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import type { Readable } from "node:stream";
 import type * as Sdk from "@aws-sdk/client-s3";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { isError, messageOf } from "../std/error-message.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 

@@ -1,7 +1,7 @@
 /** Reads all objects of an archive, and plans with what it has found. It does not replay the log. */
 
+import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder } from "./base-copy.ts";
 import { type ArchiveCoverage, demandReadable, listCopies, readCoverage } from "./coverage.ts";

@@ -1,6 +1,6 @@
 /** Formats SQLite values as text for tables and as JSON, without loss of digits. */
 
-import type { Value } from "../sql/value.ts";
+import type { Value } from "../model/value.ts";
 
 /** Control characters would break the table or the terminal. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern finds them

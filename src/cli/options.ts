@@ -1,10 +1,10 @@
 /** Options that several commands have, and parsers of option values for commander's `argParser`. */
 
 import { InvalidArgumentError, Option } from "commander";
+import type { ExtensionOptions } from "../model/extension.ts";
+import { AUTO_VACUUM } from "../model/settings.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
-import { LOG_LEVELS } from "../service/log-line.ts";
-import type { ExtensionOptions } from "../sql/extension.ts";
-import { AUTO_VACUUM } from "../sql/settings.ts";
+import { LOG_LEVELS } from "../server/logging/log-line.ts";
 import { certificateOf } from "../tls/certificate-files.ts";
 import type { TlsOptions } from "../tls/credentials.ts";
 import { CliError, EXIT } from "./result.ts";

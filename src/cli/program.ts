@@ -5,7 +5,7 @@
 
 import { createRequire } from "node:module";
 import { Command, CommanderError } from "commander";
-import { bindingFailure } from "../machine/native-binding.ts";
+import { bindingFailure } from "../engine/native-binding.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { openOutput } from "./output.ts";

@@ -1,7 +1,7 @@
 /** Prints the rows of EXPLAIN QUERY PLAN as a tree, as sqlite3 does. */
 
-import { tokenize, wordOf } from "../sql/tokenizer.ts";
-import type { Value } from "../sql/value.ts";
+import { tokenize, wordOf } from "../model/tokenizer.ts";
+import type { Value } from "../model/value.ts";
 import { cellText } from "./cell.ts";
 
 export function isQueryPlan(sql: string): boolean {

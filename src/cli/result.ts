@@ -1,7 +1,7 @@
 /** What a command gives back: text, an exit status, and errors that carry one. */
 
 import type { Command } from "commander";
-import { BalsaError, SqlError } from "../sql/errors.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import type { Progress } from "./progress-bar.ts";

@@ -1,6 +1,6 @@
 /** Prints the rows of a result while they arrive, in one of several formats. */
 
-import type { Value } from "../sql/value.ts";
+import type { Value } from "../model/value.ts";
 import { cellText, jsonRow } from "./cell.ts";
 import { csvLine } from "./csv.ts";
 import type { Output } from "./result.ts";

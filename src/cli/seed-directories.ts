@@ -3,11 +3,11 @@
 import { existsSync, readdirSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
+import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
+import { copySeed, finishSeed } from "../engine/import-export/import-database.ts";
 import { seedLog } from "../log/seed-log.ts";
-import { DirectoryLock } from "../machine/data-dir/directory-lock.ts";
-import { copySeed, finishSeed } from "../machine/import-export/import-database.ts";
+import type { ClusterSettings } from "../model/settings.ts";
 import type { EntryId } from "../raft/entry.ts";
-import type { ClusterSettings } from "../sql/settings.ts";
 import { renameDurably } from "./files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { checkInterrupt, withInterrupt } from "./shutdown.ts";

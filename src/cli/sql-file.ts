@@ -1,6 +1,6 @@
 /** Streaming reader for the statements of an SQL file, with their line numbers. */
 
-import type { Statement } from "../sql/statement.ts";
+import type { Statement } from "../model/statement.ts";
 import {
   isOperator,
   nameOf,
@@ -9,7 +9,7 @@ import {
   type SplitStatement,
   type Token,
   tokenize,
-} from "../sql/tokenizer.ts";
+} from "../model/tokenizer.ts";
 import { CliError, EXIT } from "./result.ts";
 
 export interface FileStatement {

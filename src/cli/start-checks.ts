@@ -4,7 +4,7 @@ import { accessSync, constants, statSync } from "node:fs";
 import { createServer } from "node:net";
 import { resolve } from "node:path";
 import { type Address, formatAddress } from "../rpc/addresses.ts";
-import { makeDataDirectory } from "../service/open-node.ts";
+import { makeDataDirectory } from "../server/open-node.ts";
 import { CliError, EXIT } from "./result.ts";
 
 /** Creates the directory if it is missing. @throws CliError */

@@ -3,9 +3,9 @@
  * checked by the encoder.
  */
 
-import { BalsaError } from "../sql/errors.ts";
-import { tokenize } from "../sql/tokenizer.ts";
-import type { Args, BindValue } from "../sql/value.ts";
+import { BalsaError } from "../model/errors.ts";
+import { tokenize } from "../model/tokenizer.ts";
+import type { Args, BindValue } from "../model/value.ts";
 
 /** One parameter by position, or, alone, all of them as a list or by name. */
 export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];

@@ -1,7 +1,7 @@
 /** Values and errors as better-sqlite3 has them, for the adapters that replace it. See docs/decisions/adapters.md. */
 
-import { SqlError } from "../sql/errors.ts";
-import { type BindValue, Real } from "../sql/value.ts";
+import { SqlError } from "../model/errors.ts";
+import { type BindValue, Real } from "../model/value.ts";
 
 /**
  * Converts a parameter: every number is a REAL, and `undefined` is NULL.

@@ -3,12 +3,12 @@
  * abort signal or the closing of the client. All objects that a caller has from one `connect` share one client.
  */
 
-import type { SqlError } from "../sql/errors.ts";
-import { BalsaError, type Failure, isBalsaCode, toError, toFailure } from "../sql/errors.ts";
-import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
-import { overloaded } from "../sql/overload.ts";
-import type { Row } from "../sql/value.ts";
-import { withoutForeignKeys } from "../sql/write-action.ts";
+import type { SqlError } from "../model/errors.ts";
+import { BalsaError, type Failure, isBalsaCode, toError, toFailure } from "../model/errors.ts";
+import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
+import { overloaded } from "../model/overload.ts";
+import type { Row } from "../model/value.ts";
+import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
 import type { ExecuteResponse, StepKind } from "../wire/generated/messages.ts";

@@ -3,8 +3,8 @@
  * `PRAGMA foreign_keys`. See docs/decisions/connections.md.
  */
 
-import type { ConnectionKeys, ConnectionState } from "../sql/connection.ts";
-import { BalsaError, SqlError } from "../sql/errors.ts";
+import type { ConnectionKeys, ConnectionState } from "../model/connection.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
 import { lastValuesOf, type Rowid } from "../wire/result-codec.ts";
 import { withConnection } from "../wire/statement-codec.ts";
 import { type CallKind, CallOrder } from "./call-order.ts";

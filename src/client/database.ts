@@ -1,9 +1,9 @@
 /** The database that `connect` returns. */
 
-import { BalsaError, type SqlError, toError, withSql } from "../sql/errors.ts";
-import type { ExecResult, StatementResult } from "../sql/result.ts";
-import type { OnError, StatementInput } from "../sql/statement.ts";
-import type { IntegerMode, Row } from "../sql/value.ts";
+import { BalsaError, type SqlError, toError, withSql } from "../model/errors.ts";
+import type { ExecResult, StatementResult } from "../model/result.ts";
+import type { OnError, StatementInput } from "../model/statement.ts";
+import type { IntegerMode, Row } from "../model/value.ts";
 import { encodeBatch, encodeScript } from "../wire/statement-codec.ts";
 import type { ClusterStatus } from "./admin/status.ts";
 import { refuseParameters } from "./args.ts";

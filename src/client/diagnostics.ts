@@ -1,8 +1,8 @@
 /** Publishes calls, retries and leader changes on `node:diagnostics_channel`. docs/guides/observability.md has examples. */
 
 import { channel } from "node:diagnostics_channel";
-import { BalsaError, type Failure, type SqlError, toError } from "../sql/errors.ts";
-import type { StatementInput } from "../sql/statement.ts";
+import { BalsaError, type Failure, type SqlError, toError } from "../model/errors.ts";
+import type { StatementInput } from "../model/statement.ts";
 import { performance } from "../std/timers.ts";
 import { withoutValues } from "../wire/statement-text.ts";
 

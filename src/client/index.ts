@@ -1,10 +1,10 @@
 /** The package's entry "balsa": the client and its types. */
 
-export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../sql/errors.ts";
-export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../sql/result.ts";
-export type { Consistency, OnError, StatementInput } from "../sql/statement.ts";
-export type { TemplateValue } from "../sql/template.ts";
-export type { Role } from "../sql/users.ts";
+export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../model/errors.ts";
+export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
+export type { Consistency, OnError, StatementInput } from "../model/statement.ts";
+export type { TemplateValue } from "../model/template.ts";
+export type { Role } from "../model/users.ts";
 export {
   type Args,
   type BindValue,
@@ -12,7 +12,7 @@ export {
   Real,
   type Row,
   type Value,
-} from "../sql/value.ts";
+} from "../model/value.ts";
 export type { TlsOptions } from "../tls/credentials.ts";
 export type {
   Activity,

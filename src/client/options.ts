@@ -1,10 +1,10 @@
 /** Options of clients and calls: types, defaults and validation. */
 
-import { BalsaError } from "../sql/errors.ts";
-import { DEFAULT_LIMITS, LIMITS_MAX } from "../sql/limits.ts";
-import { checkNames } from "../sql/option-names.ts";
-import { CONSISTENCIES, type Consistency, ON_ERROR, type OnError } from "../sql/statement.ts";
-import type { IntegerMode } from "../sql/value.ts";
+import { BalsaError } from "../model/errors.ts";
+import { DEFAULT_LIMITS, LIMITS_MAX } from "../model/limits.ts";
+import { checkNames } from "../model/option-names.ts";
+import { CONSISTENCIES, type Consistency, ON_ERROR, type OnError } from "../model/statement.ts";
+import type { IntegerMode } from "../model/value.ts";
 import { showValue } from "../std/secrets.ts";
 import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { isToken } from "../tls/token.ts";

@@ -1,8 +1,8 @@
 /** What the tag `sql` of a database or a transaction returns: a statement with its parameters. */
 
-import type { ColumnDefinition, RunResult, StatementResult } from "../sql/result.ts";
-import { refuseArguments, SqlFragment, type TemplateValue } from "../sql/template.ts";
-import type { BindValue, Row, Value } from "../sql/value.ts";
+import type { ColumnDefinition, RunResult, StatementResult } from "../model/result.ts";
+import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
+import type { BindValue, Row, Value } from "../model/value.ts";
 import type { RowIterator } from "./statement.ts";
 
 /** The type of `db.sql` and `tx.sql`. `R` is the type of a row; it is not checked. */

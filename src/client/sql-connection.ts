@@ -5,12 +5,12 @@
  * changes() from one statement to the next. It uses `db.transaction`, one transaction at a time.
  */
 
-import type { ConnectionState } from "../sql/connection.ts";
-import { type Control, controlOf } from "../sql/control-statement.ts";
-import { BalsaError, SqlError } from "../sql/errors.ts";
-import { emptyResult, type StatementResult } from "../sql/result.ts";
-import type { StatementInput } from "../sql/statement.ts";
-import type { Args, Row, Value } from "../sql/value.ts";
+import type { ConnectionState } from "../model/connection.ts";
+import { type Control, controlOf } from "../model/control-statement.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
+import { emptyResult, type StatementResult } from "../model/result.ts";
+import type { StatementInput } from "../model/statement.ts";
+import type { Args, Row, Value } from "../model/value.ts";
 import { nextTurn } from "../std/timers.ts";
 import { ConnectionTracker } from "./connection-tracker.ts";
 import type { Database } from "./database.ts";

@@ -3,7 +3,7 @@
  * what the statement may do.
  */
 
-import { tokenize } from "../sql/tokenizer.ts";
+import { tokenize } from "../model/tokenizer.ts";
 
 /** `write`: changes the database; `returning`: does so and returns rows; `read`: anything else. */
 export type Route = "read" | "write" | "returning";

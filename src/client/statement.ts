@@ -1,8 +1,8 @@
 /** Prepared statements with better-sqlite3's methods, as promises. Nothing is kept on a node between executions. */
 
-import { BalsaError } from "../sql/errors.ts";
-import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../sql/result.ts";
-import type { Row, Value } from "../sql/value.ts";
+import { BalsaError } from "../model/errors.ts";
+import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
+import type { Row, Value } from "../model/value.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
 import { encodeBatch, encodeStatement, withConnection } from "../wire/statement-codec.ts";
 import { type Given, toArgs } from "./args.ts";

@@ -1,6 +1,6 @@
 /** The client of an adapter: one that it was given, or a new one for a URL. */
 
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { connect, type Database } from "./database.ts";
 import { isUrl } from "./url.ts";
 

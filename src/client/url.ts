@@ -5,8 +5,8 @@
  * any part may be the secret.
  */
 
-import { BalsaError } from "../sql/errors.ts";
-import { checkNames } from "../sql/option-names.ts";
+import { BalsaError } from "../model/errors.ts";
+import { checkNames } from "../model/option-names.ts";
 import { showValue } from "../std/secrets.ts";
 import { isToken } from "../tls/token.ts";
 import {

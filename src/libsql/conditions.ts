@@ -1,6 +1,6 @@
 /** Conditions of a batch's steps, and batches that are one transaction. */
 
-import { controlOf } from "../sql/control-statement.ts";
+import { controlOf } from "../model/control-statement.ts";
 import type { Condition, StatementRequest, Step } from "./protocol.ts";
 
 /** Outcome of an executed step. */

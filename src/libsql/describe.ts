@@ -1,8 +1,8 @@
 /** Describes a statement without executing it: its parameters and columns. */
 
 import { routeOf } from "../client/sql-text.ts";
-import { controlOf } from "../sql/control-statement.ts";
-import { onlyStatement, wordOf } from "../sql/tokenizer.ts";
+import { controlOf } from "../model/control-statement.ts";
+import { onlyStatement, wordOf } from "../model/tokenizer.ts";
 import { parameterNames } from "./parameters.ts";
 import type { Result } from "./protocol.ts";
 

@@ -8,10 +8,10 @@ import {
   type ResolvedCallOptions,
   resolveConnectOptions,
 } from "../client/options.ts";
+import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
+import { includesRole } from "../model/users.ts";
 import type { Caller } from "../rpc/access/access.ts";
 import type { HttpRequest } from "../rpc/http/http-handler.ts";
-import { BalsaError, SqlError, toFailure } from "../sql/errors.ts";
-import { includesRole } from "../sql/users.ts";
 import { setTimeout } from "../std/timers.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
 import { nodeOf, OpenStreams, stateOf } from "./open-streams.ts";

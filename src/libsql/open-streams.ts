@@ -1,9 +1,9 @@
 /** Streams that wait for their next request, by the baton that their client was given. */
 
 import { randomBytes } from "node:crypto";
+import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
 import type { Caller } from "../rpc/access/access.ts";
-import { CONNECTION_KEYS, type ConnectionState } from "../sql/connection.ts";
-import { BalsaError, SqlError } from "../sql/errors.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";
 import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";

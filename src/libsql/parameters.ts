@@ -1,7 +1,7 @@
 /** The parameters of a statement, and their values in the libSQL protocol, which come by position, by name, or both. */
 
-import { tokenize } from "../sql/tokenizer.ts";
-import type { Args, BindValue } from "../sql/value.ts";
+import { tokenize } from "../model/tokenizer.ts";
+import type { Args, BindValue } from "../model/value.ts";
 
 const PARAMETERS_MAX = 32_766;
 const PREFIX = /^[:@$?]/;

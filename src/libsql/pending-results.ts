@@ -1,6 +1,6 @@
 /** Limits the results that unanswered requests hold together. The thread's heap limit does not cover large texts and blobs. */
 
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 
 /** Characters of JSON. */
 const TOTAL_MAX = 128 * 1024 * 1024;

@@ -1,10 +1,10 @@
 /** JSON of the libSQL protocol (Hrana 1 to 3 over HTTP): reads requests, and writes results and errors. */
 
-import { BalsaError, toFailure } from "../sql/errors.ts";
-import { checkStatementText } from "../sql/limits.ts";
-import type { StatementResult } from "../sql/result.ts";
-import { tokenize, wordOf } from "../sql/tokenizer.ts";
-import { type Args, type BindValue, Real, type Value } from "../sql/value.ts";
+import { BalsaError, toFailure } from "../model/errors.ts";
+import { checkStatementText } from "../model/limits.ts";
+import type { StatementResult } from "../model/result.ts";
+import { tokenize, wordOf } from "../model/tokenizer.ts";
+import { type Args, type BindValue, Real, type Value } from "../model/value.ts";
 import { argsOf } from "./parameters.ts";
 
 export type JsonObject = { readonly [name: string]: unknown };

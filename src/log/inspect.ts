@@ -22,9 +22,9 @@ import {
   SEGMENT_HEADER_BYTES,
   segmentHeaderFault,
 } from "./format.ts";
+import { FsDisk } from "./fs-disk.ts";
 import { faultOfIdentityFile, IDENTITY_NAMES, loadIdentity } from "./identity-store.ts";
 import { readMarkerNow } from "./marker.ts";
-import { NodeDisk } from "./node-disk.ts";
 import { recover } from "./recovery.ts";
 import { segmentName, segmentNumber } from "./segment.ts";
 import { applyMask, isZero, maskOf } from "./torn.ts";
@@ -113,7 +113,7 @@ export function inspectLog(directory: string, disk: Disk = readOnlyDisk()): LogR
 }
 
 function readOnlyDisk(): Disk {
-  return new NodeDisk({ readOnly: true });
+  return new FsDisk({ readOnly: true });
 }
 
 function segmentsOf(names: readonly string[]): number[] {

@@ -8,9 +8,9 @@ import { invariant } from "../std/invariant.ts";
 import type { Disk } from "./disk.ts";
 import { isOutOfSpace, LogCorruptionError, LogOpenError, LogPoisonedError } from "./errors.ts";
 import { BATCH_ALIGNMENT } from "./format.ts";
+import { FsDisk } from "./fs-disk.ts";
 import { IdentityStore, loadIdentity, type StoredIdentity } from "./identity-store.ts";
 import { checkMarkerNow, writeMarkerNow } from "./marker.ts";
-import { NodeDisk } from "./node-disk.ts";
 import { type Cut, recover } from "./recovery.ts";
 import {
   isUnfinished,
@@ -25,7 +25,7 @@ export interface OpenLogOptions {
   /** Created if it is missing. The caller must hold the directory's lock. */
   readonly dir: string;
   readonly nodeId: NodeId;
-  /** Default: NodeDisk. */
+  /** Default: FsDisk. */
   readonly disk?: Disk;
   /** 0 ≤ n < 1, for ids. Default: the system's random bytes. */
   readonly random?: () => number;
@@ -44,7 +44,7 @@ export interface OpenLogOptions {
 
 /** @throws LogOpenError, LogUntrustedError, or an error of the file system */
 export function openLog(options: OpenLogOptions): SegmentedLog {
-  const { dir, disk = new NodeDisk() } = options;
+  const { dir, disk = new FsDisk() } = options;
   try {
     return open(options, disk);
   } catch (error) {

@@ -10,8 +10,8 @@ import { copyFile, mkdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
 import type { Identity, Log } from "../ports/log.ts";
 import { PRIVATE_DIRECTORY } from "../std/files.ts";
+import { FsDisk } from "./fs-disk.ts";
 import { loadIdentity } from "./identity-store.ts";
-import { NodeDisk } from "./node-disk.ts";
 
 /** The database is copied only if this multiple of its size is free. */
 const FREE_FACTOR = 2;
@@ -22,7 +22,7 @@ export function setLogAside(dataDir: string): string {
   const numbers = asideNumbers(dataDir);
   const to = join(dataDir, `log.damaged-${Math.max(0, ...numbers) + 1}`);
   renameSync(join(dataDir, "log"), to);
-  new NodeDisk().syncDirectoryNow(dataDir);
+  new FsDisk().syncDirectoryNow(dataDir);
   return to;
 }
 
@@ -48,7 +48,7 @@ export function setLoneDatabaseAside(dataDir: string): string | null {
   if (newest > 0 && !existsSync(join(dataDir, `log.damaged-${newest}`, "main.db"))) return null;
   const to = join(dataDir, `log.damaged-${newest + 1}`);
   mkdirSync(to, PRIVATE_DIRECTORY);
-  new NodeDisk().syncDirectoryNow(dataDir);
+  new FsDisk().syncDirectoryNow(dataDir);
   return to;
 }
 
@@ -68,7 +68,7 @@ export async function rememberCluster(dataDir: string, log: Log): Promise<void> 
 /** @returns an empty text if it cannot be read */
 function clusterOf(directory: string): string {
   try {
-    return loadIdentity(new NodeDisk(), directory)?.identity.clusterId ?? "";
+    return loadIdentity(new FsDisk(), directory)?.identity.clusterId ?? "";
   } catch {
     return "";
   }
@@ -82,7 +82,7 @@ async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
     if (existsSync(database + suffix)) await rename(database + suffix, kept + suffix);
   }
   await rm(`${database}-shm`, { force: true });
-  const disk = new NodeDisk();
+  const disk = new FsDisk();
   disk.syncDirectoryNow(aside);
   disk.syncDirectoryNow(dataDir);
   if (existsSync(kept)) await copyForComparison(kept, join(dataDir, "snapshots"));

@@ -7,9 +7,9 @@
 
 import type { Database, Transaction } from "../client/index.ts";
 import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
-import { controlOf } from "../sql/control-statement.ts";
-import { BalsaError, SqlError } from "../sql/errors.ts";
-import { placedStatements, splitStatements } from "../sql/tokenizer.ts";
+import { controlOf } from "../model/control-statement.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
+import { placedStatements, splitStatements } from "../model/tokenizer.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
 
 export interface MigrateOptions {

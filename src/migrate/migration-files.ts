@@ -3,8 +3,8 @@
 import { createHash } from "node:crypto";
 import { readdir, readFile } from "node:fs/promises";
 import { join, relative } from "node:path";
-import { BalsaError } from "../sql/errors.ts";
-import { splitStatements } from "../sql/tokenizer.ts";
+import { BalsaError } from "../model/errors.ts";
+import { splitStatements } from "../model/tokenizer.ts";
 import { messageOf } from "../std/error-message.ts";
 import { decodeUtf8 } from "../std/utf8.ts";
 

@@ -3,11 +3,11 @@
  * from the queues that they are in (docs/decisions/activity.md).
  */
 
+import { type Problem, problem } from "../model/problems.ts";
 import type { ActiveRequest } from "../ports/activity.ts";
+import type { Readers } from "../ports/engine.ts";
 import type { Environment } from "../ports/environment.ts";
-import type { Readers } from "../ports/machine.ts";
 import type { NodeId } from "../raft/entry.ts";
-import { type Problem, problem } from "../sql/problems.ts";
 import type { Listable } from "./listable.ts";
 import type { ReadGate } from "./read/read-gate.ts";
 import { ReadTransaction } from "./read/read-transaction.ts";

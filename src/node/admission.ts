@@ -1,9 +1,9 @@
 /** Counts pending requests, and refuses new ones from a user that exceeds its share of a limit. */
 
-import type { Failure } from "../sql/errors.ts";
-import { failure } from "../sql/errors.ts";
-import type { Limits } from "../sql/limits.ts";
-import { overloaded } from "../sql/overload.ts";
+import type { Failure } from "../model/errors.ts";
+import { failure } from "../model/errors.ts";
+import type { Limits } from "../model/limits.ts";
+import { overloaded } from "../model/overload.ts";
 import { UserLimit } from "../std/user-limit.ts";
 
 type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";

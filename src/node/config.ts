@@ -1,16 +1,16 @@
 /** The options of a node, with units, defaults and checks. */
 
+import { BalsaError } from "../model/errors.ts";
+import type { Extension } from "../model/extension.ts";
+import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../model/limits.ts";
+import type { Problem } from "../model/problems.ts";
+import { AUTO_VACUUM, type AutoVacuum } from "../model/settings.ts";
+import type { Engine } from "../ports/engine.ts";
 import type { DataDisk, Environment, Logger } from "../ports/environment.ts";
 import type { Log, LogHold } from "../ports/log.ts";
-import type { Machine } from "../ports/machine.ts";
 import type { Compactor, ContentReader, SnapshotFetcher } from "../ports/snapshot.ts";
 import type { Transport } from "../ports/transport.ts";
 import type { NodeId } from "../raft/entry.ts";
-import { BalsaError } from "../sql/errors.ts";
-import type { Extension } from "../sql/extension.ts";
-import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../sql/limits.ts";
-import type { Problem } from "../sql/problems.ts";
-import { AUTO_VACUUM, type AutoVacuum } from "../sql/settings.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
 
 export interface NodeOptions {
@@ -73,8 +73,8 @@ export interface NodeOptions {
   readonly autoVacuum?: AutoVacuum;
   /** Accepts a database file that another program has changed, if it is not damaged. For one start. Default false. */
   readonly acceptChangedFile?: boolean;
-  /** Replaces this program's machine version, for tests of upgrades. */
-  readonly machineVersion?: string;
+  /** Replaces this program's engine version, for tests of upgrades. */
+  readonly engineVersion?: string;
 }
 
 export interface NodeConfig {
@@ -110,7 +110,7 @@ export interface NodeConfig {
   readonly extensions: readonly Extension[];
   readonly autoVacuum: AutoVacuum;
   /** Empty: this node can lead whatever the cluster's version is. */
-  readonly machineVersion: string;
+  readonly engineVersion: string;
 }
 
 const DAY_MS = 86_400_000;
@@ -211,13 +211,13 @@ export function checkOptions(options: NodeOptions): NodeConfig {
     },
     extensions: options.extensions ?? [],
     autoVacuum: oneOf("autoVacuum", options.autoVacuum ?? "none", AUTO_VACUUM),
-    machineVersion: options.machineVersion ?? "",
+    engineVersion: options.engineVersion ?? "",
   };
 }
 
 export interface NodeParts {
   readonly log: Log;
-  readonly machine: Machine;
+  readonly engine: Engine;
   readonly transport: Transport;
   readonly fetcher: SnapshotFetcher;
   readonly environment: Environment;

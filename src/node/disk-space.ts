@@ -4,15 +4,15 @@
  * leaves elections to the others. Votes, reads and deletions go on. All of this ends with its cause.
  */
 
+import type { Failure } from "../model/errors.ts";
+import { NO_SPACE_LIMIT } from "../model/limits.ts";
+import { type Problem, problem } from "../model/problems.ts";
+import type { SpaceLimit } from "../ports/engine.ts";
 import type { DataDisk, DiskUsage, Environment, Logger, Timer } from "../ports/environment.ts";
 import type { Log } from "../ports/log.ts";
-import type { SpaceLimit } from "../ports/machine.ts";
 import type { DiskFacts } from "../ports/transport.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
 import { memberIds, quorumValue, voterIds } from "../raft/quorum.ts";
-import type { Failure } from "../sql/errors.ts";
-import { NO_SPACE_LIMIT } from "../sql/limits.ts";
-import { type Problem, problem } from "../sql/problems.ts";
 import { bestSuccessor } from "./consensus/handover.ts";
 import type { RaftLoop } from "./consensus/raft-loop.ts";
 import { notServingProblem } from "./node-status.ts";
@@ -31,7 +31,7 @@ export interface DiskSpaceParts {
   readonly disk: DataDisk | undefined;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
   isConnected(peer: NodeId): boolean;
-  /** Whether this peer runs the cluster's machine version. */
+  /** Whether this peer runs the cluster's engine version. */
   fits(peer: NodeId): boolean;
   /** Passes a changed limit to the writer. */
   limit(limit: SpaceLimit): void;

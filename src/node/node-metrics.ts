@@ -1,9 +1,9 @@
 /** Counts and durations of a node's requests, for monitoring. Updated for each request, so they are plain numbers. */
 
+import type { Failure } from "../model/errors.ts";
+import type { Consistency } from "../model/statement.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import type { Environment } from "../ports/environment.ts";
-import type { Failure } from "../sql/errors.ts";
-import type { Consistency } from "../sql/statement.ts";
 import { EventCounter, Histogram } from "../std/metrics.ts";
 import type { Admission } from "./admission.ts";
 import { CachedClock } from "./time/cached-clock.ts";

@@ -1,5 +1,7 @@
 /** Builds a node's status from the state of its parts. */
 
+import { type Problem, problem } from "../model/problems.ts";
+import { type ClusterSettings, changedSwitches } from "../model/settings.ts";
 import type { Identity } from "../ports/log.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
 import type { PeerHello } from "../ports/transport.ts";
@@ -8,8 +10,6 @@ import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.t
 import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
 import { isVoter, memberIds } from "../raft/quorum.ts";
-import { type Problem, problem } from "../sql/problems.ts";
-import { type ClusterSettings, changedSwitches } from "../sql/settings.ts";
 import type { KnownLogs, MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
@@ -50,8 +50,8 @@ export function describeNode(state: NodeState): NodeStatus {
     members: membersOf(state),
     configurationIndex: raft.configuration.index,
     unavailableReason,
-    machineVersion: settings.machineVersion,
-    ownMachineVersion: config.machineVersion,
+    engineVersion: settings.engineVersion,
+    ownEngineVersion: config.engineVersion,
     settings: changedSwitches(settings),
   };
 }
@@ -63,10 +63,10 @@ export function notServingProblem(id: NodeId, reason: string): Problem {
 
 /** How a node introduces itself to its peers. */
 export function helloOf(config: NodeConfig, identity: Identity, known: KnownLogs): PeerHello {
-  const { id, members, advertise, machineVersion, limits } = config;
+  const { id, members, advertise, engineVersion, limits } = config;
   const { clusterId, phase, incarnation, seed, votesFrom } = identity;
   return {
-    ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, machineVersion, known },
+    ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, engineVersion, known },
     address: advertise,
     memoryBytes: limits.memoryBytes,
   };
@@ -90,7 +90,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       matchIndex: peer?.matchIndex ?? 0,
       caughtUp: peer?.isCaughtUp === true,
       stuck: stuck.has(id),
-      machineVersion: id === config.id ? config.machineVersion : peers.versionOf(id),
+      engineVersion: id === config.id ? config.engineVersion : peers.versionOf(id),
     };
   });
 }

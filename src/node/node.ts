@@ -1,18 +1,18 @@
 /** One node of the cluster: creates and connects its parts (see README.md here), and offers `NodeService`. */
 
+import type { Failure } from "../model/errors.ts";
+import { failure } from "../model/errors.ts";
+import type { Problem } from "../model/problems.ts";
+import { type ClusterSettings, DEFAULT_SETTINGS } from "../model/settings.ts";
+import type { Users } from "../model/users.ts";
+import type { EngineState } from "../ports/engine.ts";
 import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
-import type { MachineState } from "../ports/machine.ts";
 import type { NodeService, NodeStatus } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
 import { memberIds, voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
-import type { Failure } from "../sql/errors.ts";
-import { failure } from "../sql/errors.ts";
-import type { Problem } from "../sql/problems.ts";
-import { type ClusterSettings, DEFAULT_SETTINGS } from "../sql/settings.ts";
-import type { Users } from "../sql/users.ts";
 import { toError } from "../std/error-message.ts";
 import { NodeActivity } from "./activity.ts";
 import { Admission } from "./admission.ts";
@@ -24,8 +24,8 @@ import { RaftLoop } from "./consensus/raft-loop.ts";
 import { restoreRaft, tickMs } from "./consensus/restore-raft.ts";
 import { DiskSpace } from "./disk-space.ts";
 import { AdminRequests } from "./membership/admin-requests.ts";
+import { EngineVersions } from "./membership/engine-versions.ts";
 import { Formation } from "./membership/formation.ts";
-import { MachineVersions } from "./membership/machine-versions.ts";
 import { Membership } from "./membership/membership.ts";
 import { OtherClusters } from "./membership/other-clusters.ts";
 import { PeerDirectory } from "./membership/peer-directory.ts";
@@ -82,7 +82,7 @@ export class Node implements NodeService {
   readonly #revocations: Revocations;
   readonly #others: OtherClusters;
   readonly #rollbacks: RollbackDetection;
-  readonly #versions: MachineVersions;
+  readonly #versions: EngineVersions;
   readonly #admin: AdminRequests;
   // Storage.
   readonly #storage: StorageMaintenance;
@@ -95,7 +95,7 @@ export class Node implements NodeService {
   readonly #subscribers = new Set<(status: NodeStatus) => void>();
   #identity: Identity;
   /** The database as of the writer's first start; null before. */
-  #machineState: MachineState | null = null;
+  #engineState: EngineState | null = null;
   /** Null until the database is open. */
   #settings: ClusterSettings | null = null;
   /** The term in which this node leads; null while it does not. */
@@ -112,7 +112,7 @@ export class Node implements NodeService {
   readonly #timers = new Map<() => void, Timer>();
 
   constructor(config: NodeConfig, parts: NodeParts) {
-    const { log, machine, transport, environment, logger } = parts;
+    const { log, engine, transport, environment, logger } = parts;
     const { id } = config;
     this.#config = config;
     this.#parts = parts;
@@ -143,7 +143,7 @@ export class Node implements NodeService {
       admission: this.#admission,
       metrics: this.metrics,
       gate: this.#gate,
-      readers: machine.readers,
+      readers: engine.readers,
       refuseWrite: () => this.#refuseWrite(),
       refuseRead: () => this.#refuseRead(),
     });
@@ -154,7 +154,7 @@ export class Node implements NodeService {
       admission: this.#admission,
       metrics: this.metrics,
       gate: this.#gate,
-      readers: machine.readers,
+      readers: engine.readers,
       driver: this.#driver,
       refuseRead: () => this.#refuseRead(),
     });
@@ -170,7 +170,7 @@ export class Node implements NodeService {
     this.#others = this.#createOtherClusters();
     const detection = { electionMs: config.electionMs, logger, log, withdraw: this.#withdraw };
     this.#rollbacks = new RollbackDetection({ ...detection, raft: this.#raft, peers: this.#peers });
-    this.#versions = this.#createMachineVersions();
+    this.#versions = this.#createEngineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
     this.#failover = this.#createFailover();
@@ -183,10 +183,10 @@ export class Node implements NodeService {
   // --- the parts --------------------------------------------------------------------------------------------------
 
   #createWriterDriver(): WriterDriver {
-    const { log, machine, environment, logger } = this.#parts;
+    const { log, engine, environment, logger } = this.#parts;
     const { writeDeadlineMs, isReadLocally, limits } = this.#config;
     return new WriterDriver({
-      machine,
+      engine,
       log,
       environment,
       logger,
@@ -209,7 +209,7 @@ export class Node implements NodeService {
           this.#settings = settings;
           // Calls of a removed user must end before any read sees later data.
           if (settings.users !== before) this.#notify();
-          this.#versions.applied(settings.machineVersion);
+          this.#versions.applied(settings.engineVersion);
         },
         opened: (state) => this.#repair.opened(state),
         diverged: (mismatch) => {
@@ -232,12 +232,12 @@ export class Node implements NodeService {
   }
 
   #createActivity(): NodeActivity {
-    const { environment, machine } = this.#parts;
+    const { environment, engine } = this.#parts;
     const queues = { driver: this.#driver, proposals: this.#proposals, gate: this.#gate };
     return new NodeActivity({
       id: this.#config.id,
       environment,
-      readers: machine.readers,
+      readers: engine.readers,
       ...queues,
     });
   }
@@ -290,12 +290,12 @@ export class Node implements NodeService {
     });
   }
 
-  #createMachineVersions(): MachineVersions {
+  #createEngineVersions(): EngineVersions {
     const { environment, logger } = this.#parts;
-    const { id, machineVersion, electionMs } = this.#config;
-    return new MachineVersions({
+    const { id, engineVersion, electionMs } = this.#config;
+    return new EngineVersions({
       id,
-      machineVersion,
+      engineVersion,
       electionMs,
       environment,
       logger,
@@ -363,13 +363,13 @@ export class Node implements NodeService {
   }
 
   #createStorageMaintenance(): StorageMaintenance {
-    const { environment, logger, log, machine, fetcher, compactor } = this.#parts;
+    const { environment, logger, log, engine, fetcher, compactor } = this.#parts;
     return new StorageMaintenance({
       limits: this.#config.log,
       environment,
       logger,
       log,
-      machine,
+      engine,
       fetcher,
       compactor,
       raft: this.#raft,
@@ -391,7 +391,7 @@ export class Node implements NodeService {
   }
 
   #createDivergenceRepair(): DivergenceRepair {
-    const { environment, logger, log, machine, transport } = this.#parts;
+    const { environment, logger, log, engine, transport } = this.#parts;
     const { id, electionMs } = this.#config;
     return new DivergenceRepair({
       id,
@@ -399,7 +399,7 @@ export class Node implements NodeService {
       environment,
       logger,
       log,
-      verdicts: machine.verdicts,
+      verdicts: engine.verdicts,
       transport,
       raft: this.#raft,
       driver: this.#driver,
@@ -411,7 +411,7 @@ export class Node implements NodeService {
   }
 
   #createContentCheck(): ContentCheck {
-    const { environment, logger, machine, transport, contentReader } = this.#parts;
+    const { environment, logger, engine, transport, contentReader } = this.#parts;
     const { id, contentCheckMs } = this.#config;
     const fits = (voter: NodeId) => this.#versions.fits(voter);
     return new ContentCheck({
@@ -419,7 +419,7 @@ export class Node implements NodeService {
       contentCheckMs,
       environment,
       logger,
-      contents: machine.contents,
+      contents: engine.contents,
       transport,
       contentReader,
       raft: this.#raft,
@@ -465,7 +465,7 @@ export class Node implements NodeService {
     });
     transport.start(handlers, () => helloOf(this.#config, this.#identity, this.#rollbacks.known()));
     this.#driver.start((state) => {
-      this.#machineState = state;
+      this.#engineState = state;
       this.#startRaft();
     });
     this.#formation.start();
@@ -488,7 +488,7 @@ export class Node implements NodeService {
 
   /** Starts Raft once the cluster is formed and the database is open. */
   #startRaft(): void {
-    const state = this.#machineState;
+    const state = this.#engineState;
     const isFormed = this.#identity.phase === "formed";
     if (!isFormed || state === null || this.#raft.isStarted || this.#stopped) return;
     const { log, environment } = this.#parts;
@@ -657,7 +657,7 @@ export class Node implements NodeService {
       phase: this.#halted ? "halted" : this.#raft.isStarted ? "running" : "waiting",
       appliedIndex: this.#driver.applied,
       lagMs: this.#leadingTerm !== null ? 0 : this.#lag.lagMs(nowMs),
-      databaseBytes: this.#parts.machine.readers.databaseBytes(),
+      databaseBytes: this.#parts.engine.readers.databaseBytes(),
       peers: this.#peers,
       progress: this.#raft.progress(),
       stuck: this.#stuck,
@@ -783,7 +783,7 @@ export class Node implements NodeService {
     this.#stopped = true;
     this.#stopParts();
     if (!already) this.#refuseAll(failure("CLOSED", "the node is stopping"));
-    const { transport, machine, log, beforeLogCloses = (next) => next() } = this.#parts;
+    const { transport, engine, log, beforeLogCloses = (next) => next() } = this.#parts;
     let running = 2;
     const ended = (): void => {
       running -= 1;
@@ -791,7 +791,7 @@ export class Node implements NodeService {
     };
     transport.stop(() => {
       // Together: while a reader is open, the writer cannot copy all of its WAL into the file.
-      machine.readers.close(ended);
+      engine.readers.close(ended);
       this.#driver.stop(ended);
     });
   }

@@ -1,11 +1,11 @@
 /** Errors for requests that this node cannot serve. */
 
+import type { Failure } from "../model/errors.ts";
+import { failure } from "../model/errors.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId } from "../raft/entry.ts";
 import { isSingleton } from "../raft/quorum.ts";
-import type { Failure } from "../sql/errors.ts";
-import { failure } from "../sql/errors.ts";
 
 export function notReady(reason: string, status: NodeStatus): Failure {
   if (reason !== "") return failure("NOT_SERVING", reason);

@@ -1,6 +1,6 @@
 /** The requests that a node is processing, for `balsa activity` and `balsa cancel`. */
 
-import type { Failure } from "../sql/errors.ts";
+import type { Failure } from "../model/errors.ts";
 import type { Activity } from "../wire/generated/messages.ts";
 
 /** The SQL of a request: an encoded balsa.v1.Batch, or a balsa.v1.Statement. */

@@ -1,6 +1,6 @@
 /** What a node reports to operators, beyond its status. */
 
-import type { Failure } from "../sql/errors.ts";
+import type { Failure } from "../model/errors.ts";
 import type { SlowStatement } from "../wire/generated/messages.ts";
 
 export interface Monitor {

@@ -1,9 +1,9 @@
 /** The interface of a running node for the RPC services. */
 
+import type { Failure } from "../model/errors.ts";
+import type { Users } from "../model/users.ts";
+import type { WriteAction } from "../model/write-action.ts";
 import type { NodeId } from "../raft/entry.ts";
-import type { Failure } from "../sql/errors.ts";
-import type { Users } from "../sql/users.ts";
-import type { WriteAction } from "../sql/write-action.ts";
 import type {
   BeginRequest,
   ChangeMembersRequest,
@@ -13,11 +13,11 @@ import type {
   StatusResponse,
   StepRequest,
   TransferLeadershipRequest,
-  UpgradeMachineRequest,
+  UpgradeEngineRequest,
   WriteOptions,
 } from "../wire/generated/messages.ts";
 import type { ActiveRequest } from "./activity.ts";
-import type { RunningQuery } from "./machine.ts";
+import type { RunningQuery } from "./engine.ts";
 
 /** Who sends a write. The writer checks both again when it executes the write. */
 export interface Sender {
@@ -109,10 +109,10 @@ export interface VacuumSink {
   failed(failure: Failure): void;
 }
 
-export interface UpgradeCall extends UpgradeMachineRequest, Sender {}
+export interface UpgradeCall extends UpgradeEngineRequest, Sender {}
 
 export interface UpgradeSink {
-  /** The cluster's machine version now and before; before empty: none was set. */
+  /** The cluster's engine version now and before; before empty: none was set. */
   done(version: string, before: string): void;
   failed(failure: Failure): void;
 }
@@ -155,7 +155,7 @@ export interface NodeService {
   changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void;
   /** Hands the leadership over. The next leader executes the waiting requests. */
   transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void;
-  /** Sets the cluster's machine version. */
+  /** Sets the cluster's engine version. */
   upgrade(call: UpgradeCall, sink: UpgradeSink): void;
   /** Changes a setting of the whole cluster. */
   set(call: SetCall, sink: ExecuteSink): void;

@@ -42,7 +42,7 @@ export interface IncomingSnapshot {
 
 /** SHA-256, hex, of the whole content of a database. */
 export interface ContentDigests {
-  /** Of what users put in; the same for a plain copy (src/machine/content/content-digest.ts). Empty: something is unreadable. */
+  /** Of what users put in; the same for a plain copy (src/engine/content/content-digest.ts). Empty: something is unreadable. */
   readonly content: string;
   /** Also of shadow tables and sessions, which are the same on all nodes. */
   readonly all: string;
@@ -97,8 +97,8 @@ export type CopyCheck =
       readonly kind: "intact";
       /** As `ContentDigests.content`. */
       readonly contentDigest: string;
-      /** The cluster's machine version; empty: none was set yet. */
-      readonly machineVersion: string;
+      /** The cluster's engine version; empty: none was set yet. */
+      readonly engineVersion: string;
     };
 
 export interface CopyChecker {

@@ -12,7 +12,7 @@ import type {
 } from "../wire/generated/messages.ts";
 
 /** The part of a hello that the node provides; the transport adds the rest. */
-export type PeerHello = Omit<Hello, "version" | "to" | "machine" | "engine" | "extensions" | "run">;
+export type PeerHello = Omit<Hello, "version" | "to" | "host" | "engine" | "extensions" | "run">;
 
 export interface FormRequest extends Form {
   readonly phase: "forming" | "formed";

@@ -1,6 +1,6 @@
 /** Parses and formats addresses, HOST:PORT, and checks which ones are reachable from other machines. */
 
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 
 export interface Address {
   /** A name, an IPv4 address, or an IPv6 address without its brackets. */

@@ -2,8 +2,8 @@
 
 import type { Readable } from "node:stream";
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
+import { type Failure, failure, toFailure } from "../model/errors.ts";
 import type { NodeStatus } from "../ports/node-service.ts";
-import { type Failure, failure, toFailure } from "../sql/errors.ts";
 import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 

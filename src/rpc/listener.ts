@@ -5,8 +5,8 @@
 
 import { createServer, type Server, type Socket } from "node:net";
 import { TLSSocket } from "node:tls";
+import { BalsaError } from "../model/errors.ts";
 import type { Logger } from "../ports/environment.ts";
-import { BalsaError } from "../sql/errors.ts";
 import { identityOf, refusalOf } from "../tls/identity.ts";
 import { PEER_MAGIC } from "../wire/peer-codec.ts";
 import { SNAPSHOT_MAGIC } from "../wire/snapshot-codec.ts";

@@ -3,8 +3,8 @@
 import { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { createServer, type SecureContext, type Server, type TLSSocket } from "node:tls";
+import { type Problem, problem } from "../model/problems.ts";
 import type { Logger } from "../ports/environment.ts";
-import { type Problem, problem } from "../sql/problems.ts";
 import { messageOf } from "../std/error-message.ts";
 import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 import { roleOf } from "../tls/identity.ts";

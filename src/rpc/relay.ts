@@ -15,8 +15,8 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { openChannel } from "../client/connection/channel.ts";
+import { type Failure, failure } from "../model/errors.ts";
 import type { NodeService } from "../ports/node-service.ts";
-import { type Failure, failure } from "../sql/errors.ts";
 import type { Method } from "../wire/codec.ts";
 import { CLUSTER_METHODS } from "../wire/generated/methods.ts";
 import {

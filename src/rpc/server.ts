@@ -6,11 +6,11 @@
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { Server as GrpcServer, ServerCredentials, status } from "@grpc/grpc-js";
+import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
 import type { NodeService } from "../ports/node-service.ts";
 import type { SnapshotFiles } from "../ports/snapshot.ts";
-import { DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
 import { identityOf } from "../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { Access } from "./access/access.ts";

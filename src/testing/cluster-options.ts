@@ -2,7 +2,7 @@
 
 import { inspect } from "node:util";
 import { type ConnectOptions, integerIn, invalid } from "../client/options.ts";
-import { checkNames } from "../sql/option-names.ts";
+import { checkNames } from "../model/option-names.ts";
 
 export interface TestClusterOptions {
   /** Default 3, range 1 to 30. */

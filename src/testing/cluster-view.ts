@@ -1,7 +1,7 @@
 /** The conditions that a test cluster waits for. They leave out the nodes that the test has stopped, paused or cut off. */
 
 import type { ClusterStatus, NodeStatus } from "../client/index.ts";
-import type { NodeProcess } from "../service/node-process.ts";
+import type { NodeProcess } from "../server/node-process.ts";
 import type { Network } from "./network.ts";
 import { hasFailed, isUp } from "./test-node.ts";
 

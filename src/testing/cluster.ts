@@ -19,9 +19,9 @@ import {
   type TlsOptions,
 } from "../client/index.ts";
 import { formatUrl } from "../client/url.ts";
-import type { NodeProcess } from "../service/node-process.ts";
-import { checkNames, definedOf } from "../sql/option-names.ts";
-import { FIRST_ADMIN } from "../sql/users.ts";
+import { checkNames, definedOf } from "../model/option-names.ts";
+import { FIRST_ADMIN } from "../model/users.ts";
+import type { NodeProcess } from "../server/node-process.ts";
 import { removeDirectory } from "../std/files.ts";
 import { performance, sleep } from "../std/timers.ts";
 import { certificateOf } from "../tls/certificate-files.ts";

@@ -1,6 +1,6 @@
 /** The package's entry "balsa/testing": a real cluster for the tests of services. */
 
-export { NodeProcess, type NodeProcessOptions } from "../service/node-process.ts";
+export { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts";
 export { TestCluster } from "./cluster.ts";
 export type {
   LinkOptions,

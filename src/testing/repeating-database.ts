@@ -16,7 +16,7 @@ import {
   type TransactionOptions,
 } from "../client/options.ts";
 import { checkFunction, type Transaction } from "../client/transaction/transaction.ts";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 
 export function connectRepeating(options: ConnectOptions): Database {
   const { client, call } = resolveConnectOptions(options);

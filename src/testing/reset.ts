@@ -2,8 +2,8 @@
 
 import { Client } from "../client/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
-import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../sql/settings.ts";
-import { FIRST_ADMIN } from "../sql/users.ts";
+import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../model/settings.ts";
+import { FIRST_ADMIN } from "../model/users.ts";
 
 /** Ends the calls and transactions of a cluster's clients. */
 export class Requests {

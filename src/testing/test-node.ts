@@ -1,8 +1,8 @@
 /** A node process of a test cluster, with its certificate and its links to the others. */
 
 import { join } from "node:path";
-import { NodeProcess, type NodeProcessOptions } from "../service/node-process.ts";
-import { FIRST_ADMIN } from "../sql/users.ts";
+import { FIRST_ADMIN } from "../model/users.ts";
+import { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts";
 import { certificateOf, writeCertificates } from "../tls/certificate-files.ts";
 import type { Network } from "./network.ts";
 

@@ -11,7 +11,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { createAuthority, issueCertificate, type KeyPair } from "./certificate.ts";
 import type { OwnTlsOptions } from "./credentials.ts";
 import { clientRole, hostsOf, nodeRole, roleOf } from "./identity.ts";

@@ -10,7 +10,7 @@ import {
   X509Certificate,
 } from "node:crypto";
 import { isIP } from "node:net";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { bits, integer, object, octets, sequence, set, tagged, time, yes } from "./der.ts";
 
 /** A certificate and its private key, as PEM text. */

@@ -8,7 +8,7 @@ import {
   type SecureContext,
   type SecureContextOptions,
 } from "node:tls";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hostsOf, mismatchOf, roleOf } from "./identity.ts";
 

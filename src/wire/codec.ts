@@ -1,6 +1,6 @@
 /** The codec of a message, and the errors that the decoders in generated/codecs.ts throw. */
 
-import type { BalsaError } from "../sql/errors.ts";
+import type { BalsaError } from "../model/errors.ts";
 import { MessageReader, malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 

@@ -1,6 +1,6 @@
 /** Failures as balsa.v1.Failure. An unknown code becomes INTERNAL, with the code in the facts. */
 
-import { type Failure, isBalsaCode } from "../sql/errors.ts";
+import { type Failure, isBalsaCode } from "../model/errors.ts";
 import { FailureCodec } from "./generated/codecs.ts";
 
 /** Encoded bytes of frequent failures. */

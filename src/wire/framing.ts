@@ -1,6 +1,6 @@
 /** Length-prefixed frames, in which nodes send messages to each other over TCP. */
 
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { FrameParser } from "../std/frame-parser.ts";
 import { MessageWriter } from "./message-writer.ts";
 

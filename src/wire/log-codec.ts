@@ -1,6 +1,6 @@
 /** Payload of a log entry of kind "command": balsa.v1.Command. A client's batch is stored as received, not re-encoded. */
 
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { CommandCodec } from "./generated/codecs.ts";
 import type { Command } from "./generated/messages.ts";
 import { COMMAND } from "./generated/tags.ts";

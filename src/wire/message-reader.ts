@@ -5,7 +5,7 @@
 
 // The global of this name is a getter, which costs time at each use.
 import { Buffer } from "node:buffer";
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import type { TextCache } from "./text-cache.ts";
 
 const TWO_32 = 2 ** 32;

@@ -3,7 +3,7 @@
  * Any other batch is left to decodeBatch.
  */
 
-import { BalsaError } from "../sql/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 import { BATCH, STATEMENT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { TextCache } from "./text-cache.ts";

@@ -3,7 +3,7 @@
  * a BatchResult, so nodes forward, queue and deduplicate them as any other write.
  */
 
-import type { Failure } from "../sql/errors.ts";
+import type { Failure } from "../model/errors.ts";
 import { NO_BYTES } from "./codec.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 import { ReplayCodec, ReplayResultCodec } from "./generated/codecs.ts";

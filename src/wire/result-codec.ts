@@ -4,9 +4,9 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Failure } from "../sql/errors.ts";
-import type { StatementResult } from "../sql/result.ts";
-import type { IntegerMode, Row, Value } from "../sql/value.ts";
+import type { Failure } from "../model/errors.ts";
+import type { StatementResult } from "../model/result.ts";
+import type { IntegerMode, Row, Value } from "../model/value.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 // The global of this name is a getter, which costs time at each use.
 import { BATCH_RESULT, ROW, ROW_CHUNK, STATEMENT_RESULT } from "./generated/tags.ts";

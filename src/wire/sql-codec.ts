@@ -1,6 +1,6 @@
 /** The frames of a client's stream (Sql.Connect). Batches, statements, results and row chunks inside them stay encoded. */
 
-import type { Failure } from "../sql/errors.ts";
+import type { Failure } from "../model/errors.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 import { RequestCodec, ResponseCodec, ServerFrameCodec } from "./generated/codecs.ts";
 import type { Request, Response } from "./generated/messages.ts";

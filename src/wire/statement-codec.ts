@@ -3,11 +3,11 @@
  * nodes forward the bytes.
  */
 
-import { CONNECTION_KEYS, type ConnectionState } from "../sql/connection.ts";
-import { BalsaError } from "../sql/errors.ts";
-import { checkStatementText, DEFAULT_LIMITS, type Limits } from "../sql/limits.ts";
-import type { OnError, Statement, StatementInput } from "../sql/statement.ts";
-import type { Args, BindValue } from "../sql/value.ts";
+import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
+import { BalsaError } from "../model/errors.ts";
+import { checkStatementText, DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
+import type { OnError, Statement, StatementInput } from "../model/statement.ts";
+import type { Args, BindValue } from "../model/value.ts";
 import { unknownValue } from "./codec.ts";
 import {
   BATCH,

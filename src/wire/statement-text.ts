@@ -1,8 +1,8 @@
 /** The SQL text of an encoded request. Operators see it without parameters, literals and comments. */
 
+import { BalsaError } from "../model/errors.ts";
+import { splitStatements, tokenize } from "../model/tokenizer.ts";
 import type { EncodedSql } from "../ports/activity.ts";
-import { BalsaError } from "../sql/errors.ts";
-import { splitStatements, tokenize } from "../sql/tokenizer.ts";
 import { decodeReplay } from "./replay-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
 

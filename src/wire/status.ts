@@ -4,7 +4,7 @@
  */
 
 import { status as Code, Metadata } from "@grpc/grpc-js";
-import { type BalsaCode, type Failure, failure, type Outcome } from "../sql/errors.ts";
+import { type BalsaCode, type Failure, failure, type Outcome } from "../model/errors.ts";
 import { isError } from "../std/error-message.ts";
 import { explainConnection } from "../tls/explain.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";

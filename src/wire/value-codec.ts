@@ -5,8 +5,8 @@
 
 import { Buffer } from "node:buffer";
 import { types } from "node:util";
-import { BalsaError } from "../sql/errors.ts";
-import { type BindValue, type IntegerMode, Real, type Value } from "../sql/value.ts";
+import { BalsaError } from "../model/errors.ts";
+import { type BindValue, type IntegerMode, Real, type Value } from "../model/value.ts";
 import { VALUE } from "./generated/tags.ts";
 import type { MessageReader } from "./message-reader.ts";
 import type { MessageWriter } from "./message-writer.ts";

@@ -25,7 +25,7 @@ test("a manifest has the digest of the stored values and the engine, and each ch
     { platform: "arm64 musl" },
     { extensions: [extension] },
     { extensions: [{ ...extension, sha256: "cd" }] },
-    { machineVersion: "better-sqlite3 99.0.0, machine 1" },
+    { engineVersion: "better-sqlite3 99.0.0, machine 1" },
   ];
   for (const [at, change] of changes.entries()) {
     cluster.engine = { ...cluster.engine, ...change };

@@ -6,7 +6,7 @@ import { baseFolder, writePieces } from "../../src/archive/base-copy.ts";
 import { type RestoreTarget, readCoverage } from "../../src/archive/coverage.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";

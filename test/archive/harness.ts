@@ -9,16 +9,16 @@ import { Archiver } from "../../src/archive/archiver/archiver.ts";
 import { KnownArchives } from "../../src/archive/archiver/known-archives.ts";
 import type { RestoreTarget } from "../../src/archive/coverage.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
-import { ownEngine } from "../../src/archive/engine.ts";
+import { ownEngine } from "../../src/archive/engine-identity.ts";
 import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
-import { readFileContent } from "../../src/machine/content/content-digest.ts";
-import { checkCopy, copyDatabase, describe } from "../../src/machine/snapshot/snapshot-main.ts";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { checkCopy, copyDatabase, describe } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { NodeStatus } from "../../src/ports/node-service.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
-import { TestLeader } from "../machine/support/machine-harness.ts";
+import { TestLeader } from "../engine/support/engine-harness.ts";
 import { writeSeed } from "../support/random.ts";
 
 export const CLUSTER = "0123456789abcdef0123456789abcdef";
@@ -191,7 +191,7 @@ export class ArchivingNode {
       unavailableReason: "",
       appliedIndex: this.applied,
       lastIndex: this.id === leader ? writer.log.length : this.applied,
-      machineVersion: "",
+      engineVersion: "",
     } as unknown as NodeStatus;
   }
 }

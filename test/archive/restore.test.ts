@@ -13,16 +13,16 @@ import {
   pieceName,
   writePieces,
 } from "../../src/archive/base-copy.ts";
-import { type Engine, encodeEngine } from "../../src/archive/engine.ts";
+import { type EngineIdentity, encodeEngine } from "../../src/archive/engine-identity.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { openArchive } from "../../src/archive/open-archive.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
-import { readFileContent } from "../../src/machine/content/content-digest.ts";
-import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
-import { TestLeader } from "../machine/support/machine-harness.ts";
+import { TestLeader } from "../engine/support/engine-harness.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 let cluster: ArchivingCluster;
@@ -187,7 +187,7 @@ describe("commit time", () => {
 describe("engines", () => {
   const latest = { kind: "latest" } as const;
 
-  test.each([{ machineVersion: "better-sqlite3 1.0.0, machine 1" }, { platform: "mips uclibc" }])(
+  test.each([{ engineVersion: "better-sqlite3 1.0.0, machine 1" }, { platform: "mips uclibc" }])(
     "writes of a cluster with %o are replayed only on request",
     async (other) => {
       const [base] = await cluster.archive.bases();
@@ -203,8 +203,8 @@ describe("engines", () => {
     },
   );
 
-  /** Inserts a row, as the first SQL of a leader with this engine. */
-  function insertWith(change: Partial<Engine>): number {
+  /** Inserts a row, as the first SQL of a leader with this machine. */
+  function insertWith(change: Partial<EngineIdentity>): number {
     const index = insert("a");
     const entry = cluster.writer.log[index - 1] as Entry;
     const engine = encodeEngine({ ...cluster.engine, ...change });
@@ -215,7 +215,7 @@ describe("engines", () => {
 
   const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
 
-  test.each([{ machineVersion: "better-sqlite3 99" }, { platform: "mips uclibc" }, { extensions }])(
+  test.each([{ engineVersion: "better-sqlite3 99" }, { platform: "mips uclibc" }, { extensions }])(
     "a replay stops at the first write of a leader with %o, and verify fails until a copy follows",
     async (change) => {
       insertWith({});

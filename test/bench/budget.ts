@@ -7,13 +7,13 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { decodeJob, encodeJob, encodeOutcome } from "../../src/engine/ipc/pipe-messages.ts";
+import { ReadExecutor } from "../../src/engine/query/read-executor.ts";
+import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { openLog } from "../../src/log/open-log.ts";
-import { decodeJob, encodeJob, encodeOutcome } from "../../src/machine/ipc/pipe-messages.ts";
-import { ReadExecutor } from "../../src/machine/query/read-executor.ts";
-import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
+import type { WriteAction } from "../../src/model/write-action.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { Message } from "../../src/raft/message.ts";
-import type { WriteAction } from "../../src/sql/write-action.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { decodePeerFrame, encodeRaftFrames } from "../../src/wire/peer-codec.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";

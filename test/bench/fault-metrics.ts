@@ -2,7 +2,7 @@
 
 import { existsSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
-import type { NodeProcess } from "../../src/service/node-process.ts";
+import type { NodeProcess } from "../../src/server/node-process.ts";
 import { Bed, INSERT, TEXT } from "./bed.ts";
 import { median, rounded } from "./measure.ts";
 import type { End, Settings } from "./settings.ts";

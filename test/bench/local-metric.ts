@@ -12,10 +12,10 @@ const ROWS = 10_000;
 const TURNS = 9;
 const READS = 100_000;
 /** The built one: its thread runs JavaScript. */
-const BUILT = new URL("../../dist/service/index.js", import.meta.url);
+const BUILT = new URL("../../dist/embedded/index.js", import.meta.url);
 
 export async function readLocal(_: Settings, print: (figure: object) => void): Promise<void> {
-  const { openNode } = (await import(BUILT.href)) as typeof import("../../src/service/index.ts");
+  const { openNode } = (await import(BUILT.href)) as typeof import("../../src/embedded/index.ts");
   const dir = mkdtempSync(join(tmpdir(), "balsa-bench-"));
   const listen = "127.0.0.1:0";
   const address = { listen, advertise: "127.0.0.1:4001", peers: { 1: "127.0.0.1:4001" } };

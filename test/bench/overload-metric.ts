@@ -7,7 +7,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import type { NodeProcess } from "../../src/service/node-process.ts";
+import type { NodeProcess } from "../../src/server/node-process.ts";
 import { type Bed, INSERT, TEXT } from "./bed.ts";
 import { FloodStream, Tally, UnreadStream } from "./flood.ts";
 import { closedLoop, quantile, rounded } from "./measure.ts";

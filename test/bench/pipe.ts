@@ -7,8 +7,8 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { ProcessMachine } from "../../src/machine/process-machine.ts";
-import { job, SILENT, TOY } from "../machine/support/toy-processes.ts";
+import { ProcessEngine } from "../../src/engine/process-engine.ts";
+import { job, SILENT, TOY } from "../engine/support/toy-processes.ts";
 
 const SECONDS = 2;
 
@@ -57,7 +57,7 @@ function pssMiB(pid: number): string {
 }
 
 /** Time from openWriter to ready after a kill, with and without a process in reserve. */
-async function replacements(machine: ProcessMachine, old: { kill(): void }): Promise<void> {
+async function replacements(engine: ProcessEngine, old: { kill(): void }): Promise<void> {
   for (const name of ["reserve", "cold"]) {
     const beganMs = performance.now();
     await new Promise<void>((resolve) => {
@@ -71,7 +71,7 @@ async function replacements(machine: ProcessMachine, old: { kill(): void }): Pro
         spaceUsed: () => {},
         memoryUsed: ignore,
       };
-      const writer = machine.openWriter({ ...events, ready: () => resolve() });
+      const writer = engine.openWriter({ ...events, ready: () => resolve() });
       old.kill();
       old = writer;
     });
@@ -81,11 +81,11 @@ async function replacements(machine: ProcessMachine, old: { kill(): void }): Pro
 
 async function main(): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), "balsa-pipe-"));
-  const machine = new ProcessMachine({ dir, logger: SILENT, command: TOY, readersMin: 2 });
+  const engine = new ProcessEngine({ dir, logger: SILENT, command: TOY, readersMin: 2 });
   const waiting: (() => void)[] = [];
   let nextJob = 1;
-  const writer = await new Promise<ReturnType<ProcessMachine["openWriter"]>>((resolve) => {
-    const opened = machine.openWriter({
+  const writer = await new Promise<ReturnType<ProcessEngine["openWriter"]>>((resolve) => {
+    const opened = engine.openWriter({
       ready: () => resolve(opened),
       executed: () => waiting.shift()?.(),
       applied: () => undefined,
@@ -105,13 +105,13 @@ async function main(): Promise<void> {
   const statement = Buffer.from("SELECT 1");
   const limits = { deadlineMs: 10_000, window: Number.POSITIVE_INFINITY };
   await report("two readers", (done) => {
-    machine.readers.query(statement, limits, { chunk: () => done(), failed: () => done() });
+    engine.readers.query(statement, limits, { chunk: () => done(), failed: () => done() });
   });
-  const pids = { node: process.pid, writer: writer.pid, reserve: machine.reservePid };
+  const pids = { node: process.pid, writer: writer.pid, reserve: engine.reservePid };
   for (const [name, pid] of Object.entries(pids)) console.log(`PSS ${name}: ${pssMiB(pid)} MiB`);
-  for (const pid of machine.readers.pids) console.log(`PSS reader: ${pssMiB(pid)} MiB`);
-  await replacements(machine, writer);
-  machine.readers.close(() => {
+  for (const pid of engine.readers.pids) console.log(`PSS reader: ${pssMiB(pid)} MiB`);
+  await replacements(engine, writer);
+  engine.readers.close(() => {
     rmSync(dir, { recursive: true });
     process.exit();
   });

@@ -10,9 +10,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import Database from "better-sqlite3";
-import { ProcessMachine } from "../../src/machine/process-machine.ts";
+import { ProcessEngine } from "../../src/engine/process-engine.ts";
+import type { Writer } from "../../src/ports/engine.ts";
 import type { Logger } from "../../src/ports/environment.ts";
-import type { Writer } from "../../src/ports/machine.ts";
 import type { NodeStatus } from "../../src/ports/node-service.ts";
 import { SnapshotTransfer } from "../../src/rpc/snapshot/snapshot-transfer.ts";
 import { rounded } from "./measure.ts";
@@ -32,11 +32,11 @@ const logger: Logger = {
   error() {},
 };
 
-function opened(machine: ProcessMachine): Promise<Writer> {
+function opened(engine: ProcessEngine): Promise<Writer> {
   return new Promise((resolve) => {
     const ignore = (): void => undefined;
     const quiet = { executed: ignore, applied: ignore, committed: ignore, exited: ignore };
-    const writer = machine.openWriter({
+    const writer = engine.openWriter({
       ...quiet,
       checkpointed: ignore,
       changed: ignore,
@@ -99,13 +99,13 @@ async function main(): Promise<void> {
   const { values } = parseArgs({ options: { mib: { type: "string", default: "128" } } });
   const home = mkdtempSync(join(tmpdir(), "balsa-snapshot-"));
   const dirs = [mkdtempSync(join(home, "from-")), mkdtempSync(join(home, "to-"))] as const;
-  const machines = dirs.map((dir) => new ProcessMachine({ dir, logger, copyKeepMs: 0 }));
-  const [from, to] = machines as [ProcessMachine, ProcessMachine];
+  const engines = dirs.map((dir) => new ProcessEngine({ dir, logger, copyKeepMs: 0 }));
+  const [from, to] = engines as [ProcessEngine, ProcessEngine];
   const server = createServer();
   try {
-    for (const machine of machines) {
-      await machine.recover({ index: 0, term: 0 }, () => false);
-      (await opened(machine)).kill();
+    for (const engine of engines) {
+      await engine.recover({ index: 0, term: 0 }, () => false);
+      (await opened(engine)).kill();
     }
     fill(join(dirs[0], "main.db"), Number(values.mib));
     const facts = { role: "follower", clusterId: "c", appliedIndex: 9, unavailableReason: "" };
@@ -131,8 +131,8 @@ async function main(): Promise<void> {
     for (const transfer of [source, receiver]) transfer.stop(() => {});
   } finally {
     server.close();
-    for (const machine of machines) {
-      await new Promise<void>((done) => machine.readers.close(() => machine.close(done)));
+    for (const engine of engines) {
+      await new Promise<void>((done) => engine.readers.close(() => engine.close(done)));
     }
     rmSync(home, { recursive: true, force: true });
   }

@@ -11,7 +11,7 @@ import { connectionOptions } from "../../src/cli/connection-options.ts";
 import { openOutput } from "../../src/cli/output.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { CliError, deadlineHint, EXIT, startHint } from "../../src/cli/result.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 
 async function runOn(isTerminal: boolean, ...argv: string[]) {
   let out = "";

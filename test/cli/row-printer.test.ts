@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { MODES, type Mode, RowPrinter } from "../../src/cli/row-printer.ts";
-import type { Value } from "../../src/sql/value.ts";
+import type { Value } from "../../src/model/value.ts";
 
 const ROWS: readonly (readonly Value[])[] = [
   [1, "東京"],

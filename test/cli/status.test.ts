@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { backupText, formatJson, machineText } from "../../src/cli/commands/status.ts";
+import { backupText, engineText, formatJson } from "../../src/cli/commands/status.ts";
 import type { ClusterStatus, NodeStatus } from "../../src/client/index.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
@@ -8,9 +8,9 @@ function clusterOf(
   leader: number,
   versions: readonly [own: string, applied: string][],
 ): ClusterStatus {
-  const nodes = versions.map(([ownMachineVersion, machineVersion], at) => {
-    const appliedIndex = machineVersion === "new" ? 9 : 8;
-    const status = { id: at + 1, ownMachineVersion, machineVersion, appliedIndex } as NodeStatus;
+  const nodes = versions.map(([ownEngineVersion, engineVersion], at) => {
+    const appliedIndex = engineVersion === "new" ? 9 : 8;
+    const status = { id: at + 1, ownEngineVersion, engineVersion, appliedIndex } as NodeStatus;
     return { endpoint: "", status, error: null };
   });
   return { leader: { id: leader, address: "" }, nodes, problems: [], canLose: 1 };
@@ -22,7 +22,7 @@ test("balsa status shows a leader that has not applied an upgrade yet as one of 
     ["new", "old"],
     ["new", "new"],
   ]);
-  expect(machineText(cluster)).toBe("machine version new\nnode 1 runs old, and does not lead\n");
+  expect(engineText(cluster)).toBe("engine version new\nnode 1 runs old, and does not lead\n");
 });
 
 test("balsa status does not say of an old node that it does not lead while it still leads", () => {
@@ -30,7 +30,7 @@ test("balsa status does not say of an old node that it does not lead while it st
     ["old", "new"],
     ["new", "new"],
   ]);
-  expect(machineText(cluster)).toBe("machine version new\nnode 1 runs old\n");
+  expect(engineText(cluster)).toBe("engine version new\nnode 1 runs old\n");
 });
 
 test("balsa status --json prints null as the lag of a node that has not caught up since its start", () => {

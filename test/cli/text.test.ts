@@ -3,7 +3,7 @@
 import { describe, expect, test } from "vitest";
 import { cellText, jsonRow, jsonText } from "../../src/cli/cell.ts";
 import { formatTable } from "../../src/cli/table.ts";
-import { formatLogRecord, parseLogRecord } from "../../src/service/log-line.ts";
+import { formatLogRecord, parseLogRecord } from "../../src/server/logging/log-line.ts";
 
 describe("values", () => {
   test("values are printed as SQL literals, with escaped control characters", () => {

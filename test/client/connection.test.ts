@@ -4,7 +4,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { Call, type CallOwner, type Receipt } from "../../src/client/connection/call.ts";
 import { Connection } from "../../src/client/connection/connection.ts";
 import { connect } from "../../src/client/index.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
 import {
   encodeServerFrame,

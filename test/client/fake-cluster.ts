@@ -13,7 +13,7 @@ import {
   type ServerUnaryCall,
   type sendUnaryData,
 } from "@grpc/grpc-js";
-import type { BalsaCode, Facts, Outcome } from "../../src/sql/errors.ts";
+import type { BalsaCode, Facts, Outcome } from "../../src/model/errors.ts";
 import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Request, StatusResponse } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
@@ -196,8 +196,8 @@ export class FakeNode {
       term: this.cluster.term,
       leader: leader?.id ?? 0,
       leaderAddress: leader?.address ?? "",
-      machineVersion: "",
-      ownMachineVersion: "",
+      engineVersion: "",
+      ownEngineVersion: "",
       settings: [],
       lastIndex: this.cluster.index,
       commitIndex: this.cluster.index,

@@ -10,9 +10,9 @@ import {
   type MemberStatus,
   type NodeStatus,
 } from "../../src/client/index.ts";
+import { type ProblemCode, problem } from "../../src/model/problems.ts";
 import { StuckFollowers } from "../../src/node/node-status.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
-import { type ProblemCode, problem } from "../../src/sql/problems.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
 interface Situation {

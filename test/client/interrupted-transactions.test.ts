@@ -4,11 +4,11 @@ import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
-import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { ReplayStep } from "../../src/wire/generated/messages.ts";
 import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
-import { TestLeader } from "../machine/support/machine-harness.ts";
+import { TestLeader } from "../engine/support/engine-harness.ts";
 import { writeSeed } from "../support/random.ts";
 import { CONFLICT, insert, ReplayCluster } from "./replay-cluster.ts";
 

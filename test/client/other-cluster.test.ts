@@ -2,7 +2,7 @@
 
 import { afterEach, expect, test, vi } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
-import { successorId } from "../../src/sql/cluster-id.ts";
+import { successorId } from "../../src/model/cluster-id.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 const clusters: FakeCluster[] = [];

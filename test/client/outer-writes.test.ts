@@ -2,9 +2,9 @@
 
 import { Kysely, sql } from "kysely";
 import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
+import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../src/adapters/prisma/index.ts";
 import { connect } from "../../src/client/index.ts";
-import { BalsaDialect } from "../../src/kysely/index.ts";
-import { PrismaBalsa } from "../../src/prisma/index.ts";
 import { nextTurn } from "../../src/std/timers.ts";
 import { gate } from "../support/gate.ts";
 import { ReplayCluster } from "./replay-cluster.ts";

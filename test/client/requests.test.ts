@@ -307,7 +307,7 @@ test("status shows a node once, though it is known by two addresses", async () =
     matchIndex: 0,
     caughtUp: false,
     stuck: false,
-    machineVersion: "",
+    engineVersion: "",
   }));
   for (const node of cluster.nodes) node.statusOverrides = { members };
   const other = connect({ endpoints: [one.replace("127.0.0.1", "localhost"), two] });

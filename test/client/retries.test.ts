@@ -3,7 +3,7 @@
 import { getEventListeners } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
-import type { BalsaCode } from "../../src/sql/errors.ts";
+import type { BalsaCode } from "../../src/model/errors.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { type Body, FakeCluster, type FakeNode, type Script, until } from "./fake-cluster.ts";
 

@@ -77,7 +77,7 @@ test("a client whose only endpoint is cut off from the leader finds it through t
   const [leader, cutOff] = [cluster.node(0), cluster.node(1)];
   const members = cluster.nodes.map(({ id, address }) => ({
     ...{ id, address, role: "voter" as const, awaitsVote: false, connected: id === cutOff.id },
-    ...{ matchIndex: 0, caughtUp: false, stuck: false, machineVersion: "" },
+    ...{ matchIndex: 0, caughtUp: false, stuck: false, engineVersion: "" },
   }));
   cutOff.statusOverrides = { leader: 0, leaderAddress: "", members };
   // Such a node keeps a read for a while before it refuses it.

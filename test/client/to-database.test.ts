@@ -1,10 +1,10 @@
 /** The adapters for ORMs and query builders refuse anything but a client or a URL. */
 
 import { expect, test } from "vitest";
+import { drizzle } from "../../src/adapters/drizzle/index.ts";
+import { knexClient } from "../../src/adapters/knex/index.ts";
+import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { connect } from "../../src/client/index.ts";
-import { drizzle } from "../../src/drizzle/index.ts";
-import { knexClient } from "../../src/knex/index.ts";
-import { BalsaDialect } from "../../src/kysely/index.ts";
 
 const db = connect({ endpoints: ["127.0.0.1:1"] });
 

@@ -1,8 +1,8 @@
 /** Kysely as its tests import it, with Balsa's dialect in place of the one for SQLite. */
 
 import type { Driver } from "kysely";
+import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { connect, type Database } from "../../src/client/index.ts";
-import { BalsaDialect } from "../../src/kysely/index.ts";
 import { clear } from "./clear.ts";
 
 export * from "kysely";

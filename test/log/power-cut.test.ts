@@ -1,11 +1,11 @@
-/** Power cuts on real files: NodeDisk must make the system calls that durability needs. */
+/** Power cuts on real files: FsDisk must make the system calls that durability needs. */
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, realpathSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { NodeDisk } from "../../src/log/node-disk.ts";
+import { FsDisk } from "../../src/log/fs-disk.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import type { SegmentedLog } from "../../src/log/segmented-log.ts";
 import { PowerCut } from "../support/power-cut.ts";
@@ -15,10 +15,10 @@ const SOURCE = new URL("../../src/log/", import.meta.url).href;
 /** Runs `program` with an open log in ROOT/a/log until it calls `die()`. @returns its output */
 function run(root: string, cut: PowerCut, platform: string, program: string): string {
   const code = `
-    import { NodeDisk } from "${SOURCE}node-disk.ts";
+    import { FsDisk } from "${SOURCE}fs-disk.ts";
     import { openLog } from "${SOURCE}open-log.ts";
     Object.defineProperty(process, "platform", { value: "${platform}" });
-    const disk = new NodeDisk();
+    const disk = new FsDisk();
     const dir = process.env.ROOT + "/a/log";
     const log = openLog({ dir, nodeId: 1, disk, segmentBytes: 4096 });
     const entry = (index) => ({ index, term: 1, kind: "command", payload: Buffer.alloc(700, index) });
@@ -58,7 +58,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
   const opened: SegmentedLog[] = [];
   const reopen = (root: string): SegmentedLog => {
     const dir = join(root, "a", "log");
-    const log = openLog({ dir, nodeId: 1, disk: new NodeDisk(), segmentBytes: 4096 });
+    const log = openLog({ dir, nodeId: 1, disk: new FsDisk(), segmentBytes: 4096 });
     opened.push(log);
     return log;
   };

@@ -1,6 +1,7 @@
 /** Listing and cancelling writes and transactions, and the errors of the writes that wait behind them. */
 
 import { beforeEach, expect, test } from "vitest";
+import { failure } from "../../src/model/errors.ts";
 import { NodeActivity } from "../../src/node/activity.ts";
 import { Admission } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
@@ -8,8 +9,7 @@ import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
-import { failure } from "../../src/sql/errors.ts";
-import { Clock, FakeLog, FakeMachine, FakeRaft, makeDriver } from "./fakes.ts";
+import { Clock, FakeEngine, FakeLog, FakeRaft, makeDriver } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
 const ANSWER = { kind: "answer", result: NOTHING, index: 0 } as const;
@@ -18,7 +18,7 @@ const NUMBERS = { session: 0, sequence: 0, acknowledgedThrough: 0, clientAddress
 
 let clock: Clock;
 let log: FakeLog;
-let machine: FakeMachine;
+let engine: FakeEngine;
 let driver: WriterDriver;
 let proposals: Proposals;
 let admission: Admission;
@@ -28,9 +28,9 @@ let activity: NodeActivity;
 beforeEach(() => {
   clock = new Clock();
   log = new FakeLog();
-  machine = new FakeMachine();
+  engine = new FakeEngine();
   const { environment } = clock;
-  const { readers } = machine;
+  const { readers } = engine;
   const address = "127.0.0.1:1";
   const peers = new Map([[1, address]]);
   const config = checkOptions({ id: 1, dir: "unused", peers, advertise: address });
@@ -42,7 +42,7 @@ beforeEach(() => {
   const raft = { propose, status: () => new FakeRaft(() => ({})).status() };
   proposals = new Proposals({ raft, metrics, notLeader: () => CANCELLED, barrier() {} });
   driver = makeDriver(
-    { machine, log, clock },
+    { engine, log, clock },
     {
       propose: (...given) => proposals.propose(...given),
       respond: (...given) => proposals.respond(...given),
@@ -71,9 +71,9 @@ beforeEach(() => {
 
 /** A new writer applies the whole log, which is committed. */
 function catchUp(): void {
-  machine.writer.ready(0);
+  engine.writer.ready(0);
   driver.applicable(log.lastIndex());
-  machine.writer.events.applied({ index: log.lastIndex(), term: 2 }, null);
+  engine.writer.events.applied({ index: log.lastIndex(), term: 2 }, null);
 }
 
 /** @returns its answers: "done" or a failure */
@@ -101,7 +101,7 @@ function begin(user: string, timeoutMs = 20_000) {
 
 function open(user: string) {
   const transaction = begin(user);
-  machine.writer.answer(ANSWER, machine.writer.jobs.length - 1);
+  engine.writer.answer(ANSWER, engine.writer.jobs.length - 1);
   return transaction;
 }
 
@@ -111,7 +111,7 @@ function requestOf(user: string) {
   return found;
 }
 
-const executed = () => machine.writer.jobs.map(({ user, action }) => `${user} ${action.kind}`);
+const executed = () => engine.writer.jobs.map(({ user, action }) => `${user} ${action.kind}`);
 
 test("an idle transaction is listed with the writes that it blocks", () => {
   open("ana");
@@ -138,7 +138,7 @@ test("the id of a request that has ended finds no later request", () => {
   write("ana");
   const id = requestOf("ana").id();
   expect(activity.find(id)?.user).toBe("ana");
-  machine.writer.proposal(0);
+  engine.writer.proposal(0);
   proposals.committed(2, () => 2);
   write("ana");
   expect(requestOf("ana").id()).not.toBe(id);
@@ -149,7 +149,7 @@ test("a cancelled write is not proposed although the writer has finished it", ()
   const answers = write("ana");
   write("eva");
   requestOf("ana").cancel?.(CANCELLED);
-  machine.writer.proposal(0);
+  engine.writer.proposal(0);
   expect([answers, log.lastIndex()]).toEqual([[CANCELLED], 1]);
   catchUp();
   expect(executed()).toEqual(["eva batch"]);
@@ -160,10 +160,10 @@ test("cancelling a write behind a long one does not interrupt the long one", () 
   write("eva");
   requestOf("eva").cancel?.(CANCELLED);
   clock.advance(2_000);
-  expect(machine.writers).toHaveLength(1);
-  machine.writer.proposal(0);
+  expect(engine.writers).toHaveLength(1);
+  engine.writer.proposal(0);
   clock.advance(100);
-  expect([machine.writers.length, log.lastIndex()]).toEqual([2, 2]);
+  expect([engine.writers.length, log.lastIndex()]).toEqual([2, 2]);
 });
 
 test.each(["a write", "a step", "a first step"])(
@@ -176,7 +176,7 @@ test.each(["a write", "a step", "a first step"])(
     requestOf("ana").cancel?.(CANCELLED);
     clock.advance(1_000);
     catchUp();
-    expect([machine.writers.length, executed(), answers]).toEqual([2, ["eva begin"], []]);
+    expect([engine.writers.length, executed(), answers]).toEqual([2, ["eva begin"], []]);
     expect(admission.pending.writes).toBe(1);
   },
 );
@@ -193,7 +193,7 @@ test("a waiting write and a waiting transaction that are cancelled never reach t
 test("a transaction cannot be cancelled once the writer has its commit, nor once that is proposed", () => {
   open("ana").step("commit");
   expect(requestOf("ana").cancel).toBeNull();
-  machine.writer.proposal(1);
+  engine.writer.proposal(1);
   expect(requestOf("ana")).toMatchObject({ state: "committing", cancel: null });
 });
 
@@ -215,8 +215,8 @@ test("a write that timed out inside the writer is answered only once when it is 
   write("ana");
   const answers = write("eva", 1_000);
   clock.advance(1_100);
-  machine.writer.proposal(0);
-  machine.writer.proposal(1);
+  engine.writer.proposal(0);
+  engine.writer.proposal(1);
   proposals.committed(3, () => 2);
   expect([answers.length, admission.pending.writes]).toEqual([1, 0]);
 });

@@ -1,8 +1,8 @@
 /** Limits of pending reads, writes and bytes on a node. */
 
 import { expect, test } from "vitest";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { Admission } from "../../src/node/admission.ts";
-import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 
 const limits = {
   ...DEFAULT_LIMITS,

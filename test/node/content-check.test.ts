@@ -1,13 +1,13 @@
 /** The daily content check on one node: taking a snapshot at one log index, and what follows from the digests. */
 
 import { beforeEach, describe, expect, it } from "vitest";
-import { contentCodec } from "../../src/machine/state-machine/majority-verdict.ts";
+import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { failure } from "../../src/model/errors.ts";
 import { ContentCheck } from "../../src/node/repair/content-check.ts";
 import type { BeginSink } from "../../src/ports/node-service.ts";
 import type { DigestEvents } from "../../src/ports/snapshot.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type Entry, votersOnly } from "../../src/raft/entry.ts";
-import { failure } from "../../src/sql/errors.ts";
 import type { Finding } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 

@@ -1,13 +1,13 @@
 import { beforeEach, describe, expect, it } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
+import { failure } from "../../src/model/errors.ts";
+import { NO_SPACE_LIMIT } from "../../src/model/limits.ts";
 import { DiskSpace } from "../../src/node/disk-space.ts";
 import { noSpace } from "../../src/node/unavailable-errors.ts";
+import type { SpaceLimit } from "../../src/ports/engine.ts";
 import type { DataDisk, DiskUsage } from "../../src/ports/environment.ts";
-import type { SpaceLimit } from "../../src/ports/machine.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { failure } from "../../src/sql/errors.ts";
-import { NO_SPACE_LIMIT } from "../../src/sql/limits.ts";
 import { Clock, FakeLog, FakeRaft, silent } from "./fakes.ts";
 
 const MIN = 1_000;

@@ -1,10 +1,10 @@
 /** How a node with different data is detected, repaired or halted. */
 
 import { beforeEach, describe, expect, it } from "vitest";
-import { verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
+import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { DivergenceRepair } from "../../src/node/repair/divergence-repair.ts";
 import { countVotes } from "../../src/node/repair/divergence-vote.ts";
-import type { Verdict } from "../../src/ports/machine.ts";
+import type { Verdict } from "../../src/ports/engine.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type Entry, votersOnly } from "../../src/raft/entry.ts";
 import type { Finding } from "../../src/wire/generated/messages.ts";

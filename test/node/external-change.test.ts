@@ -1,16 +1,16 @@
 /** A database file that another program changed: at the start of its node, and while it runs. */
 
 import { beforeEach, describe, expect, it } from "vitest";
-import { verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
+import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { failure } from "../../src/model/errors.ts";
 import { CHANGED, DivergenceRepair } from "../../src/node/repair/divergence-repair.ts";
 import { checkFileAtStart } from "../../src/node/repair/external-change-at-start.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
-import type { FileCheck } from "../../src/ports/machine.ts";
+import type { FileCheck } from "../../src/ports/engine.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type EntryId, votersOnly } from "../../src/raft/entry.ts";
-import { failure } from "../../src/sql/errors.ts";
 import type { Finding } from "../../src/wire/generated/messages.ts";
-import { Clock, EMPTY_STATE, FakeLog, FakeMachine, makeDriver, request, silent } from "./fakes.ts";
+import { Clock, EMPTY_STATE, FakeEngine, FakeLog, makeDriver, request, silent } from "./fakes.ts";
 
 const WHAT = "somebody wrote to it";
 
@@ -186,7 +186,7 @@ describe("a start with a changed file", () => {
     } = {},
   ): Promise<void> {
     accepted = 0;
-    const machine = {
+    const engine = {
       checkFile: () => look,
       inspectFile: inspect,
       acceptFile: () => {
@@ -194,7 +194,7 @@ describe("a start with a changed file", () => {
       },
     };
     const holds = ({ index }: EntryId) => index <= 4;
-    return checkFileAtStart({ id: 1, identity, logger: silent, machine, holds }, isAccepted);
+    return checkFileAtStart({ id: 1, identity, logger: silent, engine, holds }, isAccepted);
   }
 
   it("a start with a changed file continues if the database or the directory names other voters", async () => {
@@ -244,57 +244,57 @@ describe("a start with a changed file", () => {
 describe("the writer's driver", () => {
   let clock: Clock;
   let log: FakeLog;
-  let machine: FakeMachine;
+  let engine: FakeEngine;
   let driver: WriterDriver;
   let changes: string[];
 
   beforeEach(() => {
-    [clock, log, machine, changes] = [new Clock(), new FakeLog(), new FakeMachine(), []];
+    [clock, log, engine, changes] = [new Clock(), new FakeLog(), new FakeEngine(), []];
     driver = makeDriver(
-      { machine, log, clock },
+      { engine, log, clock },
       { externallyChanged: (what) => changes.push(what) },
     );
   });
 
   it("the writer driver applies nothing to a changed file, at its start and later", () => {
     driver.start(() => {});
-    machine.writer.events.ready({ ...EMPTY_STATE, changed: "somebody wrote to it" });
+    engine.writer.events.ready({ ...EMPTY_STATE, changed: "somebody wrote to it" });
     log.terms.push(1, 1);
     driver.applicable(2);
     clock.advance(100);
-    expect(machine.writer.applies).toEqual([]);
+    expect(engine.writer.applies).toEqual([]);
     driver.suspend();
     driver.resume();
-    machine.writer.ready(0);
-    expect(machine.writer.applies).toHaveLength(1);
-    machine.writer.events.changed("somebody wrote to it");
+    engine.writer.ready(0);
+    expect(engine.writer.applies).toHaveLength(1);
+    engine.writer.events.changed("somebody wrote to it");
     driver.applicable(2);
     clock.advance(100);
     expect(changes).toEqual(["somebody wrote to it"]);
-    expect(machine.writer.applies).toHaveLength(1);
+    expect(engine.writer.applies).toHaveLength(1);
   });
 
   it("a leader whose database file was changed neither executes nor commits", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2);
     driver.lead({ index: 1, term: 2 });
     driver.applicable(1);
-    machine.writer.events.applied({ index: 1, term: 2 }, null);
+    engine.writer.events.applied({ index: 1, term: 2 }, null);
     const [proposed, waiting] = [request(), request()];
     driver.submit(proposed.request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.submit(waiting.request);
-    machine.writer.events.changed("somebody wrote to it");
+    engine.writer.events.changed("somebody wrote to it");
     driver.applicable(log.lastIndex());
     clock.advance(100);
-    expect(machine.writer.commits).toEqual([]);
+    expect(engine.writer.commits).toEqual([]);
     driver.follow(failure("NOT_SERVING", "changed"));
     expect(waiting.answer).toMatchObject({ code: "NOT_SERVING", outcome: "not-applied" });
     expect(proposed.answer).toBeNull();
     const late = request();
     driver.submit(late.request);
     clock.advance(100);
-    expect(machine.writer.jobs).toHaveLength(2);
+    expect(engine.writer.jobs).toHaveLength(2);
   });
 });

@@ -1,6 +1,9 @@
 /** Fakes of a node's ports. The test decides when they answer. */
 
-import { contentCodec, verdictCodec } from "../../src/machine/state-machine/majority-verdict.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import type { Failure } from "../../src/model/errors.ts";
+import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
+import type { WriteAction } from "../../src/model/write-action.ts";
 import type { RaftLoop } from "../../src/node/consensus/raft-loop.ts";
 import type { Proposals } from "../../src/node/write/proposals.ts";
 import { NO_OWNER, WriteRequest } from "../../src/node/writer-driver/write-request.ts";
@@ -9,26 +12,23 @@ import {
   type WriterDriverEvents,
   type WriterDriverParts,
 } from "../../src/node/writer-driver/writer-driver.ts";
-import type { Environment, Logger } from "../../src/ports/environment.ts";
-import type { Log } from "../../src/ports/log.ts";
 import type {
+  Engine,
+  EngineState,
   ExecuteJob,
   ExecuteOutcome,
-  Machine,
-  MachineState,
   Readers,
   SpaceLimit,
   Verdict,
   Writer,
   WriterEvents,
-} from "../../src/ports/machine.ts";
+} from "../../src/ports/engine.ts";
+import type { Environment, Logger } from "../../src/ports/environment.ts";
+import type { Log } from "../../src/ports/log.ts";
 import type { ExecuteCall } from "../../src/ports/node-service.ts";
 import type { Input, RaftStatus } from "../../src/raft/effect.ts";
 import type { Configuration, Entry, EntryId } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { DEFAULT_SETTINGS } from "../../src/sql/settings.ts";
-import type { WriteAction } from "../../src/sql/write-action.ts";
 import { SimEnvironment } from "../sim/environment.ts";
 import { Prng } from "../sim/prng.ts";
 import { Scheduler } from "../sim/scheduler.ts";
@@ -48,7 +48,7 @@ export class Clock {
 
 export const silent: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 
-export const EMPTY_STATE: MachineState = {
+export const EMPTY_STATE: EngineState = {
   appliedIndex: 0,
   appliedTerm: 0,
   timeMs: 0,
@@ -122,7 +122,7 @@ export class FakeWriter implements Writer {
   }
 }
 
-export class FakeMachine implements Machine {
+export class FakeEngine implements Engine {
   readonly writers: FakeWriter[] = [];
   readonly verdicts = verdictCodec;
   readonly contents = contentCodec;
@@ -249,10 +249,10 @@ type DriverFakes = WriterDriverEvents &
 
 /** A driver of the fake writer. Events without a fake are ignored; proposals are appended to the log, in term 2. */
 export function makeDriver(
-  parts: { readonly machine: FakeMachine; readonly log: FakeLog; readonly clock: Clock },
+  parts: { readonly engine: FakeEngine; readonly log: FakeLog; readonly clock: Clock },
   fakes: Partial<DriverFakes>,
 ): WriterDriver {
-  const { machine, log, clock } = parts;
+  const { engine, log, clock } = parts;
   const { environment } = clock;
   const propose = () => {
     log.terms.push(2);
@@ -260,7 +260,7 @@ export function makeDriver(
   };
   return new WriterDriver({
     idOf: fakes.idOf ?? (() => "1-a-1"),
-    machine,
+    engine,
     log,
     environment,
     logger: silent,

@@ -95,7 +95,7 @@ describe("forming a cluster", () => {
   function hello(id: NodeId, members: readonly NodeId[] = MEMBERS) {
     const { clusterId, phase, incarnation, seed, votesFrom } = peers.get(id)!.identity;
     const who = { id, clusterId, phase, incarnation, members, seed, votesFrom };
-    return { ...who, address: `n${id}`, machineVersion: "" };
+    return { ...who, address: `n${id}`, engineVersion: "" };
   }
 
   function stop(id: NodeId): Identity {
@@ -159,7 +159,7 @@ describe("forming a cluster", () => {
         phase: "formed",
         incarnation: "5",
       } as const;
-      const rest = { seed: "", votesFrom: 0, address: "n5", machineVersion: "" };
+      const rest = { seed: "", votesFrom: 0, address: "n5", engineVersion: "" };
       if (met) peer.formation.hello({ ...other, ...rest, members: MEMBERS });
     }
     clock.advance(5_000);

@@ -1,11 +1,11 @@
 /** How a leader hands over before it stops: order, successor and time limits. */
 
 import { beforeEach, describe, expect, test } from "vitest";
+import { failure } from "../../src/model/errors.ts";
 import { Handover } from "../../src/node/consensus/handover.ts";
 import type { Input, RaftStatus } from "../../src/raft/effect.ts";
 import { NO_NODE, votersOnly } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
-import { failure } from "../../src/sql/errors.ts";
 import { Clock, FakeRaft } from "./fakes.ts";
 
 function transferOf(input: Input): string {

@@ -1,6 +1,8 @@
 /** Members as the leader manages them: readmission, votes, requested changes and refusals. */
 
 import { beforeEach, describe, expect, test } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
+import { failure } from "../../src/model/errors.ts";
 import { Membership } from "../../src/node/membership/membership.ts";
 import { PeerDirectory } from "../../src/node/membership/peer-directory.ts";
 import type { Identity, Phase } from "../../src/ports/log.ts";
@@ -13,8 +15,6 @@ import {
   changeConfiguration,
 } from "../../src/raft/membership.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { failure } from "../../src/sql/errors.ts";
 import type { ChangeMembersRequest, MemberStep } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
@@ -111,7 +111,7 @@ function sendHello(id: number, phase: Phase, given: Partial<PeerHello> = {}): vo
     incarnation,
     seed: "",
     votesFrom: 0,
-    machineVersion: "",
+    engineVersion: "",
     address: `h${id}:1`,
   };
   peers.hello({ ...hello, ...given });
@@ -529,7 +529,7 @@ test("a new configuration is stored with the database and determines the connect
 
 test("a member's new address is written into the configuration once", () => {
   const moved = { id: 3, clusterId: CLUSTER, phase: "formed", incarnation: "disk of 3" } as const;
-  const rest = { members: [1, 2, 3], seed: "", votesFrom: 0, machineVersion: "" };
+  const rest = { members: [1, 2, 3], seed: "", votesFrom: 0, engineVersion: "" };
   peers.hello({ ...moved, ...rest, address: "new:1" }, "new:1");
   membership.sweep();
   const kept = { address: "new:1", incarnation: "disk of 3", awaitsVote: false };

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
+import { successorId } from "../../src/model/cluster-id.ts";
 import {
   OtherClusters,
   type OtherClustersParts,
 } from "../../src/node/membership/other-clusters.ts";
 import type { PeerHello } from "../../src/ports/transport.ts";
-import { successorId } from "../../src/sql/cluster-id.ts";
 
 const OWN = "0123456789abcdef".repeat(2);
 const SUCCESSOR = successorId(OWN, "f".repeat(16));

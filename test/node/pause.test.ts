@@ -8,7 +8,7 @@ import type { Environment } from "../../src/ports/environment.ts";
 import type { TransportEvents } from "../../src/ports/transport.ts";
 import { heartbeat } from "../raft/raft-harness.ts";
 import { writeSeed } from "../support/random.ts";
-import { FakeLog, FakeMachine, silent } from "./fakes.ts";
+import { FakeEngine, FakeLog, silent } from "./fakes.ts";
 
 const MEMBERS = new Map([1, 2, 3].map((id) => [id, `127.0.0.1:${4000 + id}`]));
 
@@ -60,7 +60,7 @@ class HandClock {
 
 function aNode() {
   const clock = new HandClock();
-  const machine = new FakeMachine();
+  const engine = new FakeEngine();
   let events: TransportEvents | null = null;
   const transport = {
     start: (given: TransportEvents) => {
@@ -76,14 +76,14 @@ function aNode() {
   const config = checkOptions({ id: 1, dir: "-", peers: MEMBERS, advertise: "127.0.0.1:4001" });
   const parts = {
     log: new FormedLog(),
-    machine,
+    engine,
     transport,
     fetcher: { fetch: () => ({ cancel() {} }) },
   };
   const { environment } = clock;
   const node = new Node(config, { ...parts, environment, logger: silent } as unknown as NodeParts);
   node.start();
-  machine.writer.ready(0);
+  engine.writer.ready(0);
   clock.turn();
   const receive = (): void => {
     events?.messages(2, [heartbeat({ term: 5 })], {

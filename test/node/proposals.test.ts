@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, it } from "vitest";
+import { failure } from "../../src/model/errors.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
 import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import type { EntryId } from "../../src/raft/entry.ts";
-import { failure } from "../../src/sql/errors.ts";
 import { Clock, request } from "./fakes.ts";
 
 const bytes = Uint8Array.of(7);

@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, it } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
+import { failure } from "../../src/model/errors.ts";
+import type { Consistency } from "../../src/model/statement.ts";
 import { ReadGate, type Waiter } from "../../src/node/read/read-gate.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { failure } from "../../src/sql/errors.ts";
-import type { Consistency } from "../../src/sql/statement.ts";
 import type { QueryRequest } from "../../src/wire/generated/messages.ts";
 import { Clock } from "./fakes.ts";
 

@@ -1,14 +1,14 @@
 /** Checks of a read request before it is admitted. */
 
 import { expect, test } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { Admission } from "../../src/node/admission.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import type { Waiter } from "../../src/node/read/read-gate.ts";
 import { Reads, type ReadsParts } from "../../src/node/read/reads.ts";
+import type { QuerySink } from "../../src/ports/engine.ts";
 import type { Environment } from "../../src/ports/environment.ts";
-import type { QuerySink } from "../../src/ports/machine.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
 
 test("a query without a statement is refused, because a reader would hold a snapshot for it", () => {
   let admitted = 0;

@@ -3,8 +3,8 @@
 import { describe, expect, test } from "vitest";
 import { checkOptions } from "../../src/node/config.ts";
 import { restoreRaft } from "../../src/node/consensus/restore-raft.ts";
+import type { EngineState } from "../../src/ports/engine.ts";
 import type { Identity } from "../../src/ports/log.ts";
-import type { MachineState } from "../../src/ports/machine.ts";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
 import { Clock, EMPTY_STATE, FakeLog } from "./fakes.ts";
 
@@ -21,10 +21,10 @@ class ShortLog extends FakeLog {
   override readonly terms = [0, 1, 1, 1];
 }
 
-function open(state: Partial<MachineState>, identity: Partial<Identity> = {}) {
+function open(state: Partial<EngineState>, identity: Partial<Identity> = {}) {
   const whole = { ...EMPTY_STATE, appliedIndex: 3, appliedTerm: 1, ...state };
   const self = { members: [1, 2, 3], votesFrom: 0, ...identity } as unknown as Identity;
-  return restoreRaft(config, self, new ShortLog(), whole as MachineState, new Clock().environment);
+  return restoreRaft(config, self, new ShortLog(), whole as EngineState, new Clock().environment);
 }
 
 const later: Configuration = { ...votersOnly([1, 4, 5]), index: 2 };

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { SnapshotRestore } from "../../src/node/snapshot/snapshot-restore.ts";
 import type { FetchEvents } from "../../src/ports/snapshot.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
-import { Clock, FakeLog, FakeMachine, FakeRaft, silent } from "./fakes.ts";
+import { Clock, FakeEngine, FakeLog, FakeRaft, silent } from "./fakes.ts";
 
 const MARK = { index: 70, term: 3 };
 const CONFIGURATION = votersOnly([1, 2, 3, 4]);
@@ -43,20 +43,20 @@ beforeEach(() => {
     calls.push(`log ${base?.index}`);
     logRestarted = done ?? (() => {});
   };
-  const machine = new FakeMachine();
+  const engine = new FakeEngine();
   const step =
-    (name: string): FakeMachine["install"] =>
+    (name: string): FakeEngine["install"] =>
     ({ index }, done) => {
       calls.push(`${name} ${index}`);
       replaced = done;
     };
-  machine.install = step("install");
-  machine.exchange = step("exchange");
+  engine.install = step("install");
+  engine.exchange = step("exchange");
   restore = new SnapshotRestore({
     environment: clock.environment,
     logger: silent,
     log,
-    machine,
+    engine,
     fetcher: {
       fetch: (from, atLeast, events) => {
         fetches.push({ from, atLeast, events });

@@ -1,6 +1,9 @@
 /** Interactive transactions on a node: order, time limits, and release of the writer. */
 
 import { beforeEach, describe, expect, it } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
+import { failure } from "../../src/model/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { Admission } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
@@ -9,10 +12,7 @@ import { Writes } from "../../src/node/write/writes.ts";
 import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import type { RunningTransaction } from "../../src/ports/node-service.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { failure } from "../../src/sql/errors.ts";
-import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
-import { Clock, FakeLog, FakeMachine, makeDriver, request } from "./fakes.ts";
+import { Clock, FakeEngine, FakeLog, makeDriver, request } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
 const ANSWER = { kind: "answer", result: NOTHING, index: 0 } as const;
@@ -30,7 +30,7 @@ interface StepState {
 describe("an interactive transaction", () => {
   let clock: Clock;
   let log: FakeLog;
-  let machine: FakeMachine;
+  let engine: FakeEngine;
   let driver: WriterDriver;
   let writes: Writes;
   let admission: Admission;
@@ -43,7 +43,7 @@ describe("an interactive transaction", () => {
   beforeEach(() => {
     clock = new Clock();
     log = new FakeLog();
-    machine = new FakeMachine();
+    engine = new FakeEngine();
     committing = [];
     holdsObserved = false;
     answered = 0;
@@ -56,7 +56,7 @@ describe("an interactive transaction", () => {
       transactionTotalMs: 5_000,
     });
     driver = makeDriver(
-      { machine, log, clock },
+      { engine, log, clock },
       {
         propose: (proposed) => {
           proposed.stage = "proposed";
@@ -80,16 +80,16 @@ describe("an interactive transaction", () => {
       admission,
       metrics: new NodeMetrics(clock.environment),
       gate: { admit: () => undefined },
-      readers: machine.readers,
+      readers: engine.readers,
       refuseWrite: () => null,
       refuseRead: () => null,
     });
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2);
     driver.lead({ index: 1, term: 2 });
     driver.applicable(1);
-    machine.writer.events.applied({ index: 1, term: 2 }, null);
+    engine.writer.events.applied({ index: 1, term: 2 }, null);
   });
 
   it("a transaction's steps get log time, which never decreases", () => {
@@ -100,7 +100,7 @@ describe("an interactive transaction", () => {
       answer();
     }
     logMs = null;
-    const begun = machine.writer.jobs.filter(({ action }) => action.kind === "begin");
+    const begun = engine.writer.jobs.filter(({ action }) => action.kind === "begin");
     expect(begun.map(({ timeMs }) => timeMs)).toEqual([1_000, 1_000, 2_000]);
   });
 
@@ -151,12 +151,12 @@ describe("an interactive transaction", () => {
 
   /** The writer answers its oldest job. */
   let answered: number;
-  function answer(outcome: Parameters<typeof machine.writer.answer>[0] = ANSWER): void {
-    machine.writer.answer(outcome, answered);
+  function answer(outcome: Parameters<typeof engine.writer.answer>[0] = ANSWER): void {
+    engine.writer.answer(outcome, answered);
     answered += 1;
   }
 
-  const verbs = () => machine.writer.jobs.map(({ action }) => action.kind);
+  const verbs = () => engine.writer.jobs.map(({ action }) => action.kind);
 
   it("a transaction begins once SQLite has committed all earlier writes, and excludes later ones until it ends", () => {
     driver.submit(request().request);
@@ -166,7 +166,7 @@ describe("an interactive transaction", () => {
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     expect(verbs()).toEqual(["batch"]);
     driver.applicable(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(verbs()).toEqual(["batch", "begin"]);
     answer();
     expect(state.opened).toBe(true);
@@ -174,7 +174,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["batch", "begin", "run"]);
     // While the step runs, there is no COMMIT and no other write.
     clock.advance(900);
-    expect(machine.writer.commits).toHaveLength(1);
+    expect(engine.writer.commits).toHaveLength(1);
     answer();
     expect(first.done).toBe(true);
     const commit = step(running, "commit");
@@ -200,9 +200,9 @@ describe("an interactive transaction", () => {
     answer();
     expect(short.done).toBe(true);
     driver.applicable(2);
-    expect(machine.writer.commits).toEqual([]);
+    expect(engine.writer.commits).toEqual([]);
     driver.demand(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     const next = step(running, "commit");
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     expect([next.done, committing]).toEqual([false, [expect.anything(), expect.anything()]]);
@@ -215,15 +215,15 @@ describe("an interactive transaction", () => {
     const [, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     driver.applicable(2);
-    const first = machine.writer;
+    const first = engine.writer;
     for (let step = 0; step < 12; step += 1) clock.advance(50);
     expect(first.ended).toBe("killed");
-    machine.writer.ready(1);
-    machine.writer.events.applied({ index: 2, term: 2 }, null);
+    engine.writer.ready(1);
+    engine.writer.events.applied({ index: 2, term: 2 }, null);
     expect(driver.readable).toBe(2);
     expect(verbs()).toEqual(["batch", "begin"]);
     for (let step = 0; step < 20; step += 1) clock.advance(50);
-    expect([machine.writer.ended, long.answer, state.ended]).toEqual([null, null, null]);
+    expect([engine.writer.ended, long.answer, state.ended]).toEqual([null, null, null]);
   });
 
   it("a step that may take long waits until SQLite has committed the writes before its transaction", () => {
@@ -233,7 +233,7 @@ describe("an interactive transaction", () => {
     answer({ kind: "needsCommit" });
     expect(verbs()).toEqual(["batch", "begin"]);
     driver.applicable(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(verbs()).toEqual(["batch", "begin", "begin"]);
     answer();
     expect(state.opened).toBe(true);
@@ -274,9 +274,9 @@ describe("an interactive transaction", () => {
     for (let at = 0; at < 3; at += 1) step(running);
     driver.applicable(2);
     driver.demand(2);
-    expect(machine.writer.commits).toEqual([]);
+    expect(engine.writer.commits).toEqual([]);
     answer();
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(verbs()).toEqual(["batch", "begin", "run", "run", "run"]);
   });
 
@@ -291,7 +291,7 @@ describe("an interactive transaction", () => {
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     expect(verbs()).toEqual(["batch", "begin", "commit"]);
     driver.applicable(3);
-    expect(machine.writer.commits).toEqual([{ index: 3, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
     expect(verbs()).toEqual(["batch", "begin", "commit", "begin"]);
   });
 
@@ -306,7 +306,7 @@ describe("an interactive transaction", () => {
     expect(driver.readable).toBe(1);
     driver.applicable(3);
     clock.advance(100);
-    expect(machine.writer.commits).toEqual([{ index: 3, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
   it("a read waits for the writes before an open transaction", () => {
@@ -317,9 +317,9 @@ describe("an interactive transaction", () => {
     driver.applicable(2);
     driver.demand(2);
     expect(driver.readable).toBe(1);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(driver.readable).toBe(1);
-    machine.writer.events.committed({ index: 2, term: 2 });
+    engine.writer.events.committed({ index: 2, term: 2 });
     expect(driver.readable).toBe(2);
   });
 
@@ -338,7 +338,7 @@ describe("an interactive transaction", () => {
     expect(blocked).toMatchObject([{ code: "DEADLINE_EXCEEDED", outcome: "not-applied" }]);
     expect(state.ended?.code).toBe("DEADLINE_EXCEEDED");
     expect(verbs()).toEqual(["batch", "begin", "run", "rollback"]);
-    expect(machine.writers).toHaveLength(1);
+    expect(engine.writers).toHaveLength(1);
   });
 
   it("a transaction that began early and is open when the leader is deposed ends with the writer process", () => {
@@ -348,8 +348,8 @@ describe("an interactive transaction", () => {
     answer();
     driver.applicable(2);
     driver.demand(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
-    const old = machine.writer;
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    const old = engine.writer;
     driver.follow(failure("NOT_LEADER", "node 2 leads"));
     expect(state.ended?.code).toBe("TRANSACTION_ABORTED");
     expect(old.ended).toBe("killed");
@@ -358,12 +358,12 @@ describe("an interactive transaction", () => {
   it("an entry without a request is committed before a transaction begins", () => {
     log.terms.push(2);
     driver.applicable(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     begin({ batch: Uint8Array.of(1) });
     answer();
     // The writer has no commit to make inside this transaction.
     clock.advance(20);
-    expect(machine.writer.commits).toHaveLength(1);
+    expect(engine.writer.commits).toHaveLength(1);
   });
 
   it("a transaction is rolled back when it is idle for too long, but not while a step runs", () => {
@@ -408,8 +408,8 @@ describe("an interactive transaction", () => {
     ]);
     // A step that still runs is stopped by killing its writer. The next writer gets nothing of the transaction.
     clock.advance(400);
-    expect(machine.writers.length).toBeGreaterThan(1);
-    machine.writer.ready(1);
+    expect(engine.writers.length).toBeGreaterThan(1);
+    engine.writer.ready(1);
     expect(verbs()).toEqual([]);
   });
 
@@ -448,7 +448,7 @@ describe("an interactive transaction", () => {
     driver.follow(failure("NOT_LEADER", "node 2 leads"));
     expect(state.ended).toMatchObject({ code: "TRANSACTION_ABORTED", outcome: "not-applied" });
     expect(waiting.failed?.code).toBe("TRANSACTION_ABORTED");
-    expect(machine.writers).toHaveLength(2);
+    expect(engine.writers).toHaveLength(2);
   });
 
   it("a commit that the writer has received is not aborted by a time limit", () => {
@@ -472,10 +472,10 @@ describe("an interactive transaction", () => {
     const [running, state] = begin();
     answer();
     const commit = step(running, "commit");
-    machine.writer.events.exited("killed");
+    engine.writer.events.exited("killed");
     expect(commit.failed).toMatchObject({ outcome: "not-applied" });
     expect(state.ended).toBeNull();
-    machine.writer.ready(1);
+    engine.writer.ready(1);
     expect(verbs()).toEqual([]);
   });
 
@@ -491,13 +491,13 @@ describe("an interactive transaction", () => {
       message: "the transaction was rolled back by a statement that failed: the statement ended it",
       facts: { reason: "statement", code: "REFUSED" },
     });
-    expect(machine.writers).toHaveLength(2);
+    expect(engine.writers).toHaveLength(2);
   });
 
   const REFUSALS = {
     "an expired session": failure("SESSION_EXPIRED", "the session 7 is unknown"),
     "a number that is known": failure("SEQUENCE_EXPIRED", "a late duplicate", "unknown"),
-    "another machine version": failure("NOT_SERVING", "this node has another version"),
+    "another engine version": failure("NOT_SERVING", "this node has another version"),
   } as const;
 
   describe.each(Object.entries(REFUSALS))(
@@ -572,7 +572,7 @@ describe("an interactive transaction", () => {
     const [first, second] = [step(running, "commit"), step(running, "commit")];
     clock.advance(1);
     expect(second.failed?.code).toBe("INVALID_ARGUMENT");
-    machine.writer.events.exited("killed");
+    engine.writer.events.exited("killed");
     expect(first.failed).toMatchObject({ code: "TRANSACTION_ABORTED", outcome: "not-applied" });
   });
 
@@ -600,7 +600,7 @@ describe("an interactive transaction", () => {
     };
     for (let n = 0; n < 21_000; n += 1) {
       const [running] = begin();
-      answered = machine.writer.jobs.length - 1;
+      answered = engine.writer.jobs.length - 1;
       answer();
       step(running);
       answer();

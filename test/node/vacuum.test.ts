@@ -1,11 +1,11 @@
 /** Compacting a node's database: entries are applied again afterwards, whatever fails. */
 
 import { beforeEach, describe, expect, it } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
+import { failure } from "../../src/model/errors.ts";
 import { Vacuum } from "../../src/node/snapshot/vacuum.ts";
 import type { EntryId } from "../../src/raft/entry.ts";
-import type { Failure } from "../../src/sql/errors.ts";
-import { failure } from "../../src/sql/errors.ts";
-import { FakeMachine, silent } from "./fakes.ts";
+import { FakeEngine, silent } from "./fakes.ts";
 
 describe("compacting the database of a node", () => {
   let calls: string[];
@@ -24,13 +24,13 @@ describe("compacting the database of a node", () => {
   beforeEach(() => {
     calls = [];
     refusal = null;
-    const machine = new FakeMachine();
-    machine.exchange = ({ index }, done) => {
+    const engine = new FakeEngine();
+    engine.exchange = ({ index }, done) => {
       calls.push(`exchange ${index}`);
       exchanged = done;
     };
     vacuum = new Vacuum({
-      machine,
+      engine,
       logger: silent,
       compactor: {
         compact: (done) => {

@@ -2,12 +2,12 @@
 
 import { beforeEach, describe, expect, it } from "vitest";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
-import { Clock, FakeLog, FakeMachine, makeDriver, request, type TestRequest } from "./fakes.ts";
+import { Clock, FakeEngine, FakeLog, makeDriver, request, type TestRequest } from "./fakes.ts";
 
 describe("the writer driver", () => {
   let clock: Clock;
   let log: FakeLog;
-  let machine: FakeMachine;
+  let engine: FakeEngine;
   let driver: WriterDriver;
   let applied: number[];
   let rests: boolean[];
@@ -16,11 +16,11 @@ describe("the writer driver", () => {
   beforeEach(() => {
     clock = new Clock();
     log = new FakeLog();
-    machine = new FakeMachine();
+    engine = new FakeEngine();
     applied = [];
     rests = [];
     driver = makeDriver(
-      { machine, log, clock },
+      { engine, log, clock },
       {
         applied: (index) => applied.push(index),
         paused: (why) => rests.push(why !== null),
@@ -31,11 +31,11 @@ describe("the writer driver", () => {
   /** A leader of term 2 whose no-op is entry 1, applied. */
   function lead(): void {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2);
     driver.lead({ index: 1, term: 2 });
     driver.applicable(1);
-    machine.writer.events.applied({ index: 1, term: 2 }, null);
+    engine.writer.events.applied({ index: 1, term: 2 }, null);
   }
 
   it("a request that ends its writer twice is refused, and the others are executed", () => {
@@ -43,18 +43,18 @@ describe("the writer driver", () => {
     const requests = [request(), request(), request()];
     const [first, killer, last] = requests as [TestRequest, TestRequest, TestRequest];
     for (const one of requests) driver.submit(one.request);
-    machine.writer.events.exited("signal SIGSEGV");
-    machine.writer.ready(1);
+    engine.writer.events.exited("signal SIGSEGV");
+    engine.writer.ready(1);
     // Any of the three may be the cause, so each is alone in the writer.
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([first.request.id]);
-    machine.writer.proposal(0);
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([first.request.id, killer.request.id]);
-    machine.writer.events.exited("signal SIGSEGV");
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([first.request.id]);
+    engine.writer.proposal(0);
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([first.request.id, killer.request.id]);
+    engine.writer.events.exited("signal SIGSEGV");
     expect(killer.answer).toMatchObject({ code: "PROCESS_CRASHED", outcome: "not-applied" });
-    machine.writer.ready(1);
+    engine.writer.ready(1);
     driver.applicable(2);
-    machine.writer.events.applied({ index: 2, term: 2 }, null);
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([last.request.id]);
+    engine.writer.events.applied({ index: 2, term: 2 }, null);
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([last.request.id]);
     expect([first.answer, last.answer]).toEqual([null, null]);
   });
 
@@ -64,12 +64,12 @@ describe("the writer driver", () => {
       const killer = request();
       driver.submit(killer.request);
       for (const _ of [1, 2]) {
-        machine.writer.events.exited("signal SIGSEGV");
-        machine.writer.ready(1);
+        engine.writer.events.exited("signal SIGSEGV");
+        engine.writer.ready(1);
       }
       expect(killer.answer).toMatchObject({ code: "PROCESS_CRASHED" });
     }
-    expect(machine.writers).toHaveLength(101);
+    expect(engine.writers).toHaveLength(101);
     expect(rests).toEqual([]);
   });
 
@@ -77,9 +77,9 @@ describe("the writer driver", () => {
     lead();
     const asked = request();
     driver.submit(asked.request);
-    machine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
-    machine.writer.ready(1);
-    machine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
+    engine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
+    engine.writer.ready(1);
+    engine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
     expect(asked.answer).toMatchObject({ code: "UNAVAILABLE", outcome: "not-applied" });
     expect(rests).toEqual([true]);
   });
@@ -89,51 +89,51 @@ describe("the writer driver", () => {
     const [greedy, other] = [request(), request()];
     driver.submit(greedy.request);
     driver.submit(other.request);
-    machine.writer.events.memoryUsed(1_000);
-    expect(machine.writers).toHaveLength(1);
-    machine.writer.events.memoryUsed(1_001);
+    engine.writer.events.memoryUsed(1_000);
+    expect(engine.writers).toHaveLength(1);
+    engine.writer.events.memoryUsed(1_001);
     expect(greedy.answer).toBeNull();
-    machine.writer.ready(1);
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([greedy.request.id]);
-    machine.writer.events.memoryUsed(1_001);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([greedy.request.id]);
+    engine.writer.events.memoryUsed(1_001);
     expect(greedy.answer).toMatchObject({
       code: "LIMIT_EXCEEDED",
       facts: { limit: "memoryBytes", value: "1000" },
     });
-    machine.writer.ready(1);
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([other.request.id]);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([other.request.id]);
   });
 
   it("entries that crash the writer are applied one by one with backoff, and never halt the node", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(1, 1, 1, 1);
     driver.applicable(4);
-    machine.writer.events.exited("signal SIGKILL");
-    machine.writer.ready(0);
+    engine.writer.events.exited("signal SIGKILL");
+    engine.writer.ready(0);
     // The memory limit is for what a leader executes.
-    machine.writer.events.memoryUsed(1_000_000);
+    engine.writer.events.memoryUsed(1_000_000);
     for (const index of [1, 2]) {
       clock.advance(100);
-      expect(machine.writer.applies.at(-1)?.map((entry) => entry.index)).toEqual([index]);
-      machine.writer.events.applied({ index, term: 1 }, null);
+      expect(engine.writer.applies.at(-1)?.map((entry) => entry.index)).toEqual([index]);
+      engine.writer.events.applied({ index, term: 1 }, null);
     }
     clock.advance(100);
-    machine.writer.events.exited("signal SIGKILL");
-    machine.writer.ready(2);
+    engine.writer.events.exited("signal SIGKILL");
+    engine.writer.ready(2);
     expect(rests).toEqual([]);
     const pauses: number[] = [];
     for (let death = 0; death < 8; death += 1) {
-      machine.writer.events.exited("signal SIGKILL");
-      const before = machine.writers.length;
+      engine.writer.events.exited("signal SIGKILL");
+      const before = engine.writers.length;
       let waitedMs = 0;
-      for (; machine.writers.length === before; waitedMs += 1_000) clock.advance(1_000);
+      for (; engine.writers.length === before; waitedMs += 1_000) clock.advance(1_000);
       pauses.push(waitedMs / 1_000);
-      machine.writer.ready(2);
+      engine.writer.ready(2);
     }
     expect(pauses).toEqual([1, 2, 4, 8, 16, 30, 30, 30]);
     expect([rests, applied.at(-1)]).toEqual([[true], 2]);
-    machine.writer.events.applied({ index: 3, term: 1 }, null);
+    engine.writer.events.applied({ index: 3, term: 1 }, null);
     expect(rests).toEqual([true, false]);
   });
 });

@@ -1,13 +1,13 @@
 import { beforeEach, describe, expect, it } from "vitest";
+import { failure } from "../../src/model/errors.ts";
 import { NO_OWNER, WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import { type EntryId, votersOnly } from "../../src/raft/entry.ts";
-import { failure } from "../../src/sql/errors.ts";
 import {
   Clock,
   EMPTY_STATE,
+  FakeEngine,
   FakeLog,
-  FakeMachine,
   type FakeWriter,
   makeDriver,
   request,
@@ -18,7 +18,7 @@ const notLeader = failure("NOT_LEADER", "node 2 leads");
 describe("the writer driver", () => {
   let clock: Clock;
   let log: FakeLog;
-  let machine: FakeMachine;
+  let engine: FakeEngine;
   let driver: WriterDriver;
   let refuse: boolean;
   let proposed: WriteRequest[];
@@ -32,7 +32,7 @@ describe("the writer driver", () => {
   beforeEach(() => {
     clock = new Clock();
     log = new FakeLog();
-    machine = new FakeMachine();
+    engine = new FakeEngine();
     refuse = false;
     proposed = [];
     observed = [];
@@ -42,7 +42,7 @@ describe("the writer driver", () => {
     isLow = false;
     mismatches = [];
     driver = makeDriver(
-      { machine, log, clock },
+      { engine, log, clock },
       {
         propose: (request) => {
           if (refuse) return null;
@@ -63,11 +63,11 @@ describe("the writer driver", () => {
   /** A leader of term 2 whose no-op is entry 1, applied. */
   function lead(): void {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2);
     driver.lead({ index: 1, term: 2 });
     driver.applicable(1);
-    machine.writer.events.applied({ index: 1, term: 2 }, null);
+    engine.writer.events.applied({ index: 1, term: 2 }, null);
   }
 
   it("a setting overtakes queued writes, and interrupts a statement that keeps the writer", () => {
@@ -80,12 +80,12 @@ describe("the writer driver", () => {
     submit(1);
     submit(2);
     submit(3, { kind: "setting", setting: { name: "a", value: "b" } });
-    const busy = machine.writer;
+    const busy = engine.writer;
     // Half of the default deadline of an administrative call.
-    for (let step = 0; step < 100 && machine.writer === busy; step += 1) clock.advance(50);
-    expect(machine.writer).not.toBe(busy);
-    machine.writer.ready(1);
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([3]);
+    for (let step = 0; step < 100 && engine.writer === busy; step += 1) clock.advance(50);
+    expect(engine.writer).not.toBe(busy);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([3]);
   });
 
   it("writes that the writer hands back are executed after the COMMIT, in their order", () => {
@@ -95,58 +95,58 @@ describe("the writer driver", () => {
     for (const id of [1, 2, 3]) driver.submit(new WriteRequest(id, call, Infinity, sink, NO_OWNER));
     clock.advance(1_000);
     driver.submit(new WriteRequest(4, call, Infinity, sink, NO_OWNER));
-    for (const id of [1, 2, 3]) machine.writer.events.executed(id, { kind: "needsCommit" });
-    expect(machine.writer.jobs.map(({ id }) => id)).toEqual([1, 2, 3, 1, 2, 3, 4]);
+    for (const id of [1, 2, 3]) engine.writer.events.executed(id, { kind: "needsCommit" });
+    expect(engine.writer.jobs.map(({ id }) => id)).toEqual([1, 2, 3, 1, 2, 3, 4]);
   });
 
   it("a leader executes nothing before the no-op of its term is applied", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2);
     driver.lead({ index: 1, term: 2 });
     driver.submit(request().request);
-    expect(machine.writer.jobs).toHaveLength(0);
+    expect(engine.writer.jobs).toHaveLength(0);
     driver.applicable(1);
-    expect(machine.writer.jobs).toHaveLength(0);
-    machine.writer.events.applied({ index: 1, term: 2 }, null);
-    expect(machine.writer.jobs).toHaveLength(1);
+    expect(engine.writer.jobs).toHaveLength(0);
+    engine.writer.events.applied({ index: 1, term: 2 }, null);
+    expect(engine.writer.jobs).toHaveLength(1);
   });
 
   it("SQLite commits only entries that Raft has committed and this node has stored", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     clock.advance(5);
-    expect(machine.writer.commits).toEqual([]);
+    expect(engine.writer.commits).toEqual([]);
     driver.applicable(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
   });
 
   it("a COMMIT that no request waits for is delayed, so that the next write can join it", () => {
     lead();
     for (const at of [2, 3]) {
       driver.submit(request().request);
-      machine.writer.proposal(at - 2);
+      engine.writer.proposal(at - 2);
       driver.applicable(at);
       clock.advance(1);
     }
-    expect(machine.writer.commits).toEqual([]);
+    expect(engine.writer.commits).toEqual([]);
     clock.advance(2);
-    expect(machine.writer.commits).toEqual([{ index: 3, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
   it("a delayed COMMIT is sent at once when a read needs it or is being confirmed", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.applicable(2);
     driver.demand(2);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     driver.submit(request().request);
-    machine.writer.proposal(1);
+    engine.writer.proposal(1);
     driver.applicable(3);
     driver.demandCommitted();
-    expect(machine.writer.commits).toEqual([
+    expect(engine.writer.commits).toEqual([
       { index: 2, term: 2 },
       { index: 3, term: 2 },
     ]);
@@ -155,59 +155,59 @@ describe("the writer driver", () => {
   it("a delayed COMMIT is sent at once when a transaction begins", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.applicable(2);
     driver.submit(request(1_000_000, { kind: "begin", batch: new Uint8Array(0) }).request);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
-    expect(machine.writer.jobs).toHaveLength(2);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.jobs).toHaveLength(2);
   });
 
   it("a leader that is deposed sends its delayed COMMIT and keeps its writer", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.applicable(2);
     driver.follow(notLeader);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
-    expect(machine.writers).toHaveLength(1);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writers).toHaveLength(1);
   });
 
   it("a leader executes further writes while earlier ones wait for a majority", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.submit(request().request);
-    expect(machine.writer.jobs).toHaveLength(2);
-    machine.writer.proposal(1);
+    expect(engine.writer.jobs).toHaveLength(2);
+    engine.writer.proposal(1);
     driver.applicable(2);
-    expect(machine.writer.commits).toEqual([]);
+    expect(engine.writer.commits).toEqual([]);
     driver.applicable(3);
     clock.advance(3);
-    expect(machine.writer.commits).toEqual([{ index: 3, term: 2 }]);
+    expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
   it("a COMMIT is forced after 10 ms, so that readers see a fresh database", () => {
     lead();
     driver.submit(request().request);
     clock.advance(11);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.submit(request().request);
-    expect(machine.writer.jobs).toHaveLength(1);
+    expect(engine.writer.jobs).toHaveLength(1);
     driver.applicable(2);
-    expect(machine.writer.commits).toHaveLength(1);
-    expect(machine.writer.jobs).toHaveLength(2);
+    expect(engine.writer.commits).toHaveLength(1);
+    expect(engine.writer.jobs).toHaveLength(2);
   });
 
   it("a COMMIT is forced at once when a read waits for it", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.demand(2);
     driver.submit(request().request);
-    expect(machine.writer.jobs).toHaveLength(1);
+    expect(engine.writer.jobs).toHaveLength(1);
     driver.applicable(2);
-    expect(machine.writer.commits).toHaveLength(1);
-    machine.writer.events.committed({ index: 2, term: 2 });
+    expect(engine.writer.commits).toHaveLength(1);
+    engine.writer.events.committed({ index: 2, term: 2 });
     expect(applied).toEqual([1, 2]);
   });
 
@@ -216,12 +216,12 @@ describe("the writer driver", () => {
     const first = request();
     const second = request();
     driver.submit(first.request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.submit(second.request);
-    const old = machine.writer;
+    const old = engine.writer;
     driver.follow(notLeader);
     expect(old.ended).toBe("killed");
-    expect(machine.writers).toHaveLength(2);
+    expect(engine.writers).toHaveLength(2);
     expect(second.answer).toEqual(notLeader);
     expect(first.answer).toBeNull();
   });
@@ -229,23 +229,23 @@ describe("the writer driver", () => {
   it("a leader that is deposed keeps its writer if no transaction is open", () => {
     lead();
     driver.follow(notLeader);
-    expect(machine.writers).toHaveLength(1);
+    expect(engine.writers).toHaveLength(1);
     log.terms.push(3);
     driver.applicable(2);
-    expect(machine.writer.applies).toHaveLength(2);
+    expect(engine.writer.applies).toHaveLength(2);
   });
 
   it("a deposed leader does not apply entries again that its last COMMIT includes", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.applicable(2);
     driver.follow(notLeader);
     log.terms.push(3);
     driver.applicable(3);
-    expect(machine.writer.applies).toHaveLength(1);
-    machine.writer.events.committed({ index: 2, term: 2 });
-    expect(machine.writer.applies[1]?.map((entry) => entry.index)).toEqual([3]);
+    expect(engine.writer.applies).toHaveLength(1);
+    engine.writer.events.committed({ index: 2, term: 2 });
+    expect(engine.writer.applies[1]?.map((entry) => entry.index)).toEqual([3]);
   });
 
   it("a refused proposal replaces the writer, and the other writes are executed again", () => {
@@ -254,11 +254,11 @@ describe("the writer driver", () => {
     driver.submit(request().request);
     for (const other of others) driver.submit(other.request);
     refuse = true;
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     refuse = false;
-    expect(machine.writers).toHaveLength(2);
-    machine.writer.ready(1);
-    expect(machine.writer.jobs.map((job) => job.id)).toEqual(
+    expect(engine.writers).toHaveLength(2);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs.map((job) => job.id)).toEqual(
       others.map((other) => other.request.id),
     );
   });
@@ -269,30 +269,30 @@ describe("the writer driver", () => {
     const waiting = request();
     driver.submit(endless.request);
     driver.submit(waiting.request);
-    const old = machine.writer;
+    const old = engine.writer;
     clock.advance(30_100);
     expect(old.ended).toBe("killed");
     expect(endless.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
-    machine.writer.ready(1);
-    expect(machine.writer.jobs.map((job) => job.id)).toEqual([waiting.request.id]);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs.map((job) => job.id)).toEqual([waiting.request.id]);
   });
 
   it("a new writer executes nothing until it has applied all earlier proposals", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     const endless = request(1_000);
     driver.submit(endless.request);
     clock.advance(1_400);
     expect(endless.answer).toMatchObject({ code: "DEADLINE_EXCEEDED" });
     const next = request();
     driver.submit(next.request);
-    machine.writer.ready(1);
-    expect(machine.writer.jobs).toHaveLength(0);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs).toHaveLength(0);
     driver.applicable(2);
-    expect(machine.writer.applies[0]?.map((entry) => entry.index)).toEqual([2]);
-    machine.writer.events.applied({ index: 2, term: 2 }, null);
-    expect(machine.writer.jobs.map((job) => job.id)).toEqual([next.request.id]);
+    expect(engine.writer.applies[0]?.map((entry) => entry.index)).toEqual([2]);
+    engine.writer.events.applied({ index: 2, term: 2 }, null);
+    expect(engine.writer.jobs.map((job) => job.id)).toEqual([next.request.id]);
   });
 
   it("a write whose deadline passes in the queue is refused, and the writer continues", () => {
@@ -306,16 +306,16 @@ describe("the writer driver", () => {
     driver.submit(late.request);
     clock.advance(600);
     expect(late.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
-    expect(machine.writer.ended).toBeNull();
+    expect(engine.writer.ended).toBeNull();
   });
 
   it("an answer without an entry is reported with the last entry that it may have seen", () => {
     lead();
     driver.submit(request().request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     driver.submit(request().request);
     const unique = { code: "SQLITE_CONSTRAINT_UNIQUE", message: "x", statementIndex: 0, facts: {} };
-    machine.writer.answer(
+    engine.writer.answer(
       { kind: "failure", failure: { ...unique, outcome: "not-applied", code: "SQLITE_ERROR" } },
       1,
     );
@@ -328,31 +328,31 @@ describe("the writer driver", () => {
     const other = request();
     driver.submit(other.request);
     const why = failure("INTERNAL", "INSERT OR ROLLBACK");
-    machine.writer.answer({ kind: "broken", failure: why }, 0);
+    engine.writer.answer({ kind: "broken", failure: why }, 0);
     expect(observed).toHaveLength(1);
-    expect(machine.writers).toHaveLength(2);
-    machine.writer.ready(1);
-    expect(machine.writer.jobs.map((job) => job.id)).toEqual([other.request.id]);
+    expect(engine.writers).toHaveLength(2);
+    engine.writer.ready(1);
+    expect(engine.writer.jobs.map((job) => job.id)).toEqual([other.request.id]);
   });
 
   it("a follower stops applying at an entry whose effects differ", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(1, 1);
     driver.applicable(2);
     const mismatch = { index: 2, expected: 1, found: 2, detail: "" };
-    machine.writer.events.applied({ index: 1, term: 1 }, mismatch);
+    engine.writer.events.applied({ index: 1, term: 1 }, mismatch);
     driver.applicable(2);
     clock.advance(100);
     expect(mismatches).toEqual([2]);
-    expect(machine.writer.applies).toHaveLength(1);
+    expect(engine.writer.applies).toHaveLength(1);
   });
 
   it("a node that cannot open its database halts after five writers", () => {
     driver.start(() => {});
     for (let death = 0; death < 5; death += 1) {
       expect(broken).toEqual([]);
-      machine.writer.events.exited("disk full");
+      engine.writer.events.exited("disk full");
     }
     expect(broken).toEqual(["the writer process ends repeatedly: disk full"]);
   });
@@ -363,80 +363,80 @@ describe("the writer driver", () => {
     const second = request();
     driver.submit(first.request);
     driver.submit(second.request);
-    machine.writer.events.exited("SQLITE_FULL: database or disk is full");
+    engine.writer.events.exited("SQLITE_FULL: database or disk is full");
     expect(first.answer).toMatchObject({ code: "NO_SPACE", outcome: "not-applied" });
     expect(second.answer).toMatchObject({ code: "NO_SPACE" });
     expect(rests).toEqual([true]);
     const opened: number[] = [];
     for (let death = 0; death < 9; death += 1) {
-      const before = machine.writers.length;
+      const before = engine.writers.length;
       let waitedMs = 0;
-      for (; machine.writers.length === before; waitedMs += 100) clock.advance(100);
+      for (; engine.writers.length === before; waitedMs += 100) clock.advance(100);
       opened.push(waitedMs);
-      machine.writer.events.exited("SQLITE_FULL: database or disk is full");
+      engine.writer.events.exited("SQLITE_FULL: database or disk is full");
     }
     expect(opened.slice(0, 5)).toEqual([1_000, 2_000, 4_000, 4_000, 4_000]);
     expect(broken).toEqual([]);
     expect(rests).toEqual([true]);
     clock.advance(4_000);
-    machine.writer.ready(1);
+    engine.writer.ready(1);
     expect(rests).toEqual([true, false]);
     const third = request();
     driver.submit(third.request);
-    expect(machine.writer.jobs).toHaveLength(1);
+    expect(engine.writer.jobs).toHaveLength(1);
   });
 
   it("a follower continues to apply when there is disk space again", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2, 2, 2);
     driver.applicable(3);
-    machine.writer.events.exited("SQLITE_FULL: database or disk is full");
+    engine.writer.events.exited("SQLITE_FULL: database or disk is full");
     clock.advance(1_000);
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     expect(rests).toEqual([true]);
-    expect(machine.writer.applies.flat().map(({ index }) => index)).toEqual([1, 2, 3]);
-    machine.writer.events.applied({ index: 3, term: 2 }, null);
+    expect(engine.writer.applies.flat().map(({ index }) => index)).toEqual([1, 2, 3]);
+    engine.writer.events.applied({ index: 3, term: 2 }, null);
     expect(rests).toEqual([true, false]);
     expect(applied.at(-1)).toBe(3);
   });
 
   it("an I/O error counts as a full disk only while little space is left", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     isLow = true;
-    machine.writer.events.exited("SQLITE_IOERR_WRITE: disk I/O error");
-    expect(machine.writers).toHaveLength(1);
+    engine.writer.events.exited("SQLITE_IOERR_WRITE: disk I/O error");
+    expect(engine.writers).toHaveLength(1);
     clock.advance(1_000);
-    expect(machine.writers).toHaveLength(2);
+    expect(engine.writers).toHaveLength(2);
     isLow = false;
-    machine.writer.events.exited("SQLITE_IOERR_WRITE: disk I/O error");
-    expect(machine.writers).toHaveLength(3);
+    engine.writer.events.exited("SQLITE_IOERR_WRITE: disk I/O error");
+    expect(engine.writers).toHaveLength(3);
   });
 
   it("no writer is opened during the backoff after a stop or while a snapshot is installed", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
-    machine.writer.events.exited("SQLITE_FULL: database or disk is full");
+    engine.writer.ready(0);
+    engine.writer.events.exited("SQLITE_FULL: database or disk is full");
     driver.suspend();
     clock.advance(60_000);
-    expect(machine.writers).toHaveLength(1);
+    expect(engine.writers).toHaveLength(1);
     driver.resume();
-    machine.writer.events.exited("SQLITE_FULL: database or disk is full");
+    engine.writer.events.exited("SQLITE_FULL: database or disk is full");
     let stopped = false;
     driver.stop(() => {
       stopped = true;
     });
     clock.advance(60_000);
     expect(stopped).toBe(true);
-    expect(machine.writers).toHaveLength(2);
+    expect(engine.writers).toHaveLength(2);
   });
 
   it("C3: a writer stores a configuration that its file lacks, once, and never an older one", () => {
     const at = (index: number) => ({ ...votersOnly([1, 2, 3]), index });
     const open = (index: number) => {
-      machine.writer.events.ready({ ...EMPTY_STATE, configuration: at(index) });
-      return machine.writer;
+      engine.writer.events.ready({ ...EMPTY_STATE, configuration: at(index) });
+      return engine.writer;
     };
     const stored = ({ configurations }: FakeWriter) => configurations.map(({ index }) => index);
     driver.start(() => {});
@@ -458,7 +458,7 @@ describe("the writer driver", () => {
 
   it("a node halts when the log cannot read the entries to apply", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(2);
     log.entries = () => {
       throw new Error("damaged");
@@ -469,19 +469,19 @@ describe("the writer driver", () => {
 
   it("a follower applies entries at once when a read waits for them, else in throttled batches", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(1, 1, 1);
     driver.applicable(1);
-    machine.writer.events.applied({ index: 1, term: 1 }, null);
+    engine.writer.events.applied({ index: 1, term: 1 }, null);
     driver.applicable(2);
-    expect(machine.writer.applies).toHaveLength(1);
+    expect(engine.writer.applies).toHaveLength(1);
     driver.demand(2);
-    expect(machine.writer.applies).toHaveLength(2);
-    machine.writer.events.applied({ index: 2, term: 1 }, null);
+    expect(engine.writer.applies).toHaveLength(2);
+    engine.writer.events.applied({ index: 2, term: 1 }, null);
     driver.applicable(3);
-    expect(machine.writer.applies).toHaveLength(2);
+    expect(engine.writer.applies).toHaveLength(2);
     clock.advance(26);
-    expect(machine.writer.applies).toHaveLength(3);
+    expect(engine.writer.applies).toHaveLength(3);
   });
 
   it("before a handover executed writes are committed, and waiting ones stay in the queue", () => {
@@ -493,14 +493,14 @@ describe("the writer driver", () => {
       drained += 1;
     });
     driver.submit(waiting.request);
-    machine.writer.proposal(0);
+    engine.writer.proposal(0);
     clock.advance(1);
     expect(drained).toBe(0);
     driver.applicable(2);
     clock.advance(1);
     expect(drained).toBe(1);
-    expect(machine.writer.commits).toEqual([{ index: 2, term: 2 }]);
-    expect(machine.writer.jobs).toHaveLength(1);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    expect(engine.writer.jobs).toHaveLength(1);
     driver.follow(notLeader, true);
     expect(waiting.answer).toBeNull();
     driver.refuseWaiting(notLeader);
@@ -509,10 +509,10 @@ describe("the writer driver", () => {
 
   it("nothing is applied while the database file is replaced; then the new file's index counts", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     log.terms.push(1, 1, 1, 1);
     driver.applicable(2);
-    const old = machine.writer;
+    const old = engine.writer;
     expect(old.applies).toHaveLength(1);
     driver.suspend();
     expect(old.ended).toBe("killed");
@@ -521,18 +521,18 @@ describe("the writer driver", () => {
     driver.applicable(4);
     driver.demand(4);
     clock.advance(100);
-    expect(machine.writers).toHaveLength(1);
+    expect(engine.writers).toHaveLength(1);
     expect([driver.applied, applied.length]).toEqual([0, 0]);
     driver.resume();
-    expect(machine.writers).toHaveLength(2);
-    machine.writer.ready(3);
+    expect(engine.writers).toHaveLength(2);
+    engine.writer.ready(3);
     expect([driver.applied, applied.at(-1)]).toEqual([3, 3]);
-    expect(machine.writer.applies.flat().map(({ index }) => index)).toEqual([4]);
+    expect(engine.writer.applies.flat().map(({ index }) => index)).toEqual([4]);
   });
 
   it("entries that a replaced database lacks do not count as applied, even before its writer is open", () => {
     driver.start(() => {});
-    machine.writer.ready(5);
+    engine.writer.ready(5);
     driver.suspend();
     driver.resume(3);
     expect(driver.applied).toBe(3);
@@ -540,7 +540,7 @@ describe("the writer driver", () => {
 
   it("a stop during the replacement of the database file waits until it is complete", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     driver.suspend();
     let stopped = false;
     driver.stop(() => {
@@ -550,14 +550,14 @@ describe("the writer driver", () => {
     expect(stopped).toBe(false);
     driver.resume();
     expect(stopped).toBe(true);
-    expect(machine.writers).toHaveLength(1);
+    expect(engine.writers).toHaveLength(1);
   });
 
   it("a follower that is far behind applies a bounded number of entries at once", () => {
     driver.start(() => {});
-    machine.writer.ready(0);
+    engine.writer.ready(0);
     for (let index = 0; index < 50_000; index += 1) log.terms.push(1);
     driver.applicable(50_000);
-    expect(machine.writer.applies[0]).toHaveLength(4_096);
+    expect(engine.writer.applies[0]).toHaveLength(4_096);
   });
 });

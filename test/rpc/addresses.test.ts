@@ -1,8 +1,8 @@
 /** Parsing addresses, and detecting loopback ones. */
 
 import { describe, expect, test } from "vitest";
+import { BalsaError } from "../../src/model/errors.ts";
 import { checkExposure, formatAddress, isLoopback, parseAddress } from "../../src/rpc/addresses.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
 
 describe("an address", () => {
   test.each([

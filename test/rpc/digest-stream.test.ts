@@ -3,9 +3,9 @@
 import { Client, credentials } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
 import { ContentDigest } from "../../src/client/admin/content-digest.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import type { DigestEvents, SnapshotFiles } from "../../src/ports/snapshot.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
 import { FakeNode, serve } from "./fake-node.ts";
 import { eventually } from "./loopback.ts";
 

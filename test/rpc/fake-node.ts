@@ -14,8 +14,11 @@ import {
 } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { expect, vi } from "vitest";
+import type { BalsaCode, Failure, Outcome } from "../../src/model/errors.ts";
+import type { Problem } from "../../src/model/problems.ts";
+import { NO_USERS, type Users } from "../../src/model/users.ts";
 import { notServingProblem } from "../../src/node/node-status.ts";
-import type { RunningQuery } from "../../src/ports/machine.ts";
+import type { RunningQuery } from "../../src/ports/engine.ts";
 import type { Monitor } from "../../src/ports/monitor.ts";
 import type {
   BeginCall,
@@ -36,9 +39,6 @@ import type {
 } from "../../src/ports/node-service.ts";
 import { type Address, formatAddress } from "../../src/rpc/addresses.ts";
 import { type RunningServer, type ServerOptions, startServer } from "../../src/rpc/server.ts";
-import type { BalsaCode, Failure, Outcome } from "../../src/sql/errors.ts";
-import type { Problem } from "../../src/sql/problems.ts";
-import { NO_USERS, type Users } from "../../src/sql/users.ts";
 import type {
   ChangeMembersRequest,
   QueryRequest,
@@ -70,13 +70,13 @@ const STATUS: NodeStatus = {
       matchIndex: 12,
       caughtUp: false,
       stuck: false,
-      machineVersion: "engine 1",
+      engineVersion: "engine 1",
     },
   ],
   configurationIndex: 7,
   unavailableReason: "",
-  machineVersion: "engine 1",
-  ownMachineVersion: "engine 1",
+  engineVersion: "engine 1",
+  ownEngineVersion: "engine 1",
   settings: ["foreign_keys off"],
 };
 

@@ -2,10 +2,10 @@
 
 import { createServer, type Server } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
+import type { Failure } from "../../src/model/errors.ts";
 import type { ExecuteSink } from "../../src/ports/node-service.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import type { ServerOptions } from "../../src/rpc/server.ts";
-import type { Failure } from "../../src/sql/errors.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import {
   ask,

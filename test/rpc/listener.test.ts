@@ -2,9 +2,9 @@
 
 import type { Socket } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
+import { BalsaError } from "../../src/model/errors.ts";
 import { connectionsMax } from "../../src/rpc/connection-limit.ts";
 import { Listener } from "../../src/rpc/listener.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
 import { PEER_MAGIC } from "../../src/wire/peer-codec.ts";
 import { bindListener, closeEverything, dial, eventually, readAll, SILENT } from "./loopback.ts";
 

@@ -1,5 +1,5 @@
 import { afterEach, expect, test } from "vitest";
-import { overloaded } from "../../src/sql/overload.ts";
+import { overloaded } from "../../src/model/overload.ts";
 import { ask, FakeNode, MONITOR, refusal, serve, sqlClient } from "./fake-node.ts";
 import { closeEverything } from "./loopback.ts";
 

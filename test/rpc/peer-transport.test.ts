@@ -383,7 +383,7 @@ describe("the wrong peer", () => {
     ["another version", { version: PEER_VERSION + 1, to: 1, id: 7 }],
     ["another receiver", { version: PEER_VERSION, to: 2, id: 7 }],
     ["our own id", { version: PEER_VERSION, to: 1, id: 1 }],
-    ["another machine", { version: PEER_VERSION, to: 1, id: 7, machine: "arm64 musl" }],
+    ["another machine", { version: PEER_VERSION, to: 1, id: 7, host: "arm64 musl" }],
   ])("a hello with %s is answered with ours and refused", async (_what, wrong) => {
     const [one] = pair(await startPeers(2));
     const hellos = one.recorder.of("hello").length;

@@ -1,25 +1,25 @@
 /** Only nodes of the same architecture and C library connect. The dialing side: peer-transport.test.ts. */
 
 import { afterEach, expect, test } from "vitest";
+import type { Extension } from "../../src/model/extension.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { describeExtensions } from "../../src/rpc/peer/extension-sets.ts";
 import { ownPlatform, platformConflict } from "../../src/rpc/peer/platform.ts";
-import type { Extension } from "../../src/sql/extension.ts";
 import { encodePeerFrame, PEER_VERSION } from "../../src/wire/peer-codec.ts";
 import { bindListener, closeEverything, eventually, helloOf, startPeerNode } from "./loopback.ts";
 
 afterEach(closeEverything);
 
 test("the platform of this process is known", () => {
-  expect(ownPlatform().machine).toMatch(/^\S+ (glibc|musl|darwin|win32)$/);
+  expect(ownPlatform().host).toMatch(/^\S+ (glibc|musl|darwin|win32)$/);
   expect(ownPlatform().engine).toMatch(/^better-sqlite3 \d+\.\d+\.\d+/);
 });
 
 test("another architecture is a conflict, an unknown one is not", () => {
-  const mine = { machine: "x64 glibc", engine: "e 1", extensions: [] };
+  const mine = { host: "x64 glibc", engine: "e 1", extensions: [] };
   expect(platformConflict(mine, mine)).toBeNull();
-  expect(platformConflict(mine, { machine: "", engine: "", extensions: [] })).toBeNull();
-  const conflict = platformConflict(mine, { machine: "arm64 musl", engine: "e 1", extensions: [] });
+  expect(platformConflict(mine, { host: "", engine: "", extensions: [] })).toBeNull();
+  const conflict = platformConflict(mine, { host: "arm64 musl", engine: "e 1", extensions: [] });
   expect(conflict).toMatch(/arm64 musl.*x64 glibc.*run all nodes on one/);
 });
 
@@ -51,7 +51,7 @@ test("different SQLite extensions are a conflict, with the differences", () => {
 });
 
 test("another version of SQLite is no conflict", () => {
-  const mine = { machine: "x64 glibc", engine: "e 1", extensions: [] };
+  const mine = { host: "x64 glibc", engine: "e 1", extensions: [] };
   expect(platformConflict(mine, { ...mine, engine: "e 2" })).toBeNull();
 });
 
@@ -67,8 +67,8 @@ test("a peer of another architecture is not connected", async () => {
       socket.on("error", () => undefined);
       // The first two hellos do not match, the third one does.
       const extensions = answers === 1 ? ["x aa - undeclared"] : [];
-      const machine = answers === 2 ? "arm64 musl" : hello.machine;
-      socket.write(encodePeerFrame("hello", { ...hello, extensions, machine }));
+      const host = answers === 2 ? "arm64 musl" : hello.host;
+      socket.write(encodePeerFrame("hello", { ...hello, extensions, host }));
     },
   });
   const peers = new Map([[2, formatAddress(other.address)]]);

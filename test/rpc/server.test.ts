@@ -10,11 +10,11 @@ import type protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor/index.js";
 import { afterEach, describe, expect, test } from "vitest";
 import { ClusterAdmin } from "../../src/client/index.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { NodeTls } from "../../src/rpc/node-tls.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";
 import { type RunningServer, startServer } from "../../src/rpc/server.ts";
-import { BalsaError } from "../../src/sql/errors.ts";
 import { certificateOf, writeCertificates } from "../../src/tls/certificate-files.ts";
 import type { TlsOptions } from "../../src/tls/credentials.ts";
 import {

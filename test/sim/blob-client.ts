@@ -11,9 +11,9 @@ import {
   REMOVE_CONTENT,
   TOUCH_CONTENT,
 } from "../../src/client/blob/blob-tables.ts";
-import type { StatementResult } from "../../src/sql/result.ts";
-import type { Statement } from "../../src/sql/statement.ts";
-import type { Value } from "../../src/sql/value.ts";
+import type { StatementResult } from "../../src/model/result.ts";
+import type { Statement } from "../../src/model/statement.ts";
+import type { Value } from "../../src/model/value.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { demand } from "./checkers/violation.ts";

@@ -64,7 +64,7 @@ export const COVERED = [
   "blobs deleted",
   "blobs taken back",
   "programs replaced",
-  "machine version changed",
+  "engine version changed",
   "upgrades requested",
   "liveness with a broken minority",
   "worst-case disks opened",

@@ -2,8 +2,8 @@
 
 import type { FetchEvents, SnapshotFetcher } from "../../src/ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../../src/raft/entry.ts";
+import type { SimSnapshot, Store } from "./engine.ts";
 import type { SimEnvironment } from "./environment.ts";
-import type { SimSnapshot, Store } from "./machine.ts";
 import type { Prng } from "./prng.ts";
 
 export interface FetcherParts {

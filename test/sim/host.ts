@@ -8,8 +8,8 @@ import type { ProgressView } from "../../src/raft/progress.ts";
 import type { Raft } from "../../src/raft/raft.ts";
 import type { LogView, NodeView } from "./checkers/view.ts";
 import type { DiskFaults } from "./disk-faults.ts";
+import type { SimEngine, Store } from "./engine.ts";
 import type { SimEnvironment } from "./environment.ts";
-import type { SimMachine, Store } from "./machine.ts";
 import type { SimTransport } from "./network.ts";
 
 export interface Life {
@@ -17,7 +17,7 @@ export interface Life {
   readonly log: Log;
   readonly environment: SimEnvironment;
   readonly transport: SimTransport;
-  readonly machine: SimMachine;
+  readonly engine: SimEngine;
   readonly view: LiveView;
 }
 
@@ -37,8 +37,8 @@ export interface Host {
   rollbackWitness: SimTransport | null;
   /** Incarnation of the last process; empty if the directory was replaced. */
   incarnation: string;
-  /** Machine version of the installed program. */
-  machineVersion: string;
+  /** Engine version of the installed program. */
+  engineVersion: string;
   /** It starts with --join. */
   joins: boolean;
   /** How often its database was changed from outside. */
@@ -51,18 +51,18 @@ export interface Host {
 export class LiveView implements NodeView {
   readonly id: NodeId;
   readonly incarnation: string;
-  readonly machineVersion: string;
+  readonly engineVersion: string;
   raft: Raft | null = null;
   readonly #log: Log;
-  readonly #machine: SimMachine;
+  readonly #engine: SimEngine;
   #overlay: OverlayLog | null = null;
 
-  constructor(host: Pick<Host, "id" | "machineVersion">, log: Log, machine: SimMachine) {
+  constructor(host: Pick<Host, "id" | "engineVersion">, log: Log, engine: SimEngine) {
     this.id = host.id;
-    this.machineVersion = host.machineVersion;
+    this.engineVersion = host.engineVersion;
     this.incarnation = log.identity.incarnation;
     this.#log = log;
-    this.#machine = machine;
+    this.#engine = engine;
   }
 
   /** While `look` runs, the log contains the requested write. */
@@ -85,7 +85,7 @@ export class LiveView implements NodeView {
   }
 
   get appliedIndex(): LogIndex {
-    return this.#machine.appliedIndex;
+    return this.#engine.appliedIndex;
   }
 
   get progress(): readonly ProgressView[] {

@@ -13,7 +13,7 @@ interface Given {
   readonly seed?: number;
   readonly without?: ReadonlySet<string>;
   readonly only?: ReadonlySet<number>;
-  readonly machine?: "model" | "sqlite";
+  readonly engine?: "model" | "sqlite";
   readonly shrink: boolean;
   readonly twiceEvery: number;
 }
@@ -27,7 +27,7 @@ function kinds(text: string): ReadonlySet<string> {
   );
 }
 
-function machine(text: string): "model" | "sqlite" {
+function engine(text: string): "model" | "sqlite" {
   if (text === "model" || text === "sqlite") return text;
   throw new InvalidArgumentError("It takes model or sqlite.");
 }
@@ -48,7 +48,7 @@ const program = new Command("sim")
       return new Set(text.split(",").map(wholeNumber));
     },
   )
-  .option("--machine <kind>", "model or sqlite; default: sqlite in one seed of eight", machine)
+  .option("--engine <kind>", "model or sqlite; default: sqlite in one seed of eight", engine)
   .option("--shrink", "reduce a failing seed to the faults that it needs", false)
   .option(
     "--twice-every <n>",
@@ -62,12 +62,12 @@ const program = new Command("sim")
   );
 
 function optionsOf(given: Given, seed: number): SimOptions {
-  const { without, only, machine: kind } = given;
+  const { without, only, engine: kind } = given;
   return {
     seed,
     ...(without === undefined ? {} : { without }),
     ...(only === undefined ? {} : { only }),
-    ...(kind === undefined ? {} : { machine: kind }),
+    ...(kind === undefined ? {} : { engine: kind }),
   };
 }
 

@@ -1,28 +1,28 @@
 /** A model of the state machine without SQLite, ten times faster than the real executor. */
 
 import { crc32 } from "node:zlib";
-import { conflict, ReplayResults } from "../../src/machine/execution/replay-results.ts";
-import type { Chunk, WriterEngine } from "../../src/machine/ipc/process-engines.ts";
-import { FileChanged } from "../../src/machine/machine-fault.ts";
-import { NO_WAL, type WalSize } from "../../src/machine/state-machine/wal-state.ts";
-import type {
-  DigestMismatch,
-  ExecuteJob,
-  ExecuteOutcome,
-  MachineState,
-  Verdict,
-} from "../../src/ports/machine.ts";
-import type { ContentDigests } from "../../src/ports/snapshot.ts";
-import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
-import { BalsaError, SqlError, toFailure } from "../../src/sql/errors.ts";
-import { DEFAULT_LIMITS } from "../../src/sql/limits.ts";
+import { FileChanged } from "../../src/engine/engine-fault.ts";
+import { conflict, ReplayResults } from "../../src/engine/execution/replay-results.ts";
+import type { Chunk, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import { NO_WAL, type WalSize } from "../../src/engine/state-machine/wal-state.ts";
+import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import {
   type ClusterSettings,
   DEFAULT_SETTINGS,
-  otherMachineText,
+  otherEngineText,
   withSetting,
-} from "../../src/sql/settings.ts";
-import type { WriteAction } from "../../src/sql/write-action.ts";
+} from "../../src/model/settings.ts";
+import type { WriteAction } from "../../src/model/write-action.ts";
+import type {
+  DigestMismatch,
+  EngineState,
+  ExecuteJob,
+  ExecuteOutcome,
+  Verdict,
+} from "../../src/ports/engine.ts";
+import type { ContentDigests } from "../../src/ports/snapshot.ts";
+import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Command, Replay } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand, type LoggedAction } from "../../src/wire/log-codec.ts";
@@ -34,7 +34,7 @@ import {
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
-import type { Content, SimReader, SimSnapshot, Store } from "./machine.ts";
+import type { Content, SimReader, SimSnapshot, Store } from "./engine.ts";
 import type { Prng } from "./prng.ts";
 
 interface Session {
@@ -87,9 +87,9 @@ export class ModelStore implements Store {
     this.#random = random;
   }
 
-  openWriter(machineVersion: string): WriterEngine {
+  openWriter(engineVersion: string): WriterEngine {
     this.isTouched = false;
-    this.#writer = new ModelWriter(this, machineVersion);
+    this.#writer = new ModelWriter(this, engineVersion);
     return this.#writer;
   }
 
@@ -217,18 +217,18 @@ export class ModelWriter implements WriterEngine {
   #undo: Undo[] = [];
   readonly #touched = new Set<number>();
   #configuration: Configuration | null = null;
-  readonly #machineVersion: string;
+  readonly #engineVersion: string;
   /** As of the last commit. */
   #stored: ClusterSettings;
   #verdict: Verdict | null = null;
 
-  constructor(file: ModelStore, machineVersion: string) {
+  constructor(file: ModelStore, engineVersion: string) {
     this.#file = file;
-    this.#machineVersion = machineVersion;
+    this.#engineVersion = engineVersion;
     this.#stored = file.state.settings;
   }
 
-  get state(): MachineState {
+  get state(): EngineState {
     const { applied, ...rest } = this.#file.state;
     const facts = { ...rest, settings: this.#stored };
     return { ...facts, appliedIndex: applied.index, appliedTerm: applied.term };
@@ -275,9 +275,9 @@ export class ModelWriter implements WriterEngine {
   }
 
   #refusal(job: ExecuteJob): ExecuteOutcome | null {
-    const { machineVersion: cluster } = this.#file.state.settings;
-    if (cluster !== "" && cluster !== this.#machineVersion) {
-      return fail(new BalsaError("NO_LEADER", otherMachineText(this.#machineVersion, cluster)));
+    const { engineVersion: cluster } = this.#file.state.settings;
+    if (cluster !== "" && cluster !== this.#engineVersion) {
+      return fail(new BalsaError("NO_LEADER", otherEngineText(this.#engineVersion, cluster)));
     }
     if (job.session === 0) return null;
     const session = this.#file.state.sessions.get(job.session);

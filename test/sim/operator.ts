@@ -4,9 +4,9 @@
  * It starts nodes before they join, stops them after their removal, and sometimes ends the leader during a change.
  */
 
+import { isBalsaCode } from "../../src/model/errors.ts";
 import type { NodeService } from "../../src/ports/node-service.ts";
 import type { NodeId } from "../../src/raft/entry.ts";
-import { isBalsaCode } from "../../src/sql/errors.ts";
 import type { MemberStep } from "../../src/wire/generated/messages.ts";
 import type { Covered } from "./coverage.ts";
 import type { FaultAtlas } from "./fault-atlas.ts";

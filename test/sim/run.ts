@@ -31,7 +31,7 @@ export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
   /** `model`: fast; `sqlite`: the real executor. Default: by the seed, one in eight is real. */
-  readonly machine?: "model" | "sqlite";
+  readonly engine?: "model" | "sqlite";
   /** Virtual milliseconds of faults. Default 12,000. */
   readonly faultsMs?: number;
 }
@@ -68,7 +68,7 @@ const STEPS_MAX = 2_000_000;
 const MEMORY = "/dev/shm";
 
 export function simulate(options: SimOptions): SimReport {
-  const real = (options.machine ?? (options.seed % 8 === 0 ? "sqlite" : "model")) === "sqlite";
+  const real = (options.engine ?? (options.seed % 8 === 0 ? "sqlite" : "model")) === "sqlite";
   const parent = existsSync(MEMORY) ? MEMORY : tmpdir();
   const directory = real ? mkdtempSync(join(parent, "balsa-sim-")) : null;
   // The executor measures how long its work takes. Here work takes no time, however busy the machine is.
@@ -137,7 +137,7 @@ class Simulation {
       error = reason instanceof Error ? (reason.stack ?? reason.message) : String(reason);
     } finally {
       remove?.();
-      for (const { life } of this.#world.hosts) life?.machine.die();
+      for (const { life } of this.#world.hosts) life?.engine.die();
     }
     return this.#report(error);
   }
@@ -251,7 +251,7 @@ class Simulation {
     coverage.add("elections", referee.elections.elections);
     const damaged = lines.filter((line) => line.includes("a majority has other content"));
     coverage.add("contents found damaged", damaged.length);
-    coverage.add("machine version changed", Math.max(0, referee.versions.changes - 1));
+    coverage.add("engine version changed", Math.max(0, referee.versions.changes - 1));
     trace.event("end", scheduler.steps, scheduler.nowMs, acknowledged, reads);
     return {
       seed: this.#options.seed,

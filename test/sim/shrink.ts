@@ -85,10 +85,10 @@ function propertyOf({ error }: SimReport): string {
   return (error.split("\n")[0] ?? "").split(":").slice(0, 2).join(":").replace(/\d+/g, "#");
 }
 
-export function commandOf({ seed, without, only, machine }: SimOptions): string {
+export function commandOf({ seed, without, only, engine }: SimOptions): string {
   const parts = [`make sim SEED=${seed}`];
   if (without !== undefined && without.size > 0) parts.push(`WITHOUT=${[...without].join(",")}`);
   if (only !== undefined) parts.push(`ONLY=${[...only].join(",") || "0"}`);
-  if (machine !== undefined) parts.push(`MACHINE=${machine}`);
+  if (engine !== undefined) parts.push(`ENGINE=${engine}`);
   return parts.join(" ");
 }

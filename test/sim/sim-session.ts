@@ -2,8 +2,8 @@
  * A simulated client session: numbers its writes, and repeats each until it has a definite answer, like the client library.
  */
 
+import { isBalsaCode } from "../../src/model/errors.ts";
 import type { NodeService } from "../../src/ports/node-service.ts";
-import { isBalsaCode } from "../../src/sql/errors.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import type { Coverage } from "./coverage.ts";

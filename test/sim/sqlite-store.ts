@@ -6,15 +6,15 @@
 import { copyFileSync, existsSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { digestsOf, readTables } from "../../src/machine/content/content-digest.ts";
-import type { ReaderEngine, WriterEngine } from "../../src/machine/ipc/process-engines.ts";
-import { ReadExecutor } from "../../src/machine/query/read-executor.ts";
-import { StateMachine } from "../../src/machine/state-machine/state-machine.ts";
+import { digestsOf, readTables } from "../../src/engine/content/content-digest.ts";
+import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import { ReadExecutor } from "../../src/engine/query/read-executor.ts";
+import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import type { ContentDigests } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
-import type { BlobsContent, Content, SimSnapshot, Store } from "./machine.ts";
+import type { BlobsContent, Content, SimSnapshot, Store } from "./engine.ts";
 import type { Prng } from "./prng.ts";
 
 export class SqliteStore implements Store {
@@ -33,8 +33,8 @@ export class SqliteStore implements Store {
     this.#random = random;
   }
 
-  openWriter(machineVersion: string): WriterEngine {
-    return new StateMachine({ path: this.#path, machineVersion });
+  openWriter(engineVersion: string): WriterEngine {
+    return new StateMachine({ path: this.#path, engineVersion });
   }
 
   openReader(): ReaderEngine {

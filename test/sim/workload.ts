@@ -1,6 +1,6 @@
 /** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable and session reads. */
 
-import type { Statement } from "../../src/sql/statement.ts";
+import type { Statement } from "../../src/model/statement.ts";
 import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
 import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";

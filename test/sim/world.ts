@@ -20,11 +20,11 @@ import { Referee } from "./checkers/referee.ts";
 import { Coverage } from "./coverage.ts";
 import type { SimulatedDisk } from "./disk.ts";
 import { DiskFaults, type Rot } from "./disk-faults.ts";
+import { SimEngine, type SimSnapshot, type Store } from "./engine.ts";
 import { SimEnvironment, SimLogger } from "./environment.ts";
 import { FaultAtlas } from "./fault-atlas.ts";
 import { SimFetcher } from "./fetcher.ts";
 import { type Host, type Life, LiveView } from "./host.ts";
-import { SimMachine, type SimSnapshot, type Store } from "./machine.ts";
 import { SimNetwork, type SimTransport } from "./network.ts";
 import { intended, withVotesToCome } from "./possible-configurations.ts";
 import { Prng } from "./prng.ts";
@@ -33,8 +33,8 @@ import { openSimLog, worstCase } from "./sim-log.ts";
 import { Trace } from "./trace.ts";
 import { watchLog } from "./watch-log.ts";
 
-/** Machine version of all nodes at the start. */
-export const FIRST_MACHINE = "engine 1";
+/** Engine version of all nodes at the start. */
+export const FIRST_ENGINE = "engine 1";
 
 const MARKER = `log/${MARKER_NAME}`;
 
@@ -123,7 +123,7 @@ export class World {
       incarnation: "",
       dataChanges: 0,
       clusterId: null,
-      machineVersion: FIRST_MACHINE,
+      engineVersion: FIRST_ENGINE,
       joins: id > this.#options.founders,
     };
   }
@@ -241,17 +241,17 @@ export class World {
     if (host.rollbackWitness === null) host.incarnation = log.identity.incarnation;
     this.#lookWhoIsTakenIn();
     const transport = this.network.transport(host.id, log.identity.incarnation);
-    const machine = new SimMachine(
+    const engine = new SimEngine(
       host.store,
       environment,
       new Prng(seed, `machine${label}`),
-      host.machineVersion,
+      host.engineVersion,
     );
     const dropped = log.firstIndex() - 1;
     if (host.store.recover({ index: dropped, term: log.term(dropped) })) {
       this.coverage.add("installations finished at a start");
     }
-    const view = new LiveView(host, log, machine);
+    const view = new LiveView(host, log, engine);
     const fetcher = new SimFetcher({
       environment,
       random: new Prng(seed, `fetcher${label}`),
@@ -260,22 +260,22 @@ export class World {
     });
     const logger = new SimLogger(this.lines, () => this.#stamp(host));
     const config = this.#configOf(host);
-    const parts = { log, machine, transport, fetcher, environment, logger };
-    const node = new Node(config, { ...parts, contentReader: machine });
+    const parts = { log, engine, transport, fetcher, environment, logger };
+    const node = new Node(config, { ...parts, contentReader: engine });
     node.onHalt = (error) => this.#halted(host, error);
-    host.life = { node, log, environment, transport, machine, view };
+    host.life = { node, log, environment, transport, engine, view };
     host.paused = false;
     this.guard(() => this.referee.started(view, log.hardState));
     watchLog(this, view, log);
-    machine.onContentRead = () => this.coverage.add("contents read");
-    machine.onApplied = ({ index }) => {
+    engine.onContentRead = () => this.coverage.add("contents read");
+    engine.onApplied = ({ index }) => {
       this.trace.event("applied", this.scheduler.nowMs, host.id, index);
       const digest = this.atlas.isDataChanged(host.id) ? null : host.store.digest();
       this.guard(() => this.referee.applied(view, index, digest));
     };
-    machine.onChanged = () => this.coverage.add("changes from outside found");
-    machine.onSettled = () => this.coverage.add("majority verdicts applied");
-    machine.onReplaced = (mark, how) => {
+    engine.onChanged = () => this.coverage.add("changes from outside found");
+    engine.onSettled = () => this.coverage.add("majority verdicts applied");
+    engine.onReplaced = (mark, how) => {
       this.#checkChangedData(host);
       if (how === "install") return;
       this.coverage.add("databases exchanged");
@@ -284,14 +284,14 @@ export class World {
     node.start();
   }
 
-  #configOf({ id, joins, machineVersion }: Host) {
+  #configOf({ id, joins, engineVersion }: Host) {
     return checkOptions({
       id,
       dir: "simulated",
       peers: new Map(this.#founders.map((founder) => [founder, `node${founder}:1`])),
       join: joins,
       advertise: `node${id}:1`,
-      machineVersion,
+      engineVersion,
       // Small, so that a node that was down for a while needs a snapshot.
       logTailEntries: this.tailEntries,
       // Several in each run.
@@ -319,7 +319,7 @@ export class World {
     host.life = null;
     life.environment.alive = false;
     this.network.down(life.transport, "crashed");
-    life.machine.die();
+    life.engine.die();
     if (how === "killed") host.faults.disk.kill();
     else this.#losePower(host);
   }

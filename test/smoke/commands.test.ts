@@ -7,7 +7,7 @@ import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { tlsFlags } from "../../src/cli/options.ts";
 import { runProgram } from "../../src/cli/program.ts";
-import { readFileContent } from "../../src/machine/content/content-digest.ts";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
@@ -233,7 +233,7 @@ describe("one cluster", () => {
   });
 
   test("balsa upgrade leaves the version alone when all nodes have it", async () => {
-    await succeeds(/^machine version .* \(unchanged\)\n$/, "upgrade");
+    await succeeds(/^engine version .* \(unchanged\)\n$/, "upgrade");
   });
 
   /** Starts a node that waits until the cluster adds it. */

@@ -43,7 +43,7 @@ const PROGRAMS: Record<string, string> = {
   "balsa/migrate": `
     await entry.migrate(url, home + "/migrations");
     return db.prepare("SELECT n FROM migrated").get();`,
-  "balsa/node": `
+  "balsa/embedded": `
     const node = await entry.openNode({ id: 1, dir: home + "/node", listen, peers: { 1: listen }, logLevel: "silent" });
     await node.db.exec("CREATE TABLE own AS SELECT 7 AS n");
     await node.barrier();

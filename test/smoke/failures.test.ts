@@ -8,7 +8,7 @@ import { Client, credentials } from "@grpc/grpc-js";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../src/client/index.ts";
-import type { NodeProcess } from "../../src/service/node-process.ts";
+import type { NodeProcess } from "../../src/server/node-process.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import { balsa } from "../cli/command.ts";

@@ -13,7 +13,7 @@ import {
   type Database,
   type MemberStatus,
 } from "../../src/client/index.ts";
-import { readFileContent } from "../../src/machine/content/content-digest.ts";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { damageLog } from "./damage.ts";
 import { randomOf } from "./random.ts";

@@ -1,6 +1,6 @@
 /** Proxies between clients and nodes, so that tests can also cut clients off. */
 
-import type { NodeProcess } from "../../src/service/node-process.ts";
+import type { NodeProcess } from "../../src/server/node-process.ts";
 import { LinkProxy } from "../../src/testing/link-proxy.ts";
 
 export class ClientLinks {

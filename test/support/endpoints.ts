@@ -161,7 +161,7 @@ export async function askPeer(
   { tls }: SecurityOptions = {},
   id = 2,
 ): Promise<string> {
-  const platform = { machine: "", engine: "", extensions: [] };
+  const platform = { host: "", engine: "", extensions: [] };
   const hello = { ...helloOf(id), ...platform, version: PEER_VERSION, to: 1, run: "test" };
   const bytes = await firstFrame(address, tls as TlsOptions | undefined, [
     PEER_MAGIC,

@@ -39,31 +39,31 @@ const MESSAGES = "wire/generated/messages.ts";
 
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
-  sql: { values: ["std"], types: [MESSAGES], packages: [] },
-  tls: { values: ["std", "sql"], types: [], packages: [] },
-  raft: { values: ["std"], types: ["sql"], packages: [] },
-  ports: { values: [], types: ["raft", "sql", MESSAGES], packages: [] },
+  model: { values: ["std"], types: [MESSAGES], packages: [] },
+  tls: { values: ["std", "model"], types: [], packages: [] },
+  raft: { values: ["std"], types: ["model"], packages: [] },
+  ports: { values: [], types: ["raft", "model", MESSAGES], packages: [] },
   wire: {
-    values: ["std", "sql", "tls"],
+    values: ["std", "model", "tls"],
     types: ["raft", "ports"],
     packages: ["@grpc/grpc-js"],
   },
   // raft/entry.ts is types and a few constants.
-  log: { values: ["std", "sql", "raft/entry.ts"], types: ["raft", "ports"], packages: [] },
-  machine: {
-    values: ["std", "sql", "wire"],
+  log: { values: ["std", "model", "raft/entry.ts"], types: ["raft", "ports"], packages: [] },
+  engine: {
+    values: ["std", "model", "wire"],
     types: ["raft", "ports"],
     packages: ["better-sqlite3"],
   },
   archive: {
-    values: ["std", "sql", "wire", "machine"],
+    values: ["std", "model", "wire", "engine"],
     types: ["raft", "ports"],
     packages: ["@aws-sdk/client-s3"],
   },
-  node: { values: ["std", "sql", "raft"], types: ["ports", MESSAGES], packages: [] },
+  node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: [] },
   rpc: {
     // A follower forwards writes over a client's connection.
-    values: ["std", "sql", "tls", "wire", "client/connection"],
+    values: ["std", "model", "tls", "wire", "client/connection"],
     types: ["raft", "ports"],
     packages: [
       "@grpc/grpc-js",
@@ -73,35 +73,39 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "protobufjs",
     ],
   },
-  client: { values: ["std", "sql", "tls", "wire"], types: [], packages: ["@grpc/grpc-js"] },
+  client: { values: ["std", "model", "tls", "wire"], types: [], packages: ["@grpc/grpc-js"] },
   migrate: {
-    values: ["std", "sql", "client"],
+    values: ["std", "model", "client"],
     types: [],
     packages: [],
   },
-  drizzle: { values: ["sql", "client"], types: [], packages: ["drizzle-orm"] },
-  knex: { values: ["sql", "client"], types: [], packages: ["knex"] },
-  kysely: { values: ["std", "sql", "client"], types: [], packages: ["kysely"] },
-  opentelemetry: { values: ["sql", "client"], types: [], packages: ["@opentelemetry/api"] },
-  prisma: { values: ["std", "sql", "client"], types: [], packages: [] },
-  sqlite3: { values: ["std", "sql", "client"], types: [], packages: [] },
-  typeorm: { values: ["std", "sql", "client"], types: [], packages: ["typeorm"] },
+  "adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },
+  "adapters/knex": { values: ["model", "client"], types: [], packages: ["knex"] },
+  "adapters/kysely": { values: ["std", "model", "client"], types: [], packages: ["kysely"] },
+  "adapters/opentelemetry": {
+    values: ["model", "client"],
+    types: [],
+    packages: ["@opentelemetry/api"],
+  },
+  "adapters/prisma": { values: ["std", "model", "client"], types: [], packages: [] },
+  "adapters/sqlite3": { values: ["std", "model", "client"], types: [], packages: [] },
+  "adapters/typeorm": { values: ["std", "model", "client"], types: [], packages: ["typeorm"] },
   libsql: {
-    values: ["std", "sql", "client"],
+    values: ["std", "model", "client"],
     types: ["rpc", "tls"],
     packages: [],
   },
   // The composition root: makes a node of its parts.
-  service: {
+  server: {
     values: [
       "std",
-      "sql",
+      "model",
       "tls",
       "wire",
       "raft",
       "ports",
       "log",
-      "machine",
+      "engine",
       "archive",
       "node",
       "rpc",
@@ -111,26 +115,31 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: [],
     packages: ["pino", "better-sqlite3"],
   },
+  embedded: {
+    values: ["std", "model", "tls", "wire", "engine", "archive", "node", "rpc", "client", "server"],
+    types: ["ports", "raft"],
+    packages: ["better-sqlite3"],
+  },
   testing: {
-    values: ["std", "sql", "tls", "client", "service/node-process.ts"],
+    values: ["std", "model", "tls", "client", "server/node-process.ts"],
     types: [],
     packages: [],
   },
   cli: {
     values: [
       "std",
-      "sql",
+      "model",
       "tls",
       "wire",
       "raft",
       "ports",
       "log",
-      "machine",
+      "engine",
       "archive",
       "rpc",
       "client",
       "migrate",
-      "service",
+      "server",
     ],
     types: ["node"],
     packages: ["commander", "cli-progress"],
@@ -184,11 +193,12 @@ export function importCycles(files: readonly SourceFile[]): string[] {
 
 function moduleOf(path: string): string {
   const [top, own, ...rest] = path.split("/");
-  return top === "src" && own !== undefined && rest.length > 0 ? own : "";
+  if (top !== "src" || own === undefined || rest.length === 0) return "";
+  return own === "adapters" ? `${own}/${rest[0]}` : own;
 }
 
 function refusePackage(own: string, specifier: string, arrows: Arrows): string {
-  const isPure = own === "raft" || own === "sql";
+  const isPure = own === "raft" || own === "model";
   if (specifier.startsWith("node:")) {
     return isPure ? `${own} is pure: no ${specifier}; let the caller pass what it needs` : "";
   }
@@ -324,7 +334,7 @@ export const noLeftovers: Rule = (file) => {
 
 export const namedExports: Rule = (file) => {
   // Applications import the package that it replaces by its default export.
-  if (!file.path.startsWith("src/") || file.path === "src/sqlite3/index.ts") return [];
+  if (!file.path.startsWith("src/") || file.path === "src/adapters/sqlite3/index.ts") return [];
   const findings: Finding[] = [];
   walk(file.program, (node) => {
     if (node.type !== "ExportDefaultDeclaration") return;

@@ -3,10 +3,10 @@
  * Each replaces one method, so the program itself has no code for them. Nodes in processes of their own load this file first.
  */
 
+import type { WriteAction } from "../../src/model/write-action.ts";
 import type { ReadGate } from "../../src/node/read/read-gate.ts";
 import type { Proposals } from "../../src/node/write/proposals.ts";
 import type { Writes } from "../../src/node/write/writes.ts";
-import type { WriteAction } from "../../src/sql/write-action.ts";
 import { decodeReplay, encodeReplay } from "../../src/wire/replay-codec.ts";
 
 export type InjectedFault =

@@ -2,8 +2,8 @@
 
 import { sql } from "drizzle-orm";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { drizzle } from "../../src/adapters/drizzle/index.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
-import { drizzle } from "../../src/drizzle/index.ts";
 import { record, recordingOf } from "../../src/testing/recorded-database.ts";
 import { CONFLICT, ReplayCluster } from "../client/replay-cluster.ts";
 

@@ -7,7 +7,7 @@ import * as codecs from "../../src/wire/generated/codecs.ts";
 const hex = (text: string) => Buffer.from(text, "hex");
 
 test("a decoded message is a plain object that has every field", () => {
-  const decoded = codecs.UpgradeMachineRequestCodec.decode(hex(""));
+  const decoded = codecs.UpgradeEngineRequestCodec.decode(hex(""));
   expect(decoded).toStrictEqual({ version: "", majority: false, timeoutMs: 0 });
 });
 

@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { BalsaError } from "../../src/sql/errors.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import { FRAME_HEADER_BYTES } from "../../src/wire/framing.ts";
 import type { Hello } from "../../src/wire/generated/messages.ts";
 import type { PeerMessage } from "../../src/wire/peer-codec.ts";
@@ -28,12 +28,12 @@ const hello: fc.Arbitrary<Hello> = fc.record({
   seed: fc.string(),
   address: fc.string({ unit: "grapheme" }),
   to: fc.maxSafeNat(),
-  machine: fc.string(),
+  host: fc.string(),
   engine: fc.string(),
   votesFrom: fc.maxSafeNat(),
   memoryBytes: fc.maxSafeNat(),
   extensions: fc.array(fc.string({ minLength: 1 }), { maxLength: 3 }),
-  machineVersion: fc.string(),
+  engineVersion: fc.string(),
   run: fc.string(),
 });
 

@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { Statement } from "../../src/sql/statement.ts";
+import type { Statement } from "../../src/model/statement.ts";
 import { PlainBatchReader } from "../../src/wire/plain-batch.ts";
 import { decodeBatch, encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";

@@ -2,8 +2,8 @@
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { BalsaError, type Failure } from "../../src/sql/errors.ts";
-import { type BindValue, Real } from "../../src/sql/value.ts";
+import { BalsaError, type Failure } from "../../src/model/errors.ts";
+import { type BindValue, Real } from "../../src/model/value.ts";
 import { decodeFailure, encodeFailure } from "../../src/wire/failure-codec.ts";
 import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Command, Request, StatusResponse } from "../../src/wire/generated/messages.ts";
@@ -80,7 +80,7 @@ function plain(value: SqliteValue): SqliteValue {
 }
 
 describe("statements", () => {
-  test("protobufjs and the machine decode a client's statements equally", () => {
+  test("protobufjs and the engine decode a client's statements equally", () => {
     fc.assert(
       fc.property(TEXT, fc.array(SQLITE_VALUE, { maxLength: 8 }), (sql, args) => {
         const bytes = encodeStatement({ sql, args: args.map((a) => (a === null ? null : a)) });
@@ -93,7 +93,7 @@ describe("statements", () => {
     );
   });
 
-  test("the machine decodes statements that protobufjs has encoded", () => {
+  test("the engine decodes statements that protobufjs has encoded", () => {
     const named = fc.dictionary(fc.string({ minLength: 1, maxLength: 20 }), SQLITE_VALUE);
     fc.assert(
       fc.property(TEXT, named, (sql, args) => {
@@ -509,14 +509,14 @@ test("a status is decoded as it was encoded", () => {
         matchIndex: 2 ** 33,
         caughtUp: true,
         stuck: true,
-        machineVersion: "engine 2",
+        engineVersion: "engine 2",
       },
     ],
     unavailableReason: "",
     pid: 9,
     configurationIndex: 7,
-    machineVersion: "engine 1",
-    ownMachineVersion: "engine 2",
+    engineVersion: "engine 1",
+    ownEngineVersion: "engine 2",
     settings: ["foreign_keys off"],
     archiveProblem: "the disk is full",
     archive: { archivedIndex: 5, lagMs: 6 },

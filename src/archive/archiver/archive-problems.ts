@@ -1,7 +1,7 @@
 /** The problems that an archiver reports to operators. */
 
+import { type Problem, problem } from "../../model/problems.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import { type Problem, problem } from "../../sql/problems.ts";
 import type { ForkMark } from "../archive.ts";
 import type { Situation } from "./situation.ts";
 

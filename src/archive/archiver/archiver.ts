@@ -6,18 +6,18 @@
  * (docs/decisions/archive.md). Two at once do no harm, because a log index has the same entry on all nodes.
  */
 
+import { BalsaError } from "../../model/errors.ts";
+import type { Problem } from "../../model/problems.ts";
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log, LogHold } from "../../ports/log.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
 import type { LogIndex, Term } from "../../raft/entry.ts";
-import { BalsaError } from "../../sql/errors.ts";
-import type { Problem } from "../../sql/problems.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { Archive } from "../archive.ts";
 import { type BaseManifest, isReplaced } from "../base-copy.ts";
-import { type Engine, encodeEngine, engineDifferences } from "../engine.ts";
 import { LeaderEngines } from "../engine-guard.ts";
+import { type EngineIdentity, encodeEngine, engineDifferences } from "../engine-identity.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ObjectStore } from "../store.ts";
 import { archiveProblems, forkText, markedText } from "./archive-problems.ts";
@@ -48,7 +48,7 @@ export interface ArchiverParts {
   /** Moments of this time can be restored; 0: all since the beginning. */
   readonly keepMs: number;
   /** Of this node. */
-  readonly engine: Engine;
+  readonly engine: EngineIdentity;
 }
 
 /** For monitoring. */
@@ -121,8 +121,8 @@ export class Archiver {
   #timer: Timer | null = null;
   #callTimer: Timer | null = null;
 
-  /** The cluster's machine version, and the term in which its engine last changed; null: not noted since the start. */
-  #noted: { readonly machineVersion: string; readonly term: Term } | null = null;
+  /** The cluster's engine version, and the term in which its engine last changed; null: not noted since the start. */
+  #noted: { readonly engineVersion: string; readonly term: Term } | null = null;
 
   /** When the whole log after the newest copy was last listed. */
   #checkedAtMs = Number.NEGATIVE_INFINITY;
@@ -590,16 +590,16 @@ export class Archiver {
     return isChangedSince || engineDifferences(base, this.#clusterEngine(now)).length > 0;
   }
 
-  #clusterEngine({ machineVersion }: NodeStatus): Engine {
+  #clusterEngine({ engineVersion }: NodeStatus): EngineIdentity {
     const { engine } = this.#parts;
-    return { ...engine, machineVersion: machineVersion || engine.machineVersion };
+    return { ...engine, engineVersion: engineVersion || engine.engineVersion };
   }
 
   #noteEngine(status: NodeStatus): void {
-    const { clusterId, machineVersion, term } = status;
-    if (this.#noted?.machineVersion === machineVersion || !this.#followsLeader(status)) return;
+    const { clusterId, engineVersion, term } = status;
+    if (this.#noted?.engineVersion === engineVersion || !this.#followsLeader(status)) return;
     const engine = encodeEngine(this.#clusterEngine(status));
-    this.#noted = { machineVersion, term: this.#parts.known.noteEngine(clusterId, engine, term) };
+    this.#noted = { engineVersion, term: this.#parts.known.noteEngine(clusterId, engine, term) };
   }
 
   /** The node has applied an entry of the current leader, which has this node's platform and extensions. */

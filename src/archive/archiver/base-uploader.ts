@@ -13,7 +13,7 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, writePieces } from "../base-copy.ts";
-import type { Engine } from "../engine.ts";
+import type { EngineIdentity } from "../engine-identity.ts";
 import { entryChecksum, type ReadableLog } from "./node-log.ts";
 
 export interface BaseUploaderParts {
@@ -21,7 +21,7 @@ export interface BaseUploaderParts {
   readonly log: ReadableLog;
   readonly environment: Environment;
   readonly logger: Logger;
-  readonly engine: Engine;
+  readonly engine: EngineIdentity;
   originIndex(): LogIndex;
   /** Longest pause after a copy that failed quickly. */
   readonly retryMs: number;
@@ -153,8 +153,8 @@ export class BaseUploader {
       }
       const { contentDigest } = check;
       // A new cluster sets its leader's version in one of its first entries.
-      const machineVersion = check.machineVersion || engine.machineVersion;
-      const facts = { ...own, ...engine, machineVersion, contentDigest, entryChecksum: checksum };
+      const engineVersion = check.engineVersion || engine.engineVersion;
+      const facts = { ...own, ...engine, engineVersion, contentDigest, entryChecksum: checksum };
       return await writePieces(copy, facts, async (folder, name, content) => {
         // Lets the node do something else.
         await new Promise<void>((resolve) => environment.defer(resolve));

@@ -1,9 +1,9 @@
 /** Calls that wait until the archive contains an entry. */
 
+import { BalsaError, toError } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type { LogIndex } from "../../raft/entry.ts";
-import { BalsaError, toError } from "../../sql/errors.ts";
-import { overloaded } from "../../sql/overload.ts";
 
 const CALLS_MAX = 10_000;
 

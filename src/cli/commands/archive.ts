@@ -14,11 +14,11 @@ import {
   readCoverage,
   timeOfCopy,
 } from "../../archive/coverage.ts";
-import { engineDifferences, ownEngine } from "../../archive/engine.ts";
+import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import type { ArchiveGap, EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
-import { readExtensions } from "../../machine/extension/extension-files.ts";
-import type { Extension, ExtensionOptions } from "../../sql/extension.ts";
+import { readExtensions } from "../../engine/extension/extension-files.ts";
+import type { Extension, ExtensionOptions } from "../../model/extension.ts";
 import {
   type ClusterOption,
   chooseArchive,
@@ -134,8 +134,8 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
   const found = copies
     .flatMap(({ usable }) => usable)
     .map((copy) => {
-      const { cluster, index, bytes, machineVersion } = copy;
-      return { cluster, index, time: formatTime(timeOfCopy(copy)), bytes, machineVersion };
+      const { cluster, index, bytes, engineVersion } = copy;
+      return { cluster, index, time: formatTime(timeOfCopy(copy)), bytes, engineVersion };
     });
   if (options.json === true) {
     output.out(`${JSON.stringify(found, null, 2)}\n`);

@@ -6,16 +6,16 @@
 import { join, relative, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { formatUrl } from "../../client/url.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
+import { FIRST_ADMIN } from "../../model/users.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import {
   formatLogRecord,
   LOG_LEVELS,
   parseLogRecord,
   toNodeEvent,
-} from "../../service/log-line.ts";
-import { NodeProcess, serveCommand } from "../../service/node-process.ts";
-import type { ExtensionOptions } from "../../sql/extension.ts";
-import { FIRST_ADMIN } from "../../sql/users.ts";
+} from "../../server/logging/log-line.ts";
+import { NodeProcess, serveCommand } from "../../server/node-process.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
 import {
   acceptOption,

@@ -10,9 +10,9 @@ import { type Command, Option } from "commander";
 import { exportDatabase } from "../../client/admin/database-export.ts";
 import { type EndpointStatus, ofOneCluster } from "../../client/admin/status.ts";
 import { type Route, routeTo, untilRelayed } from "../../client/admin/survey.ts";
-import { readExtensions } from "../../machine/extension/extension-files.ts";
-import { copyStopped, makePlain } from "../../machine/import-export/export-database.ts";
-import type { ExtensionOptions } from "../../sql/extension.ts";
+import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { copyStopped, makePlain } from "../../engine/import-export/export-database.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
   type ConnectionOptions,

@@ -3,10 +3,10 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { type Command, Option } from "commander";
-import { readExtensions } from "../../machine/extension/extension-files.ts";
-import { learnNames } from "../../machine/extension/extension-names.ts";
-import { checkSeed } from "../../machine/import-export/import-database.ts";
-import type { ExtensionOptions } from "../../sql/extension.ts";
+import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { learnNames } from "../../engine/extension/extension-names.ts";
+import { checkSeed } from "../../engine/import-export/import-database.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { demandEmpty, seedDirectories } from "../seed-directories.ts";

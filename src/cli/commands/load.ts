@@ -8,9 +8,9 @@ import type { Readable } from "node:stream";
 import { type Command, Option } from "commander";
 import { type BatchStatementResult, connect, type Database } from "../../client/index.ts";
 import { withKeysOff } from "../../client/options.ts";
-import { controlOf, ScriptKeys } from "../../sql/control-statement.ts";
-import { BalsaError, SqlError } from "../../sql/errors.ts";
-import { DEFAULT_LIMITS } from "../../sql/limits.ts";
+import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
+import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import { messageOf } from "../../std/error-message.ts";
 import {
   type ConnectionOptions,

@@ -6,8 +6,8 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { type Command, Option } from "commander";
+import { DirectoryLock } from "../../engine/data-dir/directory-lock.ts";
 import { inspectLog, type LogReport, readEntries, type StartReport } from "../../log/inspect.ts";
-import { DirectoryLock } from "../../machine/data-dir/directory-lock.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { entryJson, entryText } from "../log-entry-text.ts";
 import { parseWhole } from "../options.ts";

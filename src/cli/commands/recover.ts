@@ -1,7 +1,7 @@
 /** `balsa recover`: makes one node a cluster of its own after a majority was lost for good. */
 
 import type { Command } from "commander";
-import { recoverNode } from "../../service/recover-node.ts";
+import { recoverNode } from "../../server/recover-node.ts";
 import { acceptOption } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 

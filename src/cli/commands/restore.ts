@@ -16,10 +16,10 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
-import { readExtensions } from "../../machine/extension/extension-files.ts";
-import { learnNames } from "../../machine/extension/extension-names.ts";
-import { makePlain, makePlainInPlace } from "../../machine/import-export/export-database.ts";
-import type { ExtensionOptions, KnownExtension } from "../../sql/extension.ts";
+import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { learnNames } from "../../engine/extension/extension-names.ts";
+import { makePlain, makePlainInPlace } from "../../engine/import-export/export-database.ts";
+import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, removeDatabase, renameDurably } from "../files.ts";
@@ -165,7 +165,7 @@ export async function restoreCluster(
     restored = await writePlain(task, file, output, signal);
     const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
     // The first leader sets its own version.
-    return { file, at, settings: { ...restored.settings, machineVersion: "" } };
+    return { file, at, settings: { ...restored.settings, engineVersion: "" } };
   };
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");
@@ -233,18 +233,18 @@ function showPlan(
   { json = false }: RestoreOptions,
   output: Output,
 ): ExitCode {
-  const { index, bytes, machineVersion } = base;
+  const { index, bytes, engineVersion } = base;
   const at = formatTime(timeOfCopy(base));
   for (const warning of [...copies.forks.map(forkText), ...copies.damaged]) {
     output.err(`warning: ${warning}\n`);
   }
   if (json) {
-    const copy = { index, time: at, bytes, machineVersion };
+    const copy = { index, time: at, bytes, engineVersion };
     output.out(`${JSON.stringify({ copy, logObjects, logBytes, lastIndex })}\n`);
     return EXIT.ok;
   }
   output.out(
-    `copy of the database: entry ${index} of ${at}, ${bytes} bytes, made with ${machineVersion}\n`,
+    `copy of the database: entry ${index} of ${at}, ${bytes} bytes, made with ${engineVersion}\n`,
   );
   output.out(
     `log: at most ${logObjects} objects with ${logBytes} bytes, up to entry ${lastIndex}\n`,

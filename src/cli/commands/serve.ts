@@ -1,16 +1,21 @@
-/** `balsa serve`: runs one node in this process until a signal stops it. `service/serve-node.ts` has the node itself. */
+/** `balsa serve`: runs one node in this process until a signal stops it. `server/serve-node.ts` has the node itself. */
 
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { type Command, Option } from "commander";
+import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { LogMissingError } from "../../log/errors.ts";
-import { readExtensions } from "../../machine/extension/extension-files.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
+import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../../model/limits.ts";
 import type { NodeOptions } from "../../node/config.ts";
-import { LogWriter } from "../../service/log-writer.ts";
-import { LOG_FORMATS, type LogFormat, type LogLevel, openLogger } from "../../service/logger.ts";
-import { checkNetwork, serveNode } from "../../service/serve-node.ts";
-import type { ExtensionOptions } from "../../sql/extension.ts";
-import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../../sql/limits.ts";
+import { LogWriter } from "../../server/logging/log-writer.ts";
+import {
+  LOG_FORMATS,
+  type LogFormat,
+  type LogLevel,
+  openLogger,
+} from "../../server/logging/logger.ts";
+import { checkNetwork, serveNode } from "../../server/serve-node.ts";
 import {
   acceptOption,
   autoVacuumOption,
@@ -90,7 +95,7 @@ interface ServeOptions
     TlsFlags,
     Pick<
       NodeOptions,
-      "id" | "dir" | "archive" | "autoVacuum" | "acceptChangedFile" | "machineVersion"
+      "id" | "dir" | "archive" | "autoVacuum" | "acceptChangedFile" | "engineVersion"
     > {
   readonly listen: string;
   /** Not needed with `join`. */
@@ -145,7 +150,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(autoVacuumOption())
     .addOption(acceptOption())
     .addOption(logLevelOption())
-    .addOption(new Option("--machine-version <text>", "for tests of upgrades").hideHelp());
+    .addOption(new Option("--engine-version <text>", "for tests of upgrades").hideHelp());
   command.addOption(
     new Option("--log-format <format>", "auto: text on a terminal, else json")
       .env("BALSA_LOG_FORMAT")
@@ -294,7 +299,7 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     "autoVacuum",
     "acceptChangedFile",
     "contentCheckHours",
-    "machineVersion",
+    "engineVersion",
   ];
   return {
     id: options.id,

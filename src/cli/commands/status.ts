@@ -47,7 +47,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
   const isAnswered = status.nodes.some((node) => node.status !== null);
   output.out(options.json === true ? formatJson(status) : formatNodes(status.nodes));
   if (isAnswered && options.json !== true) {
-    output.out(machineText(status) + settingsText(status) + backupText(status));
+    output.out(engineText(status) + settingsText(status) + backupText(status));
     output.out(healthText(status));
   }
   if (!isAnswered) reportNoAnswer(status, options, output, command);
@@ -97,17 +97,17 @@ export function backupText({ nodes }: ClusterStatus): string {
   return `continuous backup: up to log entry ${best.archivedIndex}${age}\n`;
 }
 
-/** The machine version of the cluster, and nodes that run another one. */
-export function machineText(cluster: ClusterStatus): string {
-  const { machineVersion = "" } = newestOf(cluster) ?? {};
-  if (machineVersion === "") return "";
+/** The engine version of the cluster, and nodes that run another one. */
+export function engineText(cluster: ClusterStatus): string {
+  const { engineVersion = "" } = newestOf(cluster) ?? {};
+  if (engineVersion === "") return "";
   const lines = cluster.nodes.map(({ status }) => {
-    const { id = 0, ownMachineVersion: own = "" } = status ?? {};
-    if (own === "" || own === machineVersion) return "";
+    const { id = 0, ownEngineVersion: own = "" } = status ?? {};
+    if (own === "" || own === engineVersion) return "";
     // During an upgrade the former leader leads until another node takes over.
     return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and does not lead"}\n`;
   });
-  return `machine version ${machineVersion}\n${lines.join("")}`;
+  return `engine version ${engineVersion}\n${lines.join("")}`;
 }
 
 /** Settings that were changed. */

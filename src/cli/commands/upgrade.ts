@@ -1,4 +1,4 @@
-/** `balsa upgrade`: completes a rolling upgrade, after which only nodes of the new machine version lead. */
+/** `balsa upgrade`: completes a rolling upgrade, after which only nodes of the new engine version lead. */
 
 import type { Command } from "commander";
 import { connectionOptions, withAdmin } from "../connection-options.ts";
@@ -6,17 +6,17 @@ import { EXIT, type Finish, type Output } from "../result.ts";
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "complete a rolling upgrade: when all voters run the new machine version, only nodes of that version lead",
+    "complete a rolling upgrade: when all voters run the new engine version, only nodes of that version lead",
   );
   connectionOptions(command, "for the whole command", 10_000);
   command
-    .option("--to <version>", "new machine version (default: the one that the voters run)")
+    .option("--to <version>", "new engine version (default: the one that the voters run)")
     .option("--majority", "do it when a majority runs the new version; the others cannot lead")
     .action(async (options) => {
       const { to: version = "", majority = false } = options;
       const now = await withAdmin(options, (admin) => admin.upgrade({ version, majority }));
       const was = now.before === now.version ? "unchanged" : `before: ${now.before || "none"}`;
-      output.out(`machine version ${now.version} (${was})\n`);
+      output.out(`engine version ${now.version} (${was})\n`);
       finish(EXIT.ok);
     });
 }

@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import type { Role, UserStatus } from "../../client/index.ts";
-import { FIRST_ADMIN, ROLES } from "../../sql/users.ts";
+import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { DAY_MS, parseWhole } from "../options.ts";
 import { CliError, EXIT, type Finish, type Output } from "../result.ts";

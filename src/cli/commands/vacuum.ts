@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { ClusterAdmin } from "../../client/index.ts";
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { parseId } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";

@@ -2,7 +2,7 @@
 
 import { open } from "node:fs/promises";
 import type { Database } from "../../client/index.ts";
-import { CONSISTENCIES, type Consistency } from "../../sql/statement.ts";
+import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
 import { formatNodes } from "../commands/status.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { MODES, type Mode } from "../row-printer.ts";

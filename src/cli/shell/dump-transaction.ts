@@ -5,7 +5,7 @@
 
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
 import type { SqlConnection } from "../../client/sql-connection.ts";
-import type { Control } from "../../sql/control-statement.ts";
+import type { Control } from "../../model/control-statement.ts";
 import {
   foldCase,
   isOperator,
@@ -13,7 +13,7 @@ import {
   quoteName,
   type SplitStatement,
   wordOf,
-} from "../../sql/tokenizer.ts";
+} from "../../model/tokenizer.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 
 const IN_PARTS =

@@ -2,8 +2,8 @@
 
 import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
-import { nameOf, placedStatements, quoteName, tokenize } from "../../sql/tokenizer.ts";
-import type { Value } from "../../sql/value.ts";
+import { nameOf, placedStatements, quoteName, tokenize } from "../../model/tokenizer.ts";
+import type { Value } from "../../model/value.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 
 interface SchemaObject {

@@ -2,7 +2,7 @@
 
 import { readFile } from "node:fs/promises";
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
-import { quoteName } from "../../sql/tokenizer.ts";
+import { quoteName } from "../../model/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { parseCsv } from "../csv.ts";

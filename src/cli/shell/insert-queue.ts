@@ -4,7 +4,7 @@
  */
 
 import { BalsaError, SqlError, type StatementInput } from "../../client/index.ts";
-import type { SplitStatement } from "../../sql/tokenizer.ts";
+import type { SplitStatement } from "../../model/tokenizer.ts";
 import { toInput } from "../sql-file.ts";
 
 export interface QueuedInsert {

@@ -1,6 +1,6 @@
 /** Waits until the archive of a cluster contains a log entry. */
 
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { performance, setTimeout } from "../../std/timers.ts";
 import { pauseMs, RETRY } from "../connection/retry.ts";
 import type { Router } from "../connection/router.ts";

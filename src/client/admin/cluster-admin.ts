@@ -1,8 +1,8 @@
 /** Administers a cluster: status, members, leadership. Finds the leader automatically. */
 
-import { BalsaError } from "../../sql/errors.ts";
-import type { Setting } from "../../sql/settings.ts";
-import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../sql/users.ts";
+import { BalsaError } from "../../model/errors.ts";
+import type { Setting } from "../../model/settings.ts";
+import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../model/users.ts";
 import { performance, sleep } from "../../std/timers.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
@@ -159,7 +159,7 @@ export class ClusterAdmin {
   }
 
   /**
-   * Sets the cluster's machine version, from which on only nodes of that version lead. `version` empty: the one that voters run
+   * Sets the cluster's engine version, from which on only nodes of that version lead. `version` empty: the one that voters run
    * and the cluster does not. Refused, with a list, unless every voter runs it; with `majority`, a majority.
    * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
    */
@@ -170,7 +170,7 @@ export class ClusterAdmin {
     } = {},
   ): Promise<{ readonly version: string; readonly before: string }> {
     const { version = "", majority = false } = options;
-    return this.#ask(CLUSTER_METHODS.upgradeMachine, (timeoutMs) => ({
+    return this.#ask(CLUSTER_METHODS.upgradeEngine, (timeoutMs) => ({
       version,
       majority,
       timeoutMs,

@@ -3,7 +3,7 @@
  * leader blocks writes only until every node has a snapshot.
  */
 
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { connect, type Database } from "../database.ts";
 import type { SecurityOptions } from "../options.ts";
 import type { Transaction } from "../transaction/transaction.ts";

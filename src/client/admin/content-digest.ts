@@ -1,7 +1,7 @@
 /** Computes a digest of one node's whole content, table by table, as of a snapshot that the caller triggers. */
 
 import type { Client, ClientDuplexStream } from "@grpc/grpc-js";
-import { BalsaError, toError } from "../../sql/errors.ts";
+import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";

@@ -2,7 +2,7 @@
 
 import { createHash } from "node:crypto";
 import type { ClientReadableStream } from "@grpc/grpc-js";
-import { BalsaError, toError } from "../../sql/errors.ts";
+import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import type { ExportResponse } from "../../wire/generated/messages.ts";

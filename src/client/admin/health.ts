@@ -3,8 +3,8 @@
  * `db.status()` and `balsa status` pass the answers of all nodes, and a node's metrics pass its own.
  */
 
-import type { BalsaError } from "../../sql/errors.ts";
-import { type Problem, type ProblemCode, problem } from "../../sql/problems.ts";
+import type { BalsaError } from "../../model/errors.ts";
+import { type Problem, type ProblemCode, problem } from "../../model/problems.ts";
 import type { MemberStatus, StatusResponse } from "../../wire/generated/messages.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 

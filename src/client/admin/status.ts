@@ -1,6 +1,6 @@
 /** Status of single nodes and of a whole cluster. */
 
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
 import { type Health, healthOf } from "./health.ts";
 

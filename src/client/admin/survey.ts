@@ -1,7 +1,7 @@
 /** Asks all nodes of a cluster for their status, also those that can be reached only through a load balancer. */
 
 import { type Client, connectivityState, type ServiceError } from "@grpc/grpc-js";
-import { BalsaError, toError } from "../../sql/errors.ts";
+import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import type { Method } from "../../wire/codec.ts";

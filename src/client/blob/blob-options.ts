@@ -1,6 +1,6 @@
 /** Options of `db.blob` and their validation. */
 
-import { checkNames } from "../../sql/option-names.ts";
+import { checkNames } from "../../model/option-names.ts";
 import {
   CALL_NAMES,
   type CallOptions,

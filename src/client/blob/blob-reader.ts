@@ -5,7 +5,7 @@
 
 import { createHash } from "node:crypto";
 import { types } from "node:util";
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import type { Client } from "../client.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";

@@ -3,7 +3,7 @@
 import { EventEmitter } from "node:events";
 import { Readable } from "node:stream";
 import { types } from "node:util";
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 
 /** Bytes, or something that yields them: a Node stream, a web stream, a file, a generator, an array of pieces. */
 export type BlobSource =

@@ -4,9 +4,9 @@
  */
 
 import { createHash, type Hash } from "node:crypto";
-import { BalsaError, SqlError } from "../../sql/errors.ts";
-import type { StatementResult } from "../../sql/result.ts";
-import type { StatementInput } from "../../sql/statement.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
+import type { StatementResult } from "../../model/result.ts";
+import type { StatementInput } from "../../model/statement.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import type { Client } from "../client.ts";
 import { observe } from "../diagnostics.ts";

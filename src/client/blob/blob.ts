@@ -1,8 +1,8 @@
 /** `db.blob`: streams values that are too large for one request. */
 
 import { Readable } from "node:stream";
-import { BalsaError } from "../../sql/errors.ts";
-import type { Value } from "../../sql/value.ts";
+import { BalsaError } from "../../model/errors.ts";
+import type { Value } from "../../model/value.ts";
 import type { Client } from "../client.ts";
 import { type CallMethod, isToObserve, observe, observeIterator } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";

@@ -3,8 +3,8 @@
  * how often it is retried.
  */
 
-import { BalsaError, type Failure, type SqlError } from "../../sql/errors.ts";
-import type { Consistency } from "../../sql/statement.ts";
+import { BalsaError, type Failure, type SqlError } from "../../model/errors.ts";
+import type { Consistency } from "../../model/statement.ts";
 import type { WriteOptions } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { ObservedCall } from "../diagnostics.ts";

@@ -11,7 +11,7 @@ import {
   type Metadata,
   status,
 } from "@grpc/grpc-js";
-import { BalsaError, isBalsaCode } from "../../sql/errors.ts";
+import { BalsaError, isBalsaCode } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { IdTable } from "../../std/id-table.ts";

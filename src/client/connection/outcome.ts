@@ -7,7 +7,7 @@ import {
   type SqlError,
   toError,
   withSql,
-} from "../../sql/errors.ts";
+} from "../../model/errors.ts";
 import type { Call } from "./call.ts";
 import { HOPELESS } from "./retry.ts";
 

@@ -3,9 +3,9 @@
  * ahead of the consumer.
  */
 
-import { BalsaError, type SqlError } from "../../sql/errors.ts";
-import type { Consistency } from "../../sql/statement.ts";
-import type { IntegerMode, Row, Value } from "../../sql/value.ts";
+import { BalsaError, type SqlError } from "../../model/errors.ts";
+import type { Consistency } from "../../model/statement.ts";
+import type { IntegerMode, Row, Value } from "../../model/value.ts";
 import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
 import { decodeChunkTypes, decodeRowChunk, toRows } from "../../wire/result-codec.ts";

@@ -1,6 +1,6 @@
 /** Retry rules for each error code, and the backoff between attempts. */
 
-import type { BalsaCode } from "../../sql/errors.ts";
+import type { BalsaCode } from "../../model/errors.ts";
 
 /**
  * - `elsewhere`: not executed; retry at another node immediately.

@@ -6,8 +6,8 @@
  * If it cannot reach the leader, as behind a load balancer, another node relays a connection (docs/decisions/load-balancers.md).
  */
 
-import { isSuccessor } from "../../sql/cluster-id.ts";
-import { BalsaError } from "../../sql/errors.ts";
+import { isSuccessor } from "../../model/cluster-id.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { clearTimeout, nextTurn, performance, setTimeout } from "../../std/timers.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
 import {

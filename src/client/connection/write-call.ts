@@ -1,6 +1,6 @@
 /** Pending writes and requests for a session. */
 
-import type { BalsaError, SqlError } from "../../sql/errors.ts";
+import type { BalsaError, SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { statementAt } from "../../wire/statement-text.ts";

@@ -1,7 +1,7 @@
 /** A transaction that is ended from outside: `db.transaction` for clients that send BEGIN and COMMIT. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { BalsaError } from "../../sql/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import type { Database } from "../database.ts";
 import { ROLLED_BACK } from "../diagnostics.ts";
 import type { TransactionOptions } from "../options.ts";

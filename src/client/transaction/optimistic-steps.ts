@@ -3,7 +3,7 @@
  * of every result that the function has seen. The leader executes them, compares, and rolls back until the commit.
  */
 
-import { BalsaError, type SqlError, toError } from "../../sql/errors.ts";
+import { BalsaError, type SqlError, toError } from "../../model/errors.ts";
 import { nextTurn } from "../../std/timers.ts";
 import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/messages.ts";
 import type { DecodedReplayResult } from "../../wire/replay-codec.ts";

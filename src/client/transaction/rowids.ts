@@ -1,8 +1,8 @@
 /** The rowids of inserted rows in an optimistic transaction, until its commit makes them final. */
 
 import { inspect } from "node:util";
-import type { StatementResult } from "../../sql/result.ts";
-import type { IntegerMode } from "../../sql/value.ts";
+import type { StatementResult } from "../../model/result.ts";
+import type { IntegerMode } from "../../model/value.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 

@@ -5,7 +5,7 @@
  * (optimistic-steps.ts). See docs/decisions/transactions.md.
  */
 
-import { BalsaError, SqlError } from "../../sql/errors.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { isNotApplied } from "../../wire/result-codec.ts";
 import type { Client } from "../client.ts";

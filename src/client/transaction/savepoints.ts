@@ -1,6 +1,6 @@
 /** Savepoint statements inside `db.transaction`, as query builders send them. Each becomes a nested transaction. */
 
-import { SqlError, withSql } from "../../sql/errors.ts";
+import { SqlError, withSql } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 
 type Nested = Exclude<InnerStepKind, "run">;

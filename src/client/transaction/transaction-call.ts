@@ -3,8 +3,8 @@
  * sent once and only on that connection; and the query for the outcome of its commit.
  */
 
-import { BalsaError, SqlError } from "../../sql/errors.ts";
-import type { Consistency } from "../../sql/statement.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
+import type { Consistency } from "../../model/statement.ts";
 import type { BeginRequest, ExecuteResponse, StepKind } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { answerOf } from "../connection/answer.ts";

@@ -4,8 +4,8 @@
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { BalsaError } from "../../sql/errors.ts";
-import type { Consistency } from "../../sql/statement.ts";
+import { BalsaError } from "../../model/errors.ts";
+import type { Consistency } from "../../model/statement.ts";
 
 interface Scope {
   /** The client that has it open; null: the scope only refers to `outer`. */

@@ -1,9 +1,9 @@
 /** A statement of an interactive transaction, with the methods of `Statement`. */
 
-import { BalsaError } from "../../sql/errors.ts";
-import type { ColumnDefinition, RunResult, StatementResult } from "../../sql/result.ts";
-import type { StatementInput } from "../../sql/statement.ts";
-import type { Row, Value } from "../../sql/value.ts";
+import { BalsaError } from "../../model/errors.ts";
+import type { ColumnDefinition, RunResult, StatementResult } from "../../model/result.ts";
+import type { StatementInput } from "../../model/statement.ts";
+import type { Row, Value } from "../../model/value.ts";
 import { type Given, toArgs } from "../args.ts";
 import type { CallMethod } from "../diagnostics.ts";
 import { routeOf } from "../sql-text.ts";

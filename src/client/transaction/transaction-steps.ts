@@ -1,6 +1,6 @@
 /** Execution of a transaction's steps. While a node holds the transaction open, each is sent once, on its connection. */
 
-import { BalsaError, type SqlError } from "../../sql/errors.ts";
+import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import type { Client } from "../client.ts";
 import type { Served } from "../connection/served.ts";

@@ -1,9 +1,9 @@
 /** An interactive transaction, as the function given to `db.transaction` uses it. Each call is a step, in order. */
 
-import { BalsaError, SqlError, withSql } from "../../sql/errors.ts";
-import { type ExecResult, emptyResult, type StatementResult } from "../../sql/result.ts";
-import type { StatementInput } from "../../sql/statement.ts";
-import type { Row } from "../../sql/value.ts";
+import { BalsaError, SqlError, withSql } from "../../model/errors.ts";
+import { type ExecResult, emptyResult, type StatementResult } from "../../model/result.ts";
+import type { StatementInput } from "../../model/statement.ts";
+import type { Row } from "../../model/value.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import { decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";

@@ -4,11 +4,11 @@
  * If no follower does so in time, this node continues to lead.
  */
 
+import type { Failure } from "../../model/errors.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type { RaftStatus } from "../../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../../raft/entry.ts";
 import type { ProgressView } from "../../raft/progress.ts";
-import type { Failure } from "../../sql/errors.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import type { RaftLoop } from "./raft-loop.ts";
 
@@ -20,7 +20,7 @@ export interface HandoverParts {
   notLeader(): Failure;
   /** Whether this peer's disk has free space. */
   hasSpace(peer: NodeId): boolean;
-  /** Whether this peer runs the cluster's machine version. */
+  /** Whether this peer runs the cluster's engine version. */
   fits(peer: NodeId): boolean;
 }
 

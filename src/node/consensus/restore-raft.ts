@@ -1,8 +1,8 @@
 /** Creates the Raft core from the stored log and the state of the database file. */
 
+import type { EngineState } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type { Identity, Log } from "../../ports/log.ts";
-import type { MachineState } from "../../ports/machine.ts";
 import { type EntryId, votersOnly } from "../../raft/entry.ts";
 import { DEFAULT_RAFT_OPTIONS, Raft } from "../../raft/raft.ts";
 import type { NodeConfig } from "../config.ts";
@@ -21,7 +21,7 @@ export function holdsEntry(log: Log, { index, term }: EntryId): boolean {
 }
 
 /** @throws Error when the database has applied an entry that the log does not hold. */
-export function demandMatchingLog(log: Log, { appliedIndex, appliedTerm }: MachineState): void {
+export function demandMatchingLog(log: Log, { appliedIndex, appliedTerm }: EngineState): void {
   if (holdsEntry(log, { index: appliedIndex, term: appliedTerm })) return;
   throw new Error(
     `the database file stands at log index ${appliedIndex} of term ${appliedTerm}, but the log ` +
@@ -35,7 +35,7 @@ export function restoreRaft(
   config: NodeConfig,
   { members, votesFrom }: Identity,
   log: Log,
-  state: MachineState,
+  state: EngineState,
   environment: Environment,
 ): Raft {
   demandMatchingLog(log, state);

@@ -1,5 +1,8 @@
 /** Checks and carries out requests of operators: change members, hand the leadership over, upgrade, set a setting. */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import { ENGINE_VERSION } from "../../model/settings.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
   ChangeSink,
@@ -11,9 +14,6 @@ import type {
 } from "../../ports/node-service.ts";
 import { NO_NODE, type NodeId } from "../../raft/entry.ts";
 import { isVoter } from "../../raft/quorum.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
-import { MACHINE_VERSION } from "../../sql/settings.ts";
 import type {
   ChangeMembersRequest,
   TransferLeadershipRequest,
@@ -22,7 +22,7 @@ import type { Handover } from "../consensus/handover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { notHandedOver } from "../unavailable-errors.ts";
 import type { Writes } from "../write/writes.ts";
-import type { MachineVersions } from "./machine-versions.ts";
+import type { EngineVersions } from "./engine-versions.ts";
 import type { Membership } from "./membership.ts";
 
 export interface AdminRequestsParts {
@@ -31,13 +31,13 @@ export interface AdminRequestsParts {
   readonly raft: Pick<RaftLoop, "status">;
   readonly membership: Membership;
   readonly handover: Handover;
-  readonly versions: MachineVersions;
+  readonly versions: EngineVersions;
   readonly writes: Pick<Writes, "set">;
   /** @returns why this node takes no such requests: it does not run, or does not lead; null: it does */
   refusal(): Failure | null;
 }
 
-const NOT_BY_SETTING = failure("REFUSED", "balsa upgrade sets the machine version");
+const NOT_BY_SETTING = failure("REFUSED", "balsa upgrade sets the engine version");
 
 export class AdminRequests {
   readonly #parts: AdminRequestsParts;
@@ -73,7 +73,7 @@ export class AdminRequests {
 
   set(call: SetCall, sink: ExecuteSink): void {
     const { environment, writes, refusal } = this.#parts;
-    const no = refusal() ?? (call.name === MACHINE_VERSION ? NOT_BY_SETTING : null);
+    const no = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
     if (no === null) writes.set(call, sink);
     else environment.defer(() => sink.failed(no));
   }
@@ -86,7 +86,7 @@ export class AdminRequests {
       return failure("REFUSED", `node ${to} has no vote, so it cannot lead`);
     }
     if (versions.fits(to)) return null;
-    const why = "it runs another machine version than the cluster (balsa status, balsa upgrade)";
+    const why = "it runs another engine version than the cluster (balsa status, balsa upgrade)";
     return failure("REFUSED", `node ${to} cannot lead: ${why}`);
   }
 }

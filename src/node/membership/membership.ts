@@ -4,6 +4,8 @@
  * operators, one change at a time.
  */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
 import type { ChangeSink } from "../../ports/node-service.ts";
@@ -12,8 +14,6 @@ import type { RaftStatus } from "../../raft/effect.ts";
 import type { Configuration, LogIndex, MemberRecord, NodeId } from "../../raft/entry.ts";
 import { type ChangeStep, changeConfiguration, isJoint } from "../../raft/membership.ts";
 import { isLearner, isVoter, memberIds } from "../../raft/quorum.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import type { ChangeMembersRequest, MemberStep } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { removedText } from "../unavailable-errors.ts";

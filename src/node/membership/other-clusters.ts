@@ -3,10 +3,10 @@
  * If `balsa recover` made that cluster from this one, this node stops serving: its writes would be lost.
  */
 
+import { isSuccessor } from "../../model/cluster-id.ts";
+import { type Problem, problem } from "../../model/problems.ts";
 import type { PeerHello } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
-import { isSuccessor } from "../../sql/cluster-id.ts";
-import { type Problem, problem } from "../../sql/problems.ts";
 
 export interface OtherClustersParts {
   readonly id: NodeId;

@@ -40,8 +40,8 @@ export class PeerDirectory {
   readonly #addresses = new Map<NodeId, string>();
   /** By dialed address: the address that the node there advertises. They differ behind a proxy. */
   readonly #advertisedAt = new Map<string, string>();
-  /** Machine version. */
-  readonly #machineVersions = new Map<NodeId, string>();
+  /** Engine version. */
+  readonly #engineVersions = new Map<NodeId, string>();
   /** Nodes that an operator adds: they are connected before they are members. */
   readonly #invited = new Map<NodeId, string>();
   /** On the leader: members that no longer answer. */
@@ -69,7 +69,7 @@ export class PeerDirectory {
     this.#views.set(peer.id, { phase, clusterId, incarnation, address });
     this.#addresses.set(peer.id, address);
     this.#memoryBytes.set(peer.id, peer.memoryBytes || Number.POSITIVE_INFINITY);
-    this.#machineVersions.set(peer.id, peer.machineVersion);
+    this.#engineVersions.set(peer.id, peer.engineVersion);
     this.#dial();
     return before !== undefined && before !== incarnation;
   }
@@ -177,9 +177,9 @@ export class PeerDirectory {
     this.#latest.set(peer, Math.max(votesFrom, this.#latest.get(peer) ?? 0));
   }
 
-  /** Its last known machine version; empty: none. */
+  /** Its last known engine version; empty: none. */
   versionOf(id: NodeId): string {
-    return this.#machineVersions.get(id) ?? "";
+    return this.#engineVersions.get(id) ?? "";
   }
 
   /** Memory that a request may use: the lowest limit of all members, so that each can apply what the leader executes. */

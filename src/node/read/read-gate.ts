@@ -5,11 +5,11 @@
  * confirmed read index. No clock of another node is involved.
  */
 
+import type { Facts, Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type { ReadState } from "../../raft/effect.ts";
 import type { LogIndex } from "../../raft/entry.ts";
-import type { Facts, Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import type { QueryRequest } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 

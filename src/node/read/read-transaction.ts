@@ -3,8 +3,10 @@
  * It blocks no writer. It ends when it is idle or open for too long, or when its snapshot holds up the WAL.
  */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import type { QuerySink, Readers, RunningQuery } from "../../ports/engine.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
-import type { QuerySink, Readers, RunningQuery } from "../../ports/machine.ts";
 import type {
   BeginSink,
   ExecuteSink,
@@ -12,8 +14,6 @@ import type {
   StepCall,
 } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import type { Admission } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";

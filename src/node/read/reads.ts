@@ -1,11 +1,11 @@
 /** Entry point for reads: sets their bounds, waits at the read gate, and passes them to a reader process. */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
-import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/machine.ts";
 import type { QueryCall, QueryCallSink, Served } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import type { Admission } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";

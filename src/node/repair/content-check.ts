@@ -10,8 +10,8 @@
  * Nothing of a check survives a restart: a node that restarts misses the present one.
  */
 
+import type { ContentCodec } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
-import type { ContentCodec } from "../../ports/machine.ts";
 import type { BeginCall } from "../../ports/node-service.ts";
 import type {
   ContentReader,

@@ -7,19 +7,19 @@
  * verdict, and replaces the leader's. Where no node can help, this one halts.
  */
 
-import type { Environment, Logger } from "../../ports/environment.ts";
-import type { Log } from "../../ports/log.ts";
+import { BalsaError } from "../../model/errors.ts";
 import type {
   DigestMismatch,
   Effect,
-  MachineState,
+  EngineState,
   Verdict,
   VerdictCodec,
-} from "../../ports/machine.ts";
+} from "../../ports/engine.ts";
+import type { Environment, Logger } from "../../ports/environment.ts";
+import type { Log } from "../../ports/log.ts";
 import type { Transport } from "../../ports/transport.ts";
 import { type Entry, type EntryId, type LogIndex, NO_NODE, type NodeId } from "../../raft/entry.ts";
 import { isSingleton, isVoter, voterIds } from "../../raft/quorum.ts";
-import { BalsaError } from "../../sql/errors.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
@@ -144,7 +144,7 @@ export class DivergenceRepair {
   // --- causes -----------------------------------------------------------------------------------------------------
 
   /** A writer has opened the database. */
-  opened({ originIndex, settled, changed }: MachineState): void {
+  opened({ originIndex, settled, changed }: EngineState): void {
     this.#originIndex = originIndex;
     this.#settled = settled;
     if (changed !== undefined) this.externallyChanged(changed);

@@ -1,6 +1,6 @@
 /** Counts what the voters found for one log entry, and determines whether a majority found the same. */
 
-import type { Effect } from "../../ports/machine.ts";
+import type { Effect } from "../../ports/engine.ts";
 import type { Configuration, NodeId } from "../../raft/entry.ts";
 import { quorumTally } from "../../raft/quorum.ts";
 import type { Finding } from "../../wire/generated/messages.ts";

@@ -4,19 +4,19 @@
  * from one of them; else it fails, unless the operator accepts the file as it is.
  */
 
+import { BalsaError } from "../../model/errors.ts";
+import type { FileCheck } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
-import type { FileCheck } from "../../ports/machine.ts";
 import { type EntryId, type NodeId, votersOnly } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
-import { BalsaError } from "../../sql/errors.ts";
 import { changedAlone } from "./divergence-messages.ts";
 
 export interface FileAtStartParts {
   readonly id: NodeId;
   readonly identity: Pick<Identity, "phase" | "members">;
   readonly logger: Logger;
-  readonly machine: {
+  readonly engine: {
     checkFile(): FileCheck;
     inspectFile(): Promise<EntryId>;
     acceptFile(): void;
@@ -30,8 +30,8 @@ export async function checkFileAtStart(
   parts: FileAtStartParts,
   isAccepted: boolean,
 ): Promise<void> {
-  const { id, identity, logger, machine } = parts;
-  const found = machine.checkFile();
+  const { id, identity, logger, engine } = parts;
+  const found = engine.checkFile();
   if (found.kind === "unreadable") {
     logger.warn({ why: found.why }, "it is unknown whether main.db was changed from outside");
   }
@@ -45,10 +45,10 @@ export async function checkFileAtStart(
   throw new BalsaError("FILE_CHANGED", changedAlone(what));
 }
 
-async function accept({ machine, logger, holds }: FileAtStartParts, what: string): Promise<void> {
+async function accept({ engine, logger, holds }: FileAtStartParts, what: string): Promise<void> {
   let at: EntryId;
   try {
-    at = await machine.inspectFile();
+    at = await engine.inspectFile();
   } catch (error) {
     throw notAccepted(what, error instanceof Error ? error.message : String(error));
   }
@@ -56,7 +56,7 @@ async function accept({ machine, logger, holds }: FileAtStartParts, what: string
     const { index, term } = at;
     throw notAccepted(what, `it stands at log entry ${index} of term ${term}, which the log lacks`);
   }
-  machine.acceptFile();
+  engine.acceptFile();
   logger.warn({ what, ...at }, "accepted main.db as it is");
 }
 

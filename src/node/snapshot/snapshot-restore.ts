@@ -5,9 +5,9 @@
  * The order of the steps makes a crash harmless (docs/decisions/snapshots.md).
  */
 
+import type { Engine } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
-import type { Machine } from "../../ports/machine.ts";
 import type { SnapshotFetcher } from "../../ports/snapshot.ts";
 import type { SnapshotMark, SnapshotRequest } from "../../raft/effect.ts";
 import type { Configuration, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
@@ -20,7 +20,7 @@ export interface SnapshotRestoreParts {
   readonly environment: Environment;
   readonly logger: Logger;
   readonly log: Log;
-  readonly machine: Pick<Machine, "install" | "exchange">;
+  readonly engine: Pick<Engine, "install" | "exchange">;
   readonly fetcher: SnapshotFetcher;
   readonly raft: Pick<RaftLoop, "status" | "step">;
   readonly driver: Pick<WriterDriver, "applicableIndex" | "suspend" | "resume">;
@@ -87,9 +87,9 @@ export class SnapshotRestore {
 
   /** Raft starts from this fetched snapshot. Once the log has restarted, a restart of the node completes the rest. */
   install({ index, term }: SnapshotMark): void {
-    const { log, machine } = this.#parts;
+    const { log, engine } = this.#parts;
     const mark = { index, term };
-    this.#replace(mark, (done) => log.restart(mark, () => machine.install(mark, done)));
+    this.#replace(mark, (done) => log.restart(mark, () => engine.install(mark, done)));
   }
 
   // --- repair -----------------------------------------------------------------------------------------------------
@@ -108,7 +108,7 @@ export class SnapshotRestore {
   sweep(): void {
     const repair = this.#repair;
     if (repair === null || this.#isReplacing || this.#fetching !== null) return;
-    const { environment, log, machine, driver, logger } = this.#parts;
+    const { environment, log, engine, driver, logger } = this.#parts;
     const mark = repair.ready;
     if (mark === null) {
       if (environment.monotonicMs() < this.#notBeforeMs) return;
@@ -119,7 +119,7 @@ export class SnapshotRestore {
       });
     } else if (mark.index <= driver.applicableIndex) {
       if (holdsEntry(log, mark)) {
-        return this.#replace(mark, (done) => machine.exchange(mark, done));
+        return this.#replace(mark, (done) => engine.exchange(mark, done));
       }
       logger.warn({ ...mark }, "the snapshot does not fit the log: another one is fetched");
       repair.ready = null;

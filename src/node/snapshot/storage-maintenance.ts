@@ -3,15 +3,15 @@
  * log compaction, catch-up and repair by a snapshot, and vacuum.
  */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import type { Engine } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { Log, LogHold } from "../../ports/log.ts";
-import type { Machine } from "../../ports/machine.ts";
 import type { VacuumSink } from "../../ports/node-service.ts";
 import type { Compactor, SnapshotFetcher } from "../../ports/snapshot.ts";
 import type { SnapshotMark, SnapshotRequest } from "../../raft/effect.ts";
 import type { EntryId, LogIndex, NodeId, Term } from "../../raft/entry.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import { Compaction, type CompactionLimits } from "./compaction.ts";
@@ -23,7 +23,7 @@ export interface StorageMaintenanceParts {
   readonly environment: Environment;
   readonly logger: Logger;
   readonly log: Log;
-  readonly machine: Machine;
+  readonly engine: Engine;
   readonly fetcher: SnapshotFetcher;
   readonly compactor: Compactor | undefined;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
@@ -54,7 +54,7 @@ export class StorageMaintenance {
   #requestedAt = Number.NEGATIVE_INFINITY;
 
   constructor(parts: StorageMaintenanceParts) {
-    const { environment, logger, log, machine, fetcher, compactor, raft, driver } = parts;
+    const { environment, logger, log, engine, fetcher, compactor, raft, driver } = parts;
     const { limits, pause, broken, archiveHold, isDiskTight } = parts;
     this.#parts = parts;
     this.#compaction = new Compaction({ log, logger, limits, raft, archiveHold, isDiskTight });
@@ -62,7 +62,7 @@ export class StorageMaintenance {
       environment,
       logger,
       log,
-      machine,
+      engine,
       fetcher,
       raft,
       driver,
@@ -74,7 +74,7 @@ export class StorageMaintenance {
     });
     this.#vacuum = new Vacuum({
       logger,
-      machine,
+      engine,
       compactor,
       driver,
       refusal: () => this.#refuseVacuum(),

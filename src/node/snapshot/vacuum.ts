@@ -3,18 +3,18 @@
  * Nothing is applied from the start of the copy until the exchange, so that no read sees an older state than an earlier one.
  */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import type { Engine } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
-import type { Machine } from "../../ports/machine.ts";
 import type { VacuumSink } from "../../ports/node-service.ts";
 import type { Compactor } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 
 export interface VacuumParts {
   readonly logger: Logger;
-  readonly machine: Pick<Machine, "exchange" | "readers">;
+  readonly engine: Pick<Engine, "exchange" | "readers">;
   readonly compactor: Compactor | undefined;
   readonly driver: Pick<WriterDriver, "suspend" | "resume">;
   /** @returns why the database cannot be replaced now; null: it can */
@@ -40,11 +40,11 @@ export class Vacuum {
   }
 
   run(sink: VacuumSink): void {
-    const { compactor, refusal, driver, pause, machine, logger } = this.#parts;
+    const { compactor, refusal, driver, pause, engine, logger } = this.#parts;
     const why = this.#isUnderWay ? failure("REFUSED", UNDER_WAY) : refusal();
     if (why !== null) return sink.failed(why);
     if (compactor === undefined) return sink.failed(failure("REFUSED", "this node has no files"));
-    const before = machine.readers.databaseBytes();
+    const before = engine.readers.databaseBytes();
     this.#isUnderWay = true;
     logger.info({ bytes: before }, "compacting the database");
     pause(failure("NOT_SERVING", "its database is being compacted"));
@@ -69,14 +69,14 @@ export class Vacuum {
   }
 
   #exchange(mark: EntryId, before: number, sink: VacuumSink): void {
-    const { machine, logger, replaced, broken } = this.#parts;
-    machine.exchange(mark, (error) => {
+    const { engine, logger, replaced, broken } = this.#parts;
+    engine.exchange(mark, (error) => {
       if (error !== null) {
         return broken(new Error(`the database cannot be replaced: ${error.message}`));
       }
       replaced(mark);
       this.#end();
-      const after = machine.readers.databaseBytes();
+      const after = engine.readers.databaseBytes();
       logger.info({ ...mark, before, after }, "the database is compacted");
       sink.done(before, after);
     });

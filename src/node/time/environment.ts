@@ -2,8 +2,8 @@
 
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
+import { SEED_BYTES } from "../../model/limits.ts";
 import type { Environment } from "../../ports/environment.ts";
-import { SEED_BYTES } from "../../sql/limits.ts";
 
 /** Each write takes a seed, so they are generated in bulk. */
 const SEEDS_AT_ONCE = 256;

@@ -4,10 +4,10 @@
  * Reads do not depend on it. The writer driver makes sure that log time never decreases.
  */
 
+import { type Problem, problem } from "../../model/problems.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import { memberIds, quorumValue } from "../../raft/quorum.ts";
-import { type Problem, problem } from "../../sql/problems.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 /** Far more than synchronized clocks differ, or messages take. */

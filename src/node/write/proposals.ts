@@ -3,12 +3,12 @@
  * A result that only read the writer's open transaction waits until all entries that it may have seen are committed.
  */
 
-import type { ExecuteOutcome } from "../../ports/machine.ts";
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
+import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { EntryId, LogIndex, Term } from "../../raft/entry.ts";
 import { DEFAULT_RAFT_OPTIONS } from "../../raft/raft.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
-import { overloaded } from "../../sql/overload.ts";
 import { Deque } from "../../std/deque.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { NodeMetrics } from "../node-metrics.ts";

@@ -4,6 +4,9 @@
  * commit, it is not aborted: its answer shows the outcome.
  */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import type { WriteAction } from "../../model/write-action.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
   BeginCall,
@@ -13,9 +16,6 @@ import type {
   StepCall,
 } from "../../ports/node-service.ts";
 import type { NodeId } from "../../raft/entry.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
-import type { WriteAction } from "../../sql/write-action.ts";
 import { Deque } from "../../std/deque.ts";
 import type { Admission } from "../admission.ts";
 import type { RequestFacts } from "../listable.ts";

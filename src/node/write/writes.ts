@@ -1,7 +1,8 @@
 /** Entry point for writes and interactive transactions: checks limits, sets deadlines, and queues them for the writer. */
 
+import type { Failure } from "../../model/errors.ts";
+import type { Readers } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
-import type { Readers } from "../../ports/machine.ts";
 import type {
   BeginCall,
   BeginSink,
@@ -10,7 +11,6 @@ import type {
   RunningTransaction,
   SetCall,
 } from "../../ports/node-service.ts";
-import type { Failure } from "../../sql/errors.ts";
 import type { Admission } from "../admission.ts";
 import type { NodeConfig } from "../config.ts";
 import type { NodeMetrics } from "../node-metrics.ts";

@@ -3,10 +3,10 @@
  * Raft may still replicate the writes before it. Until SQLite has committed them, only short steps are executed.
  */
 
-import type { ExecuteOutcome } from "../../ports/machine.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
-import { batchBytes } from "../../sql/write-action.ts";
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
+import { batchBytes } from "../../model/write-action.ts";
+import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Deque } from "../../std/deque.ts";
 import { type HoldingTransaction, lateInLine, type WriteRequest } from "./write-request.ts";
 

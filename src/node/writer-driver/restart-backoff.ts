@@ -5,9 +5,9 @@
  * when it starts.
  */
 
+import type { Failure } from "../../model/errors.ts";
+import { failure } from "../../model/errors.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { failure } from "../../sql/errors.ts";
 import { noSpace } from "../unavailable-errors.ts";
 import type { WriteRequest } from "./write-request.ts";
 
@@ -22,7 +22,7 @@ const SHORTAGE = /\b(NO_SPACE|SQLITE_FULL|EMFILE|ENFILE)\b|\bspawn .*\b(EAGAIN|E
 /** Other errors that a full disk can cause: in the WAL's index, or when a file is created. */
 const MAYBE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
 /** The process ended itself because of the machine's state: the request is not the cause. */
-const MACHINE = /^(SQLITE_|UNKNOWN_SQLITE_|MACHINE)/;
+const ENGINE = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
 
 export interface WriterExit {
   readonly reason: string;
@@ -67,7 +67,7 @@ export class RestartBackoff {
     for (const request of executing) request.deaths += 1;
     const [first] = executing;
     const isFound = executing.length === 1 && first !== undefined && first.deaths > 1;
-    if (isFound && !MACHINE.test(reason)) first.fail(crashed(reason));
+    if (isFound && !ENGINE.test(reason)) first.fail(crashed(reason));
     else if (isFound || (executing.length === 0 && this.#exits > 1)) {
       const where = isFound
         ? "while it executed a write"

@@ -1,6 +1,6 @@
 /** Queue of requests that wait for the writer. Settings, which include users, go before all other requests. */
 
-import { type Failure, failure } from "../../sql/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import { CancellableQueue, type Deque } from "../../std/deque.ts";
 import type { WriteRequest } from "./write-request.ts";
 

@@ -1,10 +1,10 @@
 /** One write request inside the node, from its arrival to its answer. */
 
+import { type Failure, failure, isBalsaCode } from "../../model/errors.ts";
+import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
+import type { ExecuteJob } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
-import type { ExecuteJob } from "../../ports/machine.ts";
 import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
-import { type Failure, failure, isBalsaCode } from "../../sql/errors.ts";
-import { batchBytes, withoutForeignKeys } from "../../sql/write-action.ts";
 import type { Deque } from "../../std/deque.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 

@@ -6,21 +6,21 @@
  * the process is killed, and the next one applies the whole log before it executes anything.
  */
 
-import type { Environment, Logger, Timer } from "../../ports/environment.ts";
-import type { Log } from "../../ports/log.ts";
+import type { Failure } from "../../model/errors.ts";
+import type { ClusterSettings } from "../../model/settings.ts";
 import type {
   DigestMismatch,
+  Engine,
+  EngineState,
   ExecuteOutcome,
-  Machine,
-  MachineState,
   SpaceLimit,
   Verdict,
   Writer,
   WriterEvents,
-} from "../../ports/machine.ts";
+} from "../../ports/engine.ts";
+import type { Environment, Logger, Timer } from "../../ports/environment.ts";
+import type { Log } from "../../ports/log.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
-import type { Failure } from "../../sql/errors.ts";
-import type { ClusterSettings } from "../../sql/settings.ts";
 import { Deque } from "../../std/deque.ts";
 import type { Listable } from "../listable.ts";
 import type { WriterRestart } from "../node-metrics.ts";
@@ -42,7 +42,7 @@ import {
 import { LateWrites, type WriterHolder } from "./writer-holder.ts";
 
 export interface WriterDriverParts {
-  readonly machine: Pick<Machine, "openWriter">;
+  readonly engine: Pick<Engine, "openWriter">;
   readonly log: Log;
   readonly environment: Environment;
   readonly logger: Logger;
@@ -70,7 +70,7 @@ export interface WriterDriverEvents {
   /** The cluster's settings as of the database. */
   settings(settings: ClusterSettings): void;
   /** A writer has opened the database. */
-  opened(state: MachineState): void;
+  opened(state: EngineState): void;
   /** The writer has stopped before this entry: its effects differ. */
   diverged(mismatch: DigestMismatch): void;
   /** Another program wrote to the database: the writer has stopped. */
@@ -108,7 +108,7 @@ export class WriterDriver {
 
   #mode: Mode = "closed";
   #writer: Writer | null = null;
-  #onFirstReady: ((state: MachineState) => void) | null = null;
+  #onFirstReady: ((state: EngineState) => void) | null = null;
   readonly #backoff: RestartBackoff;
   #stopping: (() => void) | null = null;
 
@@ -203,7 +203,7 @@ export class WriterDriver {
     return { request, heldMs, isIdle: head === undefined && !this.#exclusive.isBlocked };
   }
 
-  start(onReady: (state: MachineState) => void): void {
+  start(onReady: (state: EngineState) => void): void {
     this.#onFirstReady = onReady;
     this.#open();
   }
@@ -383,11 +383,11 @@ export class WriterDriver {
     };
     // A killed writer may still send events.
     const isCurrent = () => this.#writer === writer;
-    const writer: Writer = this.#parts.machine.openWriter(onlyWhile(isCurrent, events));
+    const writer: Writer = this.#parts.engine.openWriter(onlyWhile(isCurrent, events));
     this.#writer = writer;
   }
 
-  #ready(state: MachineState): void {
+  #ready(state: EngineState): void {
     this.#mode = state.changed === undefined ? "following" : "closed";
     this.#storedConfiguration = state.configuration?.index ?? 0;
     this.#storeConfiguration();

@@ -1,7 +1,7 @@
 /** The request that holds the writer, and the error of the writes whose deadline passes behind it. */
 
+import { type Failure, failure } from "../../model/errors.ts";
 import type { Logger } from "../../ports/environment.ts";
-import { type Failure, failure } from "../../sql/errors.ts";
 import type { Listable } from "../listable.ts";
 import { type HoldingTransaction, lateInLine, type WriteRequest } from "./write-request.ts";
 

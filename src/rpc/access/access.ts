@@ -7,9 +7,7 @@ import type { IncomingMessage } from "node:http";
 import type { ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
-import type { Logger } from "../../ports/environment.ts";
-import type { NodeService, Sender } from "../../ports/node-service.ts";
-import { type Failure, failure } from "../../sql/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import {
   FIRST_ADMIN,
   includesRole,
@@ -17,7 +15,9 @@ import {
   type Role,
   roleOf,
   userOfToken,
-} from "../../sql/users.ts";
+} from "../../model/users.ts";
+import type { Logger } from "../../ports/environment.ts";
+import type { NodeService, Sender } from "../../ports/node-service.ts";
 import { invariant } from "../../std/invariant.ts";
 import { roleOf as certificateRole, identityOf } from "../../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";

@@ -4,8 +4,8 @@
  */
 
 import type { ServerHttp2Stream } from "node:http2";
-import type { Failure } from "../../sql/errors.ts";
-import { overloaded } from "../../sql/overload.ts";
+import type { Failure } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 
 const MIB = 1024 * 1024;

@@ -3,10 +3,10 @@
  * own, and see those of others without user, client and SQL.
  */
 
+import { BalsaError, failure } from "../../model/errors.ts";
+import { permissionDenied } from "../../model/users.ts";
 import type { ActiveRequest } from "../../ports/activity.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import { BalsaError, failure } from "../../sql/errors.ts";
-import { permissionDenied } from "../../sql/users.ts";
 import type {
   Activity,
   ActivityResponse,

@@ -3,11 +3,11 @@
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
+import { BalsaError, type Failure } from "../../model/errors.ts";
+import { NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { SnapshotFiles } from "../../ports/snapshot.ts";
-import { BalsaError, type Failure } from "../../sql/errors.ts";
-import { NO_USERS, type Users } from "../../sql/users.ts";
 import {
   ActivityResponseCodec,
   ArchiveRequestCodec,
@@ -22,8 +22,8 @@ import {
   StatusResponseCodec,
   TransferLeadershipRequestCodec,
   TransferLeadershipResponseCodec,
-  UpgradeMachineRequestCodec,
-  UpgradeMachineResponseCodec,
+  UpgradeEngineRequestCodec,
+  UpgradeEngineResponseCodec,
   UsersResponseCodec,
   VacuumResponseCodec,
 } from "../../wire/generated/codecs.ts";
@@ -99,12 +99,12 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         );
       });
     },
-    upgradeMachine: (call: UnaryCall, callback: UnaryCallback) => {
+    upgradeEngine: (call: UnaryCall, callback: UnaryCallback) => {
       answer(callback, () => {
-        const request = UpgradeMachineRequestCodec.decode(call.request);
+        const request = UpgradeEngineRequestCodec.decode(call.request);
         const timeoutMs = timeoutOf(call, request.timeoutMs);
         const sink = sinkOf(callback, (version: string, before: string) =>
-          UpgradeMachineResponseCodec.encode({ version, before }),
+          UpgradeEngineResponseCodec.encode({ version, before }),
         );
         const { user, token } = access.callerOf(call);
         node.upgrade({ ...request, timeoutMs, user, token }, sink);

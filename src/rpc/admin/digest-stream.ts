@@ -4,9 +4,9 @@
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
+import { BalsaError } from "../../model/errors.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { RunningDigest, SnapshotFiles } from "../../ports/snapshot.ts";
-import { BalsaError } from "../../sql/errors.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
 import type { DigestResponse } from "../../wire/generated/messages.ts";
 import { toGrpc } from "../../wire/status.ts";

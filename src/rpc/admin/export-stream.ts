@@ -1,9 +1,9 @@
 /** Streams a copy of the node's database file as of one log entry. Writes continue meanwhile. */
 
 import type { ServerWritableStream } from "@grpc/grpc-js";
+import { BalsaError } from "../../model/errors.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
-import { BalsaError } from "../../sql/errors.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";

@@ -3,10 +3,10 @@
 import { isUtf8 } from "node:buffer";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import type { Failure } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import type { Failure } from "../../sql/errors.ts";
-import { overloaded } from "../../sql/overload.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 import { RELAYED_FOR_KEY } from "../../wire/status.ts";
 import type { Access } from "../access/access.ts";

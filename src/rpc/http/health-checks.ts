@@ -3,8 +3,8 @@
  * They reveal no more than each state, because they need no credentials.
  */
 
+import type { ProblemCode } from "../../model/problems.ts";
 import type { NodeService, NodeStatus } from "../../ports/node-service.ts";
-import type { ProblemCode } from "../../sql/problems.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 
 export interface HealthCheck {

@@ -3,7 +3,7 @@
  * same file in different places.
  */
 
-import type { Extension } from "../../sql/extension.ts";
+import type { Extension } from "../../model/extension.ts";
 
 /** Characters of each text from a peer that a message shows. */
 const SHOWN_MAX = 64;

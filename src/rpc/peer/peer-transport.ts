@@ -500,7 +500,7 @@ export class PeerTransport implements Transport {
 
 function toPeerHello(hello: Hello): PeerHello {
   const { id, clusterId, phase, members, incarnation, seed, votesFrom } = hello;
-  const { address, machineVersion, memoryBytes = 0, known } = hello;
-  const runs = { machineVersion, memoryBytes, known };
+  const { address, engineVersion, memoryBytes = 0, known } = hello;
+  const runs = { engineVersion, memoryBytes, known };
   return { id, clusterId, phase, members, incarnation, seed, votesFrom, address, ...runs };
 }

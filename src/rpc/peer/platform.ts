@@ -1,6 +1,6 @@
 /**
  * Checks that two nodes compute the same results: same processor architecture and C library, which differ in floating-
- * point rounding, and same SQLite extensions. The version of SQLite is part of the machine version, which the node
+ * point rounding, and same SQLite extensions. The version of SQLite is part of the engine version, which the node
  * checks.
  */
 
@@ -10,7 +10,7 @@ import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
   /** Architecture and C library, `x64 glibc`; empty: unknown. */
-  readonly machine: string;
+  readonly host: string;
   /** The SQLite binding with its version, which determines SQLite's; empty: unknown. */
   readonly engine: string;
   /** Extensions as text, from `describeExtensions`. */
@@ -21,7 +21,7 @@ let own: Omit<Platform, "extensions"> | null = null;
 
 export function ownPlatform(extensions: readonly string[] = []): Platform {
   own ??= {
-    machine: processorAndLibrary(),
+    host: processorAndLibrary(),
     engine: `better-sqlite3 ${bindingVersion()}`,
   };
   return { ...own, extensions };
@@ -29,9 +29,9 @@ export function ownPlatform(extensions: readonly string[] = []): Platform {
 
 /** Why a node on `other` cannot be a peer of one on `mine`; null if it can. */
 export function platformConflict(mine: Platform, other: Platform): string | null {
-  if (other.machine !== "" && other.machine !== mine.machine) {
+  if (other.host !== "" && other.host !== mine.host) {
     return (
-      `it runs on ${other.machine}, this node on ${mine.machine}: their floating point differs, ` +
+      `it runs on ${other.host}, this node on ${mine.host}: their floating point differs, ` +
       "and so would their data; run all nodes on one architecture and C library"
     );
   }

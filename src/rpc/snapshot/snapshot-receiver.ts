@@ -264,7 +264,7 @@ function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer |
   return taken === bytes.length ? content : null;
 }
 
-/** The same hash as in machine/snapshot/snapshot-main.ts. */
+/** The same hash as in engine/snapshot/snapshot-main.ts. */
 function hashOf(page: Uint8Array): Buffer {
   return createHash("sha1").update(page).digest().subarray(0, PAGE_HASH_BYTES);
 }

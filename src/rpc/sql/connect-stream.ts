@@ -5,7 +5,10 @@
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
-import type { RunningQuery } from "../../ports/machine.ts";
+import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
+import { batchBytes } from "../../model/write-action.ts";
+import type { RunningQuery } from "../../ports/engine.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type {
   ExecuteSink,
@@ -15,9 +18,6 @@ import type {
   QueryCallSink,
   Served,
 } from "../../ports/node-service.ts";
-import { BalsaError, type Failure, failure, toFailure } from "../../sql/errors.ts";
-import { overloaded } from "../../sql/overload.ts";
-import { batchBytes } from "../../sql/write-action.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { unreachable } from "../../std/invariant.ts";
 import { AnswerFrames } from "../../wire/answer-frames.ts";

@@ -7,9 +7,9 @@ import {
   unexpected,
 } from "../../client/connection/call.ts";
 import { servedOf } from "../../client/connection/served.ts";
-import type { RunningQuery } from "../../ports/machine.ts";
+import { failure } from "../../model/errors.ts";
+import type { RunningQuery } from "../../ports/engine.ts";
 import type { QueryCall, QueryCallSink } from "../../ports/node-service.ts";
-import { failure } from "../../sql/errors.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 
 export class ForwardedRead implements Carried, RunningQuery {

@@ -10,6 +10,10 @@ import {
   unexpected,
 } from "../../client/connection/call.ts";
 import { Connection } from "../../client/connection/connection.ts";
+import { BalsaError, type Failure, failure } from "../../model/errors.ts";
+import type { Limits } from "../../model/limits.ts";
+import { overloaded } from "../../model/overload.ts";
+import { batchBytes } from "../../model/write-action.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type {
   ExecuteCall,
@@ -17,10 +21,6 @@ import type {
   QueryCall,
   QueryCallSink,
 } from "../../ports/node-service.ts";
-import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
-import type { Limits } from "../../sql/limits.ts";
-import { overloaded } from "../../sql/overload.ts";
-import { batchBytes } from "../../sql/write-action.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";

@@ -5,10 +5,10 @@ import type {
   ServerWritableStream,
   UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import type { RunningQuery } from "../../ports/machine.ts";
+import { BalsaError, type Failure, failure } from "../../model/errors.ts";
+import type { RunningQuery } from "../../ports/engine.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import { BalsaError, type Failure, failure } from "../../sql/errors.ts";
 import {
   ExecuteRequestCodec,
   ExecuteResponseCodec,

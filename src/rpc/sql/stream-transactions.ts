@@ -1,13 +1,13 @@
 /** The interactive transactions of one client's stream, by id. They are rolled back when the stream ends. */
 
+import { failure } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
 import type {
   BeginCall,
   ExecuteSink,
   NodeService,
   RunningTransaction,
 } from "../../ports/node-service.ts";
-import { failure } from "../../sql/errors.ts";
-import { overloaded } from "../../sql/overload.ts";
 import type { StepRequest } from "../../wire/generated/messages.ts";
 import type { ResponseBody } from "../../wire/sql-codec.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";

@@ -3,10 +3,10 @@
  * is forwarded at most once.
  */
 
+import { type Failure, failure } from "../../model/errors.ts";
+import type { Limits } from "../../model/limits.ts";
+import { batchBytes } from "../../model/write-action.ts";
 import type { ExecuteSink, ForwardRead, NodeService } from "../../ports/node-service.ts";
-import { type Failure, failure } from "../../sql/errors.ts";
-import type { Limits } from "../../sql/limits.ts";
-import { batchBytes } from "../../sql/write-action.ts";
 import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
 import type { Caller } from "../access/access.ts";
 import type { ForwardedCall, Forwarder, RunningWrite } from "./forwarder.ts";

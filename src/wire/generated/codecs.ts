@@ -91,10 +91,10 @@ function StatusResponse$encode(m,w,q){
     w.uint32(128).uint64(m.pid)
   if(m.configurationIndex)
     w.uint32(136).uint64(m.configurationIndex)
-  if(m.machineVersion)
-    w.uint32(146).string(m.machineVersion)
-  if(m.ownMachineVersion)
-    w.uint32(154).string(m.ownMachineVersion)
+  if(m.engineVersion)
+    w.uint32(146).string(m.engineVersion)
+  if(m.ownEngineVersion)
+    w.uint32(154).string(m.ownEngineVersion)
   if(m.settings!=null&&m.settings.length){
     for(var i=0;i<m.settings.length;++i)
       w.uint32(162).string(m.settings[i])
@@ -125,7 +125,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,machineVersion:"",ownMachineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined,caller:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,engineVersion:"",ownEngineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined,caller:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -200,11 +200,11 @@ function StatusResponse$decode(r,l,e,n){
         break
       }
       case 146:{
-        m.machineVersion=r.string()
+        m.engineVersion=r.string()
         break
       }
       case 154:{
-        m.ownMachineVersion=r.string()
+        m.ownEngineVersion=r.string()
         break
       }
       case 162:{
@@ -435,8 +435,8 @@ function MemberStatus$encode(m,w,q){
     w.uint32(48).uint64(m.matchIndex)
   if(m.caughtUp)
     w.uint32(56).bool(m.caughtUp)
-  if(m.machineVersion)
-    w.uint32(66).string(m.machineVersion)
+  if(m.engineVersion)
+    w.uint32(66).string(m.engineVersion)
   if(m.stuck)
     w.uint32(72).bool(m.stuck)
   return w
@@ -455,7 +455,7 @@ function MemberStatus$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,address:"",role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,machineVersion:"",stuck:false}
+  m={id:0,address:"",role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,engineVersion:"",stuck:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -488,7 +488,7 @@ function MemberStatus$decode(r,l,e,n){
         break
       }
       case 66:{
-        m.machineVersion=r.string()
+        m.engineVersion=r.string()
         break
       }
       case 72:{
@@ -860,8 +860,8 @@ function VacuumResponse$decode(r,l,e,n){
   return m
 }
 
-export const UpgradeMachineRequestCodec: Codec<messages.UpgradeMachineRequest> = new Codec(UpgradeMachineRequest$encode, UpgradeMachineRequest$decode);
-function UpgradeMachineRequest$encode(m,w,q){
+export const UpgradeEngineRequestCodec: Codec<messages.UpgradeEngineRequest> = new Codec(UpgradeEngineRequest$encode, UpgradeEngineRequest$decode);
+function UpgradeEngineRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
@@ -873,7 +873,7 @@ function UpgradeMachineRequest$encode(m,w,q){
     w.uint32(24).uint32(m.timeoutMs)
   return w
 }
-function UpgradeMachineRequest$decode(r,l,e,n){
+function UpgradeEngineRequest$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -916,8 +916,8 @@ function UpgradeMachineRequest$decode(r,l,e,n){
   return m
 }
 
-export const UpgradeMachineResponseCodec: Codec<messages.UpgradeMachineResponse> = new Codec(UpgradeMachineResponse$encode, UpgradeMachineResponse$decode);
-function UpgradeMachineResponse$encode(m,w,q){
+export const UpgradeEngineResponseCodec: Codec<messages.UpgradeEngineResponse> = new Codec(UpgradeEngineResponse$encode, UpgradeEngineResponse$decode);
+function UpgradeEngineResponse$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
@@ -927,7 +927,7 @@ function UpgradeMachineResponse$encode(m,w,q){
     w.uint32(18).string(m.before)
   return w
 }
-function UpgradeMachineResponse$decode(r,l,e,n){
+function UpgradeEngineResponse$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -4379,16 +4379,16 @@ function Hello$encode(m,w,q){
     w.uint32(58).string(m.address)
   if(m.to)
     w.uint32(64).uint64(m.to)
-  if(m.machine)
-    w.uint32(74).string(m.machine)
+  if(m.host)
+    w.uint32(74).string(m.host)
   if(m.engine)
     w.uint32(82).string(m.engine)
   if(m.seed)
     w.uint32(90).string(m.seed)
   if(m.votesFrom)
     w.uint32(96).uint64(m.votesFrom)
-  if(m.machineVersion)
-    w.uint32(106).string(m.machineVersion)
+  if(m.engineVersion)
+    w.uint32(106).string(m.engineVersion)
   if(m.run!==undefined)
     w.uint32(114).string(m.run)
   if(m.extensions!=null&&m.extensions.length){
@@ -4415,7 +4415,7 @@ function Hello$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,machine:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],machineVersion:"",run:undefined,known:undefined}
+  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,host:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],engineVersion:"",run:undefined,known:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4465,7 +4465,7 @@ function Hello$decode(r,l,e,n){
         break
       }
       case 74:{
-        m.machine=r.string()
+        m.host=r.string()
         break
       }
       case 82:{
@@ -4491,7 +4491,7 @@ function Hello$decode(r,l,e,n){
         break
       }
       case 106:{
-        m.machineVersion=r.string()
+        m.engineVersion=r.string()
         break
       }
       case 114:{

@@ -63,9 +63,9 @@ export interface StatusResponse {
   /** log index of the last change of members; 0: none */
   readonly configurationIndex: number;
   /** of the cluster, as applied by this node; empty: none was set */
-  readonly machineVersion: string;
+  readonly engineVersion: string;
   /** of this node; it leads only if the cluster has the same */
-  readonly ownMachineVersion: string;
+  readonly ownEngineVersion: string;
   /** of the cluster, if not the default, such as "foreign_keys off" */
   readonly settings: readonly string[];
   /** what this node finds wrong now */
@@ -122,7 +122,7 @@ export interface MemberStatus {
   /** from the leader only: this learner could become a voter */
   readonly caughtUp: boolean;
   /** last known version of the member */
-  readonly machineVersion: string;
+  readonly engineVersion: string;
   /** from the leader only: it lacks entries, and has stored none for five seconds */
   readonly stuck: boolean;
 }
@@ -168,7 +168,7 @@ export interface VacuumResponse {
   readonly after: number;
 }
 
-export interface UpgradeMachineRequest {
+export interface UpgradeEngineRequest {
   /** empty: the version that the voters run */
   readonly version: string;
   /** a majority of the voters with this version is enough */
@@ -177,7 +177,7 @@ export interface UpgradeMachineRequest {
   readonly timeoutMs: number;
 }
 
-export interface UpgradeMachineResponse {
+export interface UpgradeEngineResponse {
   /** new version of the cluster */
   readonly version: string;
   /** empty: none was set */
@@ -382,7 +382,7 @@ export interface ResolveTransactionAction {}
 
 /** A setting of the whole cluster from this entry on (docs/decisions/settings-and-upgrades.md). */
 export interface Setting {
-  /** foreign_keys, recursive_triggers: on or off; machine_version; user.NAME: the role; token.SHA256: user and expiry */
+  /** foreign_keys, recursive_triggers: on or off; engine_version; user.NAME: the role; token.SHA256: user and expiry */
   readonly name: string;
   readonly value: string;
 }
@@ -669,7 +669,7 @@ export interface Hello {
   /** id of the node that the sender means to reach */
   readonly to: number;
   /** architecture and C library; must be equal on all nodes */
-  readonly machine: string;
+  readonly host: string;
   /** the SQLite in use */
   readonly engine: string;
   /** SHA-256 of the file that its database was imported from; empty: none */
@@ -681,7 +681,7 @@ export interface Hello {
   /** of SQLite: name, SHA-256, first function or -, deterministic or undeclared */
   readonly extensions: readonly string[];
   /** of this node; it leads only if the cluster has the same */
-  readonly machineVersion: string;
+  readonly engineVersion: string;
   /** random id of the process */
   readonly run?: string | undefined;
   readonly known?: KnownLogs | undefined;

@@ -26,13 +26,13 @@ export const CLUSTER_METHODS = {
     request: codecs.TransferLeadershipRequestCodec,
     response: codecs.TransferLeadershipResponseCodec,
   },
-  /** Sets the cluster's machine version. The leader responds when it has taken effect. */
-  upgradeMachine: {
-    path: "/balsa.v1.Cluster/UpgradeMachine",
+  /** Sets the cluster's engine version. The leader responds when it has taken effect. */
+  upgradeEngine: {
+    path: "/balsa.v1.Cluster/UpgradeEngine",
     requestStream: false,
     responseStream: false,
-    request: codecs.UpgradeMachineRequestCodec,
-    response: codecs.UpgradeMachineResponseCodec,
+    request: codecs.UpgradeEngineRequestCodec,
+    response: codecs.UpgradeEngineResponseCodec,
   },
   /** Changes a setting, a user or a token on all nodes. The leader responds when it has taken effect. */
   setSetting: {

@@ -1,19 +1,19 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
 // The tag of each field: its number × 8 + its wire type.
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, machineVersion: 146, ownMachineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194 } as const;
 export const STATUS_CALLER = { user: 10, role: 18 } as const;
 export const ARCHIVE_PROGRESS = { archivedIndex: 8, lagMs: 16 } as const;
 export const PROBLEM = { code: 10, severity: 16, message: 26, fix: 34, runbook: 42 } as const;
-export const MEMBER_STATUS = { id: 8, address: 18, role: 24, awaitsVote: 32, connected: 40, matchIndex: 48, caughtUp: 56, machineVersion: 66, stuck: 72 } as const;
+export const MEMBER_STATUS = { id: 8, address: 18, role: 24, awaitsVote: 32, connected: 40, matchIndex: 48, caughtUp: 56, engineVersion: 66, stuck: 72 } as const;
 export const MEMBER_STEP = { kind: 8, id: 16, address: 26, learner: 32 } as const;
 export const CHANGE_MEMBERS_REQUEST = { steps: 10, expected: 16, timeoutMs: 24 } as const;
 export const CHANGE_MEMBERS_RESPONSE = { configurationIndex: 8 } as const;
 export const TRANSFER_LEADERSHIP_REQUEST = { to: 8, timeoutMs: 16 } as const;
 export const TRANSFER_LEADERSHIP_RESPONSE = { leader: 8 } as const;
 export const VACUUM_RESPONSE = { before: 8, after: 16 } as const;
-export const UPGRADE_MACHINE_REQUEST = { version: 10, majority: 16, timeoutMs: 24 } as const;
-export const UPGRADE_MACHINE_RESPONSE = { version: 10, before: 18 } as const;
+export const UPGRADE_ENGINE_REQUEST = { version: 10, majority: 16, timeoutMs: 24 } as const;
+export const UPGRADE_ENGINE_RESPONSE = { version: 10, before: 18 } as const;
 export const SET_SETTING_REQUEST = { name: 10, value: 18, timeoutMs: 24 } as const;
 export const USERS_RESPONSE = { users: 10, tokens: 18 } as const;
 export const USER = { name: 10, role: 18 } as const;
@@ -71,7 +71,7 @@ export const SERVER_FRAME = { responses: 10 } as const;
 export const FAILURE = { code: 10, message: 18, outcome: 24, statementIndex: 32, facts: 42 } as const;
 export const FAILURE_FACTS_ENTRY = { key: 10, value: 18 } as const;
 export const PEER_FRAME = { hello: 10, raft: 18, goodbye: 26, form: 34, formResult: 42, ping: 50, finding: 58, taken: 66, refused: 74 } as const;
-export const HELLO = { version: 8, id: 16, clusterId: 26, phase: 32, members: 40, incarnation: 50, address: 58, to: 64, machine: 74, engine: 82, seed: 90, votesFrom: 96, memoryBytes: 128, extensions: 122, machineVersion: 106, run: 114, known: 138 } as const;
+export const HELLO = { version: 8, id: 16, clusterId: 26, phase: 32, members: 40, incarnation: 50, address: 58, to: 64, host: 74, engine: 82, seed: 90, votesFrom: 96, memoryBytes: 128, extensions: 122, engineVersion: 106, run: 114, known: 138 } as const;
 export const KNOWN_LOGS = { logs: 10 } as const;
 export const KNOWN_LOG = { id: 8, incarnation: 18, writes: 24 } as const;
 export const TAKEN = { address: 10, incarnation: 18 } as const;

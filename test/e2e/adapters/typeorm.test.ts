@@ -2,8 +2,8 @@
 
 import { DataSource, EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { BalsaDataSource } from "../../../src/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
 
 const id = { type: Number, primary: true, generated: true } as const;

@@ -166,7 +166,7 @@ test("the IAM role of a machine is used if there are no keys", async () => {
 test("the SDK is loaded only for a bucket, and prints nothing", async () => {
   const built = (path: string) =>
     JSON.stringify(new URL(`../../../dist/${path}.js`, import.meta.url));
-  const entries = ["archive/index", "service/index", "cli/commands/serve", "cli/commands/restore"];
+  const entries = ["archive/index", "embedded/index", "cli/commands/serve", "cli/commands/restore"];
   const script = `
     import { createRequire } from "node:module";
     import { openStore } from ${built("archive/open-store")};

@@ -82,8 +82,8 @@ test("an error names the bucket and the reason, but no credentials", async () =>
 test("an embedded node and openArchive take credentials from a function of the app", async () => {
   const url = await createBucket("function");
   // The node's thread needs the built files.
-  const built = new URL("../../../dist/service/index.js", import.meta.url).href;
-  const { openNode } = (await import(built)) as typeof import("../../../src/service/index.ts");
+  const built = new URL("../../../dist/embedded/index.js", import.meta.url).href;
+  const { openNode } = (await import(built)) as typeof import("../../../src/embedded/index.ts");
   const keys = { accessKeyId: S3_KEY, secretAccessKey: S3_SECRET };
   const credentials = async () => ({ ...keys, expiration: new Date(Date.now() + 3_600_000) });
   const listen = `127.0.0.1:${await freePorts(1)}`;

@@ -1,7 +1,7 @@
 /** Nodes with wrong clocks and different time zones. */
 
 import { afterEach, expect, test } from "vitest";
-import { NodeProcess } from "../../../src/service/node-process.ts";
+import { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const HOUR_S = 3_600;

@@ -6,14 +6,14 @@ import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test, vi } from "vitest";
-import type { EmbeddedNode } from "../../../src/service/index.ts";
+import type { EmbeddedNode } from "../../../src/embedded/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 
 const built = (entry: string) => new URL(`../../../dist/${entry}/index.js`, import.meta.url).href;
 const { openNode } = (await import(
-  built("service")
-)) as typeof import("../../../src/service/index.ts");
+  built("embedded")
+)) as typeof import("../../../src/embedded/index.ts");
 const { migrate } = (await import(
   built("migrate")
 )) as typeof import("../../../src/migrate/index.ts");
@@ -98,7 +98,7 @@ test("an app under --watch with a preload opens its node, serves libSQL, and log
   writeFileSync(join(home, "preload.cjs"), preload);
   writeFileSync(
     join(home, "app.mjs"),
-    `import { openNode } from "${built("service")}";
+    `import { openNode } from "${built("embedded")}";
     const node = await openNode({ id: 1, dir: "alone", listen: "${alone}", peers: { 1: "${alone}" } });
     await node.db.ready();
     const body = JSON.stringify({ requests: [{ type: "execute", stmt: { sql: "SELECT 1" } }] });

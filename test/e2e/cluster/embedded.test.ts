@@ -4,13 +4,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { subscribe } from "../../../src/client/index.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions } from "../../../src/service/index.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions } from "../../../src/embedded/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 
-const BUILT = new URL("../../../dist/service/index.js", import.meta.url);
+const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 /** The built module, because the node's thread runs JavaScript. */
-const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/service/index.ts");
+const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 describe("a node inside an app", () => {
   let cluster: TestCluster;

@@ -82,7 +82,7 @@ const TYPED_APP = `
   import { openArchive } from "balsa/archive";
   import { clusterFetch } from "balsa/libsql";
   import { migrate } from "balsa/migrate";
-  import { openNode } from "balsa/node";
+  import { openNode } from "balsa/embedded";
   import { PrismaBalsa } from "balsa/prisma";
   import { useCluster } from "balsa/sqlite3";
   import { TestCluster } from "balsa/testing";
@@ -169,7 +169,7 @@ test("without the binary of better-sqlite3, the command and openNode explain in 
   const options = JSON.stringify({ id: 1, dir, listen, peers: { 1: listen } });
   writeFileSync(
     app,
-    `import { openNode } from "balsa/node"; openNode(${options}).catch((error) => console.log(error.message));`,
+    `import { openNode } from "balsa/embedded"; openNode(${options}).catch((error) => console.log(error.message));`,
   );
   expect((await run(process.execPath, [app])).stdout).toMatch(line);
 });

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { NodeStatus } from "../../../src/client/index.ts";
 import { ownPlatform } from "../../../src/rpc/peer/platform.ts";
-import { NodeProcess } from "../../../src/service/node-process.ts";
+import { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
@@ -155,7 +155,7 @@ const HELLO = {
   seed: "",
   votesFrom: 1e9,
   address: "127.0.0.1:1",
-  machineVersion: "",
+  engineVersion: "",
 };
 
 /** Waits until the node has responded or closed the connection. */

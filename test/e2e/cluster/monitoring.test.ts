@@ -6,14 +6,16 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
-import { METRICS } from "../../../src/service/metrics/metric-list.ts";
+import { METRICS } from "../../../src/server/metrics/metric-list.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { downloadPrometheus } from "../../support/prometheus.ts";
 import { parseMetrics } from "../../support/prometheus-text.ts";
 
-const ALERTS = fileURLToPath(new URL("../../../cluster/monitoring/alerts.yml", import.meta.url));
+const ALERTS = fileURLToPath(
+  new URL("../../../cluster/deploy/monitoring/alerts.yml", import.meta.url),
+);
 const home = mkdtempSync(join(tmpdir(), "balsa-monitoring-"));
 
 let cluster: TestCluster;

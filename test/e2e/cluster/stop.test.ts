@@ -1,7 +1,7 @@
 /** A clean stop of the leader under load. */
 
 import { afterEach, expect, it } from "vitest";
-import type { NodeProcess } from "../../../src/service/node-process.ts";
+import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const WRITERS = 16;

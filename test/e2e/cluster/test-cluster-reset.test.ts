@@ -3,8 +3,8 @@
 import { PassThrough } from "node:stream";
 import { Kysely, sql } from "kysely";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
-import { BalsaDialect } from "../../../src/kysely/index.ts";
 import { TestCluster } from "../../../src/testing/index.ts";
 
 let cluster: TestCluster;

@@ -38,7 +38,7 @@ function run(program: string, args: readonly string[], env: NodeJS.ProcessEnv = 
 
 beforeAll(async () => {
   project = mkdtempSync(join(tmpdir(), "balsa-example-"));
-  cpSync(join(ROOT, "cluster/example"), project, {
+  cpSync(join(ROOT, "cluster/examples/orders"), project, {
     recursive: true,
     filter: (path) => !path.includes("node_modules"),
   });

@@ -4,16 +4,16 @@ import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { ClusterAdmin, type Database, type TlsOptions } from "../../../src/client/index.ts";
-import type { NodeProcess } from "../../../src/service/node-process.ts";
+import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { createAuthority } from "../../../src/tls/certificate.ts";
 import { certificateOf, writeCertificates } from "../../../src/tls/certificate-files.ts";
 import { askRead, servedCertificate } from "../../support/endpoints.ts";
 
-const BUILT = new URL("../../../dist/service/index.js", import.meta.url);
+const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 /** The built module, because the node's thread runs JavaScript. */
-const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/service/index.ts");
+const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 /** Waits for a line in the node's log. */
 function logged(node: NodeProcess, pattern: RegExp): Promise<void> {

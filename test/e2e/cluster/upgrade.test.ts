@@ -1,4 +1,4 @@
-/** A rolling upgrade: which nodes lead, and when the machine version changes. */
+/** A rolling upgrade: which nodes lead, and when the engine version changes. */
 
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Database, NodeStatus } from "../../../src/client/index.ts";
@@ -7,7 +7,7 @@ import { balsa } from "../../cli/command.ts";
 
 const OLD = "engine 1, machine 1";
 const NEW = "engine 2, machine 1";
-const runs = (version: string) => ["--machine-version", version];
+const runs = (version: string) => ["--engine-version", version];
 
 describe("a cluster whose nodes are replaced by newer ones", () => {
   let cluster: TestCluster;
@@ -33,7 +33,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
   const set = (version: string) =>
     cluster.until(`${version} was not set`, 20_000, async () => {
       const all = await statuses();
-      const isSet = all.every(({ machineVersion }) => machineVersion === version);
+      const isSet = all.every(({ engineVersion }) => engineVersion === version);
       return all.length > 0 && isSet ? all : null;
     });
   const replace = async (id: number, version: string) => {
@@ -42,7 +42,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     node.start(runs(version));
     await cluster.until(`node ${id} is not back`, 20_000, async () => {
       const found = (await statuses()).find((one) => one.id === id);
-      return found?.ownMachineVersion === version && found.leader !== 0 ? true : null;
+      return found?.ownEngineVersion === version && found.leader !== 0 ? true : null;
     });
   };
 
@@ -57,15 +57,15 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect(refused.err).toContain(`node ${old} runs ${OLD}`);
     expect(refused.err).toContain("--majority");
     const transfer = await balsa("transfer", "--to", `${first}`, ...endpoints);
-    expect(transfer).toMatchObject({ code: 1, err: expect.stringContaining("machine version") });
+    expect(transfer).toMatchObject({ code: 1, err: expect.stringContaining("engine version") });
     await replace(second ?? 0, NEW);
     expect((await cluster.leader()).id).toBe(old);
     const shown = await balsa("status", ...endpoints);
-    expect(shown.out).toContain(`machine version ${OLD}`);
+    expect(shown.out).toContain(`engine version ${OLD}`);
     expect(shown.out).toContain(`node ${first} runs ${NEW}, and does not lead`);
 
     const raised = await balsa("upgrade", "--majority", ...endpoints);
-    expect(raised).toMatchObject({ code: 0, out: `machine version ${NEW} (before: ${OLD})\n` });
+    expect(raised).toMatchObject({ code: 0, out: `engine version ${NEW} (before: ${OLD})\n` });
     await set(NEW);
     await cluster.until("the old one still leads", 20_000, async () => {
       return (await cluster.leader()).id === old ? null : true;
@@ -80,7 +80,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 3 });
   });
 
-  it("the machine version rises automatically when all nodes have the new one", async () => {
+  it("the engine version rises automatically when all nodes have the new one", async () => {
     await write(1);
     await cluster.stopNodes();
     for (const node of cluster.nodes) node.start(runs(NEW));
@@ -89,11 +89,11 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     await set(NEW);
     expect(await balsa("upgrade", ...endpoints)).toMatchObject({
       code: 0,
-      out: `machine version ${NEW} (unchanged)\n`,
+      out: `engine version ${NEW} (unchanged)\n`,
     });
   });
 
-  it("the machine version rises automatically when two of three nodes have it and the third is dead", async () => {
+  it("the engine version rises automatically when two of three nodes have it and the third is dead", async () => {
     const old = await cluster.leader();
     for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
     await write(1);

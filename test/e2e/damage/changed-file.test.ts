@@ -18,14 +18,14 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/machine/content/content-digest.ts";
-import type { NodeProcess } from "../../../src/service/node-process.ts";
+import { readFileContent } from "../../../src/engine/content/content-digest.ts";
+import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
 
-const BUILT = new URL("../../../dist/service/index.js", import.meta.url);
+const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 // The built module, because the node's thread runs JavaScript.
-const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/service/index.ts");
+const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 const WAIT_MS = 40_000;
 const MESSAGE = "changed from outside";

@@ -4,10 +4,10 @@ import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { copyDatabase } from "../../../src/engine/snapshot/snapshot-main.ts";
 import { openLog } from "../../../src/log/open-log.ts";
-import { copyDatabase } from "../../../src/machine/snapshot/snapshot-main.ts";
 import type { EntryId } from "../../../src/raft/entry.ts";
-import type { NodeProcess } from "../../../src/service/node-process.ts";
+import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
 

@@ -2,8 +2,8 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/machine/content/content-digest.ts";
-import type { NodeProcess } from "../../../src/service/node-process.ts";
+import { readFileContent } from "../../../src/engine/content/content-digest.ts";
+import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const WAIT_MS = 40_000;

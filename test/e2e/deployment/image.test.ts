@@ -1,6 +1,6 @@
 /**
- * Builds the image of cluster/Dockerfile and runs a node in it, without a Docker engine: each stage is a directory, and its lines
- * are executed there with `chroot`. Node 24 and npm are packages, and the other programs those of this machine.
+ * Builds the image of cluster/deploy/Dockerfile and runs a node in it, without Docker: each stage is a directory, and its
+ * instructions run there under `chroot`. Node 24 and npm come from packages, and the other programs from this machine.
  */
 
 import { execFileSync } from "node:child_process";
@@ -127,7 +127,7 @@ test("the image of the Dockerfile runs a node, and is built without a compiler",
   for (const name of ["cc", "c++", "gcc", "g++", "make", "python3"]) {
     writeFileSync(join(tools, "bin", name), "#!/bin/sh\nexit 1\n", { mode: 0o755 });
   }
-  const image = build(readFileSync(join(ROOT, "cluster/Dockerfile"), "utf8"));
+  const image = build(readFileSync(join(ROOT, "cluster/deploy/Dockerfile"), "utf8"));
 
   const listen = `127.0.0.1:${await freePorts(1)}`;
   image.env += `\nexport BALSA_ID=1 BALSA_LISTEN=${listen} BALSA_PEERS=1=${listen}`;

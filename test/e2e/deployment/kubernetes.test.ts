@@ -1,4 +1,4 @@
-/** The manifests in cluster/kubernetes: their types, and their nodes in network namespaces instead of pods. */
+/** The manifests in cluster/deploy/kubernetes: their types, and their nodes in network namespaces instead of pods. */
 
 import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
@@ -12,7 +12,7 @@ import { Machines } from "../../support/network-namespaces.ts";
 import { installPackages } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
-const FOLDER = join(ROOT, "cluster/kubernetes");
+const FOLDER = join(ROOT, "cluster/deploy/kubernetes");
 const TOOLS = ["yaml@2.9.0", "kubernetes-types@1.30.0"];
 
 interface Manifest {

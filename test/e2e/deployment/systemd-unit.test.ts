@@ -1,4 +1,4 @@
-/** cluster/systemd/balsa.service as systemd reads it. */
+/** cluster/deploy/systemd/balsa.service as systemd reads it. */
 
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 
-const UNIT = new URL("../../../cluster/systemd/balsa.service", import.meta.url);
+const UNIT = new URL("../../../cluster/deploy/systemd/balsa.service", import.meta.url);
 
 const directory = mkdtempSync(join(tmpdir(), "balsa-unit-"));
 afterAll(() => removeDirectory(directory));

@@ -8,7 +8,7 @@ import { once } from "node:events";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/machine/content/content-digest.ts";
+import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isSoak } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
@@ -199,12 +199,12 @@ describe("a blob", () => {
     expect(joined).toMatchObject({ name: "Rex", type: "image/png" });
     expect(bytes.equals(joined?.["data"] as Uint8Array)).toBe(true);
     const names: string[] = [];
-    for await (const { name, size } of db.blob.list({ prefix: "sql/" }))
+    for await (const { name, size } of db.blob.list({ prefix: "model/" }))
       names.push(`${name} ${size}`);
     expect(names).toEqual([`sql/1 ${bytes.length}`, "sql/2 0"]);
     await db.exec("UPDATE db_blob SET name = 'sql/3' WHERE name = 'sql/2'");
     expect((await db.blob.read("sql/3"))?.length).toBe(0);
-    await db.exec("DELETE FROM db_blob WHERE name GLOB 'sql/*'");
+    await db.exec("DELETE FROM db_blob WHERE name GLOB 'model/*'");
     expect(await db.prepare("SELECT picture FROM pet").get()).toEqual({ picture: null });
     await letTimePass();
     await db.blob.sweep();

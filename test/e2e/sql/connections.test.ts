@@ -7,12 +7,12 @@ import { sql as drizzleSql } from "drizzle-orm";
 import knex from "knex";
 import { Kysely, Migrator, sql } from "kysely";
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
+import { drizzle } from "../../../src/adapters/drizzle/index.ts";
+import { knexClient } from "../../../src/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { SqlConnection } from "../../../src/client/sql-connection.ts";
-import { drizzle } from "../../../src/drizzle/index.ts";
-import { knexClient } from "../../../src/knex/index.ts";
-import { BalsaDialect } from "../../../src/kysely/index.ts";
-import { PrismaBalsa } from "../../../src/prisma/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const SCHEMA = `

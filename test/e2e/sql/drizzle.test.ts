@@ -3,8 +3,8 @@
 import { asc, count, DrizzleQueryError, eq, relations, sql } from "drizzle-orm";
 import { blob, integer, real, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import { afterAll, beforeAll, beforeEach, expect, expectTypeOf, test } from "vitest";
+import { type DrizzleDatabase, drizzle } from "../../../src/adapters/drizzle/index.ts";
 import type { Database, RunResult } from "../../../src/client/index.ts";
-import { type DrizzleDatabase, drizzle } from "../../../src/drizzle/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const crew = sqliteTable("crew", {

@@ -2,7 +2,7 @@
 
 import knex, { type Knex } from "knex";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { knexClient } from "../../../src/knex/index.ts";
+import { knexClient } from "../../../src/adapters/knex/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 let cluster: TestCluster;

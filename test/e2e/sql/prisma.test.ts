@@ -1,7 +1,7 @@
 /** The driver adapter for Prisma, called as Prisma does. docs/guides/prisma.md runs with Prisma itself. */
 
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { PrismaBalsa } from "../../../src/prisma/index.ts";
+import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 type Connection = Awaited<ReturnType<PrismaBalsa["connect"]>>;

@@ -75,7 +75,7 @@ interface Given {
   readonly appliedIndex?: number;
   readonly progress?: readonly Partial<ProgressView>[];
   readonly incarnation?: string;
-  readonly machineVersion?: string;
+  readonly engineVersion?: string;
 }
 
 const THREE = votersOnly([1, 2, 3]);
@@ -97,8 +97,8 @@ function view(id: number, given: Given = {}): NodeView {
   } as RaftStatus;
   const { incarnation = "a", appliedIndex = 0 } = given;
   const progress = (given.progress ?? []) as readonly ProgressView[];
-  const machineVersion = given.machineVersion ?? "a";
-  return { id, incarnation, machineVersion, status, log: stored, appliedIndex, progress };
+  const engineVersion = given.engineVersion ?? "a";
+  return { id, incarnation, engineVersion, status, log: stored, appliedIndex, progress };
 }
 
 function effects(changed: RaftStatus | null, persist: Partial<Persist> | null = null): Effects {

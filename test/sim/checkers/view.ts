@@ -17,8 +17,8 @@ export interface NodeView {
   readonly id: NodeId;
   /** Identifies its directory. Another one means another node. */
   readonly incarnation: string;
-  /** Its machine version. */
-  readonly machineVersion: string;
+  /** Its engine version. */
+  readonly engineVersion: string;
   readonly status: RaftStatus;
   /** All requested writes, durable or not. */
   readonly log: LogView;

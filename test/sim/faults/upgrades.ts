@@ -1,23 +1,23 @@
-/** Rolling upgrades and downgrades of nodes, with changes of the cluster's machine version. */
+/** Rolling upgrades and downgrades of nodes, with changes of the cluster's engine version. */
 
-import { isBalsaCode } from "../../../src/sql/errors.ts";
-import { FIRST_MACHINE } from "../world.ts";
+import { isBalsaCode } from "../../../src/model/errors.ts";
+import { FIRST_ENGINE } from "../world.ts";
 import { anyHost, type Strike } from "./strike.ts";
 
-const OTHER_MACHINE = "engine 2";
+const OTHER_ENGINE = "engine 2";
 const TIMEOUT_MS = 1_500;
 
 /** Restarts one or all nodes with another version, and often requests the upgrade of the cluster. */
 export function upgrade(strike: Strike): void {
   const { world, random } = strike;
   const first = anyHost(strike);
-  const to = first.machineVersion === FIRST_MACHINE ? OTHER_MACHINE : FIRST_MACHINE;
+  const to = first.engineVersion === FIRST_ENGINE ? OTHER_ENGINE : FIRST_ENGINE;
   const all = random.chance(0.4) ? world.hosts : [first];
   for (const [at, host] of all.entries()) {
     strike.later(at * (100 + random.next() * 900), () => {
-      if (host.machineVersion === to) return;
+      if (host.engineVersion === to) return;
       world.coverage.add("programs replaced");
-      host.machineVersion = to;
+      host.engineVersion = to;
       world.note(host, `is to run ${to}`);
       if (host.life === null) return;
       world.end(host, random.chance(0.8) ? "killed" : "power cut");

@@ -1,7 +1,7 @@
 /** A statement under construction, with its parameters and covered features. */
 
-import type { Statement } from "../../../src/sql/statement.ts";
-import type { BindValue } from "../../../src/sql/value.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { BindValue } from "../../../src/model/value.ts";
 import type { Scope } from "./expressions.ts";
 import type { Position } from "./plan.ts";
 

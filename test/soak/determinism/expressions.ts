@@ -1,6 +1,6 @@
 /** Random SQL expressions, also with functions of time, random values and connection state. */
 
-import type { BindValue } from "../../../src/sql/value.ts";
+import type { BindValue } from "../../../src/model/value.ts";
 import type { Position } from "./plan.ts";
 import type { RandomChoices } from "./random-choices.ts";
 

@@ -3,8 +3,8 @@
  * cover at least once.
  */
 
-import type { Setting } from "../../../src/sql/settings.ts";
-import type { Statement } from "../../../src/sql/statement.ts";
+import type { Setting } from "../../../src/model/settings.ts";
+import type { Statement } from "../../../src/model/statement.ts";
 
 /** A step of an interactive transaction. */
 export type Part =

@@ -2,7 +2,7 @@
 
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
-import type { Statement } from "../../../src/sql/statement.ts";
+import type { Statement } from "../../../src/model/statement.ts";
 import { Directory, Divergence, follow, Leader, type Life } from "./cluster.ts";
 import { differences, factsOf, rowsApart } from "./compare.ts";
 import { makePlan } from "./make-plan.ts";

@@ -1,6 +1,6 @@
 /** Statements that change the schema, the statistics or a PRAGMA, and some that must be refused. */
 
-import type { Setting } from "../../../src/sql/settings.ts";
+import type { Setting } from "../../../src/model/settings.ts";
 import { type Made, made } from "./draft.ts";
 import type { RandomChoices } from "./random-choices.ts";
 import type { Schema, Table } from "./schemas.ts";

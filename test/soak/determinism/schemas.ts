@@ -1,7 +1,7 @@
 /** Random schemas, and facts about them for statements. */
 
 import { BLOB_TABLES } from "../../../src/client/blob/blob-tables.ts";
-import { splitStatements } from "../../../src/sql/tokenizer.ts";
+import { splitStatements } from "../../../src/model/tokenizer.ts";
 import type { Expressions } from "./expressions.ts";
 import { CONFLICTS, type Position } from "./plan.ts";
 import type { RandomChoices } from "./random-choices.ts";

@@ -1,8 +1,8 @@
 /** The result of a request, in one form for plain SQLite, the state machine and the client. */
 
-import type { ExecuteOutcome } from "../../../src/ports/machine.ts";
-import type { Failure } from "../../../src/sql/errors.ts";
-import type { Row, Value } from "../../../src/sql/value.ts";
+import type { Failure } from "../../../src/model/errors.ts";
+import type { Row, Value } from "../../../src/model/value.ts";
+import type { ExecuteOutcome } from "../../../src/ports/engine.ts";
 import { decodeBatchResult } from "../../../src/wire/result-codec.ts";
 
 /** One statement's part of a request. */

@@ -14,9 +14,9 @@ import {
   SqlError,
 } from "../../../src/client/index.ts";
 import { routeOf } from "../../../src/client/sql-text.ts";
-import type { EmbeddedNode } from "../../../src/service/index.ts";
-import type { Statement } from "../../../src/sql/statement.ts";
-import type { Args, Row } from "../../../src/sql/value.ts";
+import type { EmbeddedNode } from "../../../src/embedded/index.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { Args, Row } from "../../../src/model/value.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
 import { RandomChoices } from "../determinism/random-choices.ts";
@@ -28,7 +28,7 @@ import { Reference } from "./reference.ts";
 import type { RunReport } from "./run.ts";
 
 const NODES = 3;
-const BUILT = new URL("../../../dist/service/index.js", import.meta.url);
+const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const DONE: Answer = { kind: "done", statements: [] };
 
 /** Thrown to roll back a transaction. */
@@ -94,7 +94,7 @@ class Cluster {
     // The built module, because the node's thread runs JavaScript.
     const { openNode } = (await import(
       BUILT.href
-    )) as typeof import("../../../src/service/index.ts");
+    )) as typeof import("../../../src/embedded/index.ts");
     const port = await freePorts(NODES);
     const endpoints = Array.from({ length: NODES }, (_, at) => `127.0.0.1:${port + at}`);
     const peers = new Map(endpoints.map((endpoint, at) => [at + 1, endpoint]));

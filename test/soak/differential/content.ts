@@ -1,7 +1,7 @@
 /** Compares schema, rows and rowids of a node's database with the reference. */
 
 import type { Database, Statement } from "better-sqlite3";
-import type { Value } from "../../../src/sql/value.ts";
+import type { Value } from "../../../src/model/value.ts";
 import { showValue } from "./answer.ts";
 
 const SCHEMA = `SELECT type, name, tbl_name, sql FROM sqlite_schema

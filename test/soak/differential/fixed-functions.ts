@@ -3,14 +3,14 @@
  * test/soak/determinism tests these functions.
  */
 
-import type { Statement } from "../../../src/sql/statement.ts";
-import type { BindValue } from "../../../src/sql/value.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { BindValue } from "../../../src/model/value.ts";
 
 const MOMENT = "2024-02-29 10:11:12";
 
 /**
- * Accepted without effect, or for one request only, unlike in plain SQLite (test/machine/keys-off.test.ts,
- * test/machine/tool-scripts.test.ts).
+ * Accepted without effect, or for one request only, unlike in plain SQLite (test/engine/keys-off.test.ts,
+ * test/engine/tool-scripts.test.ts).
  */
 const SWITCH = /^PRAGMA (?:optimize|foreign_keys = .*)$/gim;
 

@@ -1,7 +1,7 @@
 /** Generates a run from a seed: a schema with failing constraints, and requests, of which a third fail. */
 
-import type { Statement } from "../../../src/sql/statement.ts";
-import type { BindValue } from "../../../src/sql/value.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { BindValue } from "../../../src/model/value.ts";
 import type { Made } from "../determinism/draft.ts";
 import { Expressions } from "../determinism/expressions.ts";
 import { requestStep, schemaSteps, transactionStep } from "../determinism/make-plan.ts";

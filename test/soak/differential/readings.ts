@@ -3,8 +3,8 @@
  * LIMIT.
  */
 
-import type { Statement } from "../../../src/sql/statement.ts";
-import type { BindValue } from "../../../src/sql/value.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { BindValue } from "../../../src/model/value.ts";
 import { type Made, made } from "../determinism/draft.ts";
 import type { RandomChoices } from "../determinism/random-choices.ts";
 import type { Schema, Table } from "../determinism/schemas.ts";

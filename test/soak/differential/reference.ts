@@ -6,9 +6,9 @@
  */
 
 import Database from "better-sqlite3";
-import type { Statement } from "../../../src/sql/statement.ts";
-import { scriptStatements } from "../../../src/sql/tokenizer.ts";
-import type { Args, BindValue, Value } from "../../../src/sql/value.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import { scriptStatements } from "../../../src/model/tokenizer.ts";
+import type { Args, BindValue, Value } from "../../../src/model/value.ts";
 import { toRows } from "../../../src/wire/result-codec.ts";
 import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";

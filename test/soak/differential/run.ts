@@ -3,10 +3,10 @@
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
 import Database from "better-sqlite3";
-import { ReadExecutor } from "../../../src/machine/query/read-executor.ts";
-import { BalsaError, SqlError } from "../../../src/sql/errors.ts";
-import type { Statement } from "../../../src/sql/statement.ts";
-import type { Row } from "../../../src/sql/value.ts";
+import { ReadExecutor } from "../../../src/engine/query/read-executor.ts";
+import { BalsaError, SqlError } from "../../../src/model/errors.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { Row } from "../../../src/model/value.ts";
 import { decodeRowChunk, toRows } from "../../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { Directory, Divergence, follow, Leader } from "../determinism/cluster.ts";

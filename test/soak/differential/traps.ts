@@ -3,7 +3,7 @@
  * any reason.
  */
 
-import type { BindValue } from "../../../src/sql/value.ts";
+import type { BindValue } from "../../../src/model/value.ts";
 import type { RandomChoices } from "../determinism/random-choices.ts";
 import type { Schema } from "../determinism/schemas.ts";
 

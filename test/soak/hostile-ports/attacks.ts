@@ -150,7 +150,7 @@ async function peer(target: Target): Promise<void> {
   const socket = random() < 0.2 ? openPlain(target) : await openTls(target, caller);
   if (isNode) socket.resume();
   else inspectAll(socket, target);
-  const platform = { machine: "", engine: "", extensions: [] };
+  const platform = { host: "", engine: "", extensions: [] };
   const hello = { ...helloOf(2), ...platform, version: PEER_VERSION, to: 1, run: "attack" };
   const snapshot = { version: SNAPSHOT_VERSION, clusterId: "", from: 2, to: 1, atLeast: 0 };
   const [magic, frame] = pick(random, [

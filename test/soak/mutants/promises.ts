@@ -25,14 +25,14 @@ const WRITES: readonly Mutant[] = [
     effect: "a repeated write is applied again",
     function: "Sessions.admit",
     change: { begin: "return null;" },
-    killedBy: ["machine/sessions"],
+    killedBy: ["engine/sessions"],
   },
   {
     guards: ["P2"],
     effect: "sessions are not stored with the data that they belong to",
     function: "Sessions.flush",
     change: { begin: "return;" },
-    killedBy: ["machine/sessions"],
+    killedBy: ["engine/sessions"],
   },
   {
     guards: ["P3"],
@@ -63,7 +63,7 @@ const WRITES: readonly Mutant[] = [
     effect: "what a request did before its failed statement stays",
     function: "RequestExecutor.#undo",
     change: { begin: "guarded = false;" },
-    killedBy: ["machine/hazards"],
+    killedBy: ["engine/hazards"],
   },
   {
     guards: ["P9"],
@@ -77,7 +77,7 @@ const WRITES: readonly Mutant[] = [
     effect: "a statement may have any number of parameters",
     function: "checkParameters",
     change: { begin: "return;" },
-    killedBy: ["machine/bad-input"],
+    killedBy: ["engine/bad-input"],
   },
 ];
 
@@ -108,7 +108,7 @@ const READS: readonly Mutant[] = [
     effect: "each step of a read-only transaction has its own snapshot",
     function: "ReadExecutor.#openSnapshot",
     change: { call: "run" },
-    killedBy: ["machine/read-executor"],
+    killedBy: ["engine/read-executor"],
   },
 ];
 
@@ -139,7 +139,7 @@ const OVERLOAD: readonly Mutant[] = [
     effect: "a short burst of reads starts a process",
     function: "ReaderPool.#grow",
     change: { begin: "this.#pressedSinceMs = 0;" },
-    killedBy: ["machine/reader-pool"],
+    killedBy: ["engine/reader-pool"],
   },
 ];
 
@@ -156,7 +156,7 @@ const TRANSACTIONS: readonly Mutant[] = [
     effect: "an optimistic transaction commits although its results have changed",
     function: "ReplayResults.add",
     change: { begin: "step = { ...step, checksum: this.#isOpen ? step.checksum : NOTHING };" },
-    killedBy: ["machine/optimistic-transactions"],
+    killedBy: ["engine/optimistic-transactions"],
   },
   {
     guards: ["P12"],

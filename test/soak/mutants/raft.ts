@@ -201,7 +201,7 @@ const READS: readonly Mutant[] = [
     effect: "a log line waits for the reader of the log",
     function: "LogWriter.write",
     change: { begin: "this.#waiting += line; this.#next(); return;" },
-    killedBy: ["service/log-writer"],
+    killedBy: ["server/log-writer"],
   },
 ];
 
@@ -498,7 +498,7 @@ const SNAPSHOTS: readonly Mutant[] = [
     effect: "a damaged copy of a database is accepted",
     function: "checkSnapshot",
     change: { begin: "return;" },
-    killedBy: ["machine/snapshot-check: E9"],
+    killedBy: ["engine/snapshot-check: E9"],
   },
 ];
 

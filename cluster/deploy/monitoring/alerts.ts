@@ -1,0 +1,137 @@
+/** Alert rules for Prometheus: one for each problem of the catalogue, and some for trends. generate.ts writes alerts.yml. */
+
+import { PROBLEMS, type ProblemCode, runbookOf } from "../../../src/model/problems.ts";
+
+export interface Alert {
+  readonly name: string;
+  readonly expr: string;
+  /** How long it must be true. */
+  readonly for: string;
+  readonly severity: "critical" | "warning";
+  readonly summary: string;
+  readonly description: string;
+  /** Path in the repository and in the npm package. */
+  readonly runbook: string;
+}
+
+const MIB = 1024 * 1024;
+const p99 = (metric: string) =>
+  `histogram_quantile(0.99, sum by (job, instance, le) (rate(${metric}_bucket[5m])))`;
+
+/** Problems that no single node can see. */
+const SEEN_FROM_OUTSIDE: { readonly [code in ProblemCode]?: string | null } = {
+  // A scrape fails as a client does, so BalsaNodeDown fires.
+  CLIENTS_REFUSED: null,
+  ARCHIVE_NOT_ON_ALL_NODES:
+    "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds",
+};
+
+/** Problems that a node reports only after five seconds. */
+const DELAYED: readonly ProblemCode[] = ["NODE_BEHIND", "WRITER_BLOCKED"];
+
+function alertOf(code: ProblemCode): Alert[] {
+  const expr = SEEN_FROM_OUTSIDE[code];
+  if (expr === null) return [];
+  const words = code.split("_").map((word) => word.charAt(0) + word.slice(1).toLowerCase());
+  const alert = {
+    name: `Balsa${words.join("")}`,
+    expr: expr ?? `balsa_problem{code="${code}"} > 0`,
+    // Longer than an election.
+    for: DELAYED.includes(code) ? "2s" : "5s",
+    severity: PROBLEMS[code].severity,
+    summary: `${PROBLEMS[code].title} (seen at {{ $labels.instance }})`,
+    description: "`balsa status` shows the facts, and the fix.",
+    runbook: runbookOf(code),
+  };
+  return [alert];
+}
+
+export const ALERTS: readonly Alert[] = [
+  ...(Object.keys(PROBLEMS) as ProblemCode[]).flatMap(alertOf),
+  {
+    name: "BalsaNodeDown",
+    expr: 'up{job="balsa"} == 0',
+    for: "5s",
+    severity: "critical",
+    summary: "Node {{ $labels.instance }} does not answer",
+    description: "Restart it. The cluster serves while a majority of the nodes runs.",
+    runbook: "docs/operating/runbooks.md#a-node-does-not-answer",
+  },
+  {
+    name: "BalsaDiskNearlyFull",
+    expr: `balsa_disk_free_bytes < balsa_database_bytes + ${256 * MIB}`,
+    for: "10m",
+    severity: "warning",
+    summary: "The disk of {{ $labels.instance }} has no space for a second copy of the database",
+    description:
+      "Nodes need a second copy while they send or receive the database, and for backups.",
+    runbook: "docs/operating/runbooks.md#a-disk-is-full",
+  },
+  {
+    name: "BalsaArchiveMomentsLost",
+    expr: "delta(balsa_archive_gaps[1h]) > 0",
+    for: "0m",
+    severity: "critical",
+    summary: "Some moments of the last hours cannot be restored from the continuous backup",
+    description: "`balsa archive status` shows which. The backup has continued with a new copy.",
+    runbook: "docs/operating/runbooks.md#the-archive-has-lost-objects",
+  },
+  {
+    name: "BalsaWriterRestarts",
+    expr: 'sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~"leadership|long_write"}[10m])) > 3',
+    for: "0m",
+    severity: "warning",
+    summary: "The writer process of {{ $labels.instance }} restarts repeatedly",
+    description:
+      "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline.",
+    runbook: "docs/operating/runbooks.md#memory-is-short",
+  },
+  {
+    name: "BalsaCommitSlow",
+    expr: `${p99("balsa_commit_seconds")} > 0.25`,
+    for: "10m",
+    severity: "warning",
+    summary: "Writes take {{ $value | humanizeDuration }} to reach a majority",
+    description:
+      "Compare balsa_log_sync_seconds (disks) with balsa_peer_round_trip_seconds (network).",
+    runbook: "docs/operating/runbooks.md#writes-are-slow",
+  },
+  {
+    name: "BalsaOverloaded",
+    expr: "rate(balsa_overloaded_total[1m]) > 0",
+    for: "2m",
+    severity: "warning",
+    summary:
+      "Node {{ $labels.instance }} refuses requests because of its limit {{ $labels.limit }}",
+    description: "`balsa activity` shows whether one request blocks the others.",
+    runbook: "docs/operating/runbooks.md#requests-fail-with-overloaded",
+  },
+  {
+    name: "BalsaLogSyncSlow",
+    expr: `${p99("balsa_log_sync_seconds")} > 0.5`,
+    for: "10m",
+    severity: "warning",
+    summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write",
+    description: "A slow disk delays commits, and can cost a node its leadership.",
+    runbook: "docs/operating/runbooks.md#writes-are-slow",
+  },
+  {
+    name: "BalsaLeaderChanges",
+    expr: "increase(balsa_leader_changes_total[1h]) > 5",
+    for: "0m",
+    severity: "warning",
+    summary: "Node {{ $labels.instance }} saw more than five new leaders within an hour",
+    description:
+      "Look for slow disks, an overloaded machine or a bad network. Raising --election-ms can help.",
+    runbook: "docs/operating/runbooks.md#writes-are-slow",
+  },
+  {
+    name: "BalsaDigestMismatch",
+    expr: "increase(balsa_digest_mismatches_total[1h]) > 0",
+    for: "0m",
+    severity: "critical",
+    summary: "The data of {{ $labels.instance }} differed from the other nodes'",
+    description: "The node repairs itself. If this happens again, check its disk and memory.",
+    runbook: "docs/operating/runbooks.md#a-nodes-data-differs",
+  },
+];

@@ -1,0 +1,266 @@
+/**
+ * The package's entry "balsa/drizzle": Drizzle ORM on a cluster.
+ *
+ * Drizzle's own classes build the queries and map the rows. This file sends them, and has the transactions and batches.
+ */
+
+import {
+  createTableRelationsHelpers,
+  DefaultLogger,
+  type DrizzleConfig,
+  DrizzleQueryError,
+  type ExtractTablesWithRelations,
+  extractTablesRelationalConfig,
+  type Logger,
+  NoopLogger,
+  type RelationalSchemaConfig,
+  type TablesRelationalConfig,
+} from "drizzle-orm";
+import type { BatchItem, BatchResponse } from "drizzle-orm/batch";
+import { NoopCache } from "drizzle-orm/cache/core";
+import type { PreparedQuery } from "drizzle-orm/session";
+import {
+  BaseSQLiteDatabase,
+  SQLiteAsyncDialect,
+  SQLiteSession,
+  SQLiteTransaction,
+  type SQLiteTransactionConfig,
+} from "drizzle-orm/sqlite-core";
+import { type RemoteCallback, RemotePreparedQuery } from "drizzle-orm/sqlite-proxy";
+import { throwAsSqliteError, toParameter, withNumbers } from "../../client/better-sqlite3.ts";
+import { ConnectionTracker } from "../../client/connection-tracker.ts";
+import type {
+  BatchStatementResult,
+  Database,
+  Row,
+  RunResult,
+  Transaction,
+  TransactionOptions,
+  Value,
+} from "../../client/index.ts";
+import { trackedBy } from "../../client/options.ts";
+import { inTransaction, setForeignKeys } from "../../client/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
+import { controlOf } from "../../model/control-statement.ts";
+import { checkNames } from "../../model/option-names.ts";
+
+type Tables = Record<string, unknown>;
+
+/** Options of `drizzle`, as of Drizzle's other drivers. */
+export type DrizzleOptions<T extends Tables> = Omit<DrizzleConfig<T>, "cache">;
+
+/** `behavior` has no effect: a transaction that writes is always "immediate". */
+export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTransactionConfig {}
+
+/** What a transaction's function is given. */
+export class DrizzleTransaction<T extends Tables = Record<string, never>> extends SQLiteTransaction<
+  "async",
+  RunResult,
+  T,
+  ExtractTablesWithRelations<T>
+> {}
+
+/** What `drizzle` returns. */
+export class DrizzleDatabase<T extends Tables = Record<string, never>> extends BaseSQLiteDatabase<
+  "async",
+  RunResult,
+  T
+> {
+  /** The client that it was made of. */
+  readonly $client: Database;
+  readonly #session: Session<T>;
+
+  /** Made by `drizzle`. */
+  constructor(client: Database, parts: Parts<T>) {
+    // Drizzle maps numbers: a timestamp cannot be a bigint.
+    const session = new Session(
+      client.with({ raw: false, integers: "auto", ...trackedBy(parts.tracker) }),
+      parts,
+    );
+    super("async", parts.dialect, session, parts.schema);
+    this.$client = client;
+    this.#session = session;
+  }
+
+  /** Executes queries in one round trip, all of them or none, and returns a result each. */
+  batch<U extends BatchItem<"sqlite">, Q extends Readonly<[U, ...U[]]>>(
+    queries: Q,
+  ): Promise<BatchResponse<Q>> {
+    const prepared = queries.map((query) => (query as unknown as Preparable)._prepare());
+    return this.#session.batch(prepared) as Promise<BatchResponse<Q>>;
+  }
+
+  /** Runs the function in `db.transaction`, whose options it takes. */
+  override transaction<R>(
+    run: (tx: DrizzleTransaction<T>) => Promise<R>,
+    options?: DrizzleTransactionOptions,
+  ): Promise<R> {
+    return this.#session.transaction(run, options);
+  }
+}
+
+/**
+ * Drizzle on a connection URL or a client from `connect`. Closing the client, which is also its `$client`, ends it.
+ *
+ * @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option
+ * @example
+ * const orm = drizzle(process.env.DATABASE_URL, { schema });
+ */
+export function drizzle<T extends Tables = Record<string, never>>(
+  database: DatabaseOrUrl,
+  options: DrizzleOptions<T> = {},
+): DrizzleDatabase<T> {
+  const db = toDatabase(database, 'drizzle("balsa://127.0.0.1:4001", { schema })');
+  checkNames("drizzle", options, ["schema", "logger", "casing"]);
+  const { schema, logger = false, casing } = options;
+  const { tables, tableNamesMap } = extractTablesRelationalConfig<ExtractTablesWithRelations<T>>(
+    schema ?? {},
+    createTableRelationsHelpers,
+  );
+  return new DrizzleDatabase<T>(db, {
+    dialect: new SQLiteAsyncDialect(casing === undefined ? {} : { casing }),
+    schema: schema && { fullSchema: schema, schema: tables, tableNamesMap },
+    logger: typeof logger === "object" ? logger : logger ? new DefaultLogger() : new NoopLogger(),
+    tracker: new ConnectionTracker(),
+    toRow: db.integers === "bigint" ? (row) => row : withNumbers,
+  });
+}
+
+interface Parts<T extends Tables> {
+  readonly dialect: SQLiteAsyncDialect;
+  readonly schema: RelationalSchemaConfig<ExtractTablesWithRelations<T>> | undefined;
+  readonly logger: Logger;
+  /** On SQLite, an instance of Drizzle is one connection. */
+  readonly tracker: ConnectionTracker;
+  /** Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`. */
+  readonly toRow: <R extends object>(row: R) => R;
+}
+
+/** A query of Drizzle's builders; its types do not show this method. */
+interface Preparable {
+  _prepare(): PreparedQuery;
+}
+
+type Prepare = SQLiteSession<"async", RunResult, Tables, TablesRelationalConfig>["prepareQuery"];
+
+/** Executes what Drizzle's builders have made, on the database or in a transaction. */
+class Session<T extends Tables> extends SQLiteSession<
+  "async",
+  RunResult,
+  T,
+  ExtractTablesWithRelations<T>
+> {
+  readonly #on: Database | Transaction;
+  readonly #parts: Parts<T>;
+
+  constructor(on: Database | Transaction, parts: Parts<T>) {
+    super(parts.dialect);
+    this.#on = on;
+    this.#parts = parts;
+  }
+
+  override prepareQuery(
+    ...[query, fields, method, isArrayMode, mapper, metadata, cache]: Parameters<Prepare>
+  ) {
+    const isMapped = fields !== undefined || mapper !== undefined;
+    return new Query(
+      sender(this.#on, this.#parts, isMapped),
+      query,
+      this.#parts.logger,
+      new NoopCache(),
+      metadata,
+      cache,
+      fields,
+      method,
+      isArrayMode,
+      mapper,
+    );
+  }
+
+  override transaction<R>(
+    run: (tx: DrizzleTransaction<T>) => Promise<R>,
+    { behavior: _, ...options }: DrizzleTransactionOptions = {},
+  ): Promise<R> {
+    const { dialect, schema } = this.#parts;
+    const inside = (tx: Transaction): Promise<R> => {
+      return run(new DrizzleTransaction("async", dialect, new Session(tx, this.#parts), schema));
+    };
+    // A nested transaction refuses options.
+    const given = Object.keys(options).length === 0 ? [] : [options];
+    return this.#on.transaction(inside, ...(given as never[]));
+  }
+
+  /** Only the session of the database has batches. */
+  async batch(queries: readonly PreparedQuery[]): Promise<unknown[]> {
+    const client = this.#on as Database;
+    const statements = queries.map((query) => query.getQuery());
+    for (const { sql, params } of statements) this.#parts.logger.logQuery(sql, params);
+    const args = statements.map(({ sql, params }) => ({ sql, args: params.map(toParameter) }));
+    try {
+      const results = await client
+        .batch<Value[]>(args.map(inTransaction), { raw: true, integers: "auto" })
+        .catch(throwAsSqliteError);
+      for (const { rows } of results) rows.forEach(this.#parts.toRow);
+      return results.map((result, at) => resultOf(queries[at] as PreparedQuery, result));
+    } catch (error) {
+      const { statementIndex = 0 } = error as { readonly statementIndex?: number };
+      const { sql, params } = statements[statementIndex] ?? { sql: "", params: [] };
+      return throwWithCode(new DrizzleQueryError(sql, params, error as Error));
+    }
+  }
+}
+
+/** Drizzle's query for asynchronous drivers, whose errors also have the `code` that they have with better-sqlite3. */
+class Query extends RemotePreparedQuery {
+  /** Every execution passes through this method, which Drizzle's types do not show. */
+  queryWithCache(...args: unknown[]): Promise<unknown> {
+    // @ts-expect-error See above.
+    return super.queryWithCache(...args).catch(throwWithCode);
+  }
+}
+
+function throwWithCode(error: Error): never {
+  throw Object.assign(error, { code: (error.cause as { code?: string } | undefined)?.code });
+}
+
+/** Rows are lists of values where Drizzle maps them, and objects for a query in plain SQL. */
+function sender(
+  on: Database | Transaction,
+  { tracker, toRow }: Pick<Parts<Tables>, "tracker" | "toRow">,
+  isMapped: boolean,
+): RemoteCallback {
+  const send: RemoteCallback = async (sql, given, method) => {
+    const params = given.map(toParameter);
+    const control = controlOf(sql);
+    if ((control.kind === "keys" || control.kind === "defer") && method === "run" && "with" in on) {
+      if (control.kind === "keys") {
+        await tracker.order.pragma(() => setForeignKeys(on, tracker, control.isOff));
+      } else tracker.defersNext = !control.isOff;
+      const result: RunResult = { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
+      return toRow(result) as unknown as { rows: [] };
+    }
+    const statement = on.prepare(sql);
+    // Drizzle returns this result as it is.
+    if (method === "run") return toRow(await statement.run(params)) as unknown as { rows: [] };
+    const shaped = isMapped || method === "values" ? statement.raw() : statement;
+    if (method !== "get") return { rows: (await shaped.all(params)).map(toRow) };
+    const row = await shaped.get(params);
+    return { rows: (row && toRow(row)) as unknown[] };
+  };
+  return (...args) => send(...args).catch(throwAsSqliteError);
+}
+
+/** A query's result in a batch, in the form that the query alone would give. */
+function resultOf(query: PreparedQuery, result: BatchStatementResult<Value[]>): unknown {
+  const { method } = query.getQuery() as { readonly method?: string };
+  const { columns, rows, changes, lastInsertRowid, index } = result;
+  if (method === "run") return { changes, lastInsertRowid, index };
+  if (query instanceof RemotePreparedQuery) {
+    return query.mapResult({ rows: method === "get" ? rows[0] : rows }, true);
+  }
+  if (method === "values") return rows;
+  const named = rows.map((row): Row => {
+    return Object.fromEntries(columns.map((name, at) => [name, row[at] ?? null]));
+  });
+  return method === "get" ? named[0] : named;
+}

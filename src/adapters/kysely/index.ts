@@ -1,0 +1,192 @@
+/** The package's entry "balsa/kysely": a dialect for the query builder Kysely. */
+
+import {
+  CompiledQuery,
+  type DatabaseConnection,
+  type Dialect,
+  type Driver,
+  type MigrationLockOptions,
+  type QueryResult,
+  SqliteAdapter,
+  SqliteIntrospector,
+  SqliteQueryCompiler,
+} from "kysely";
+import { throwAsSqliteError, toParameter, withNumbers } from "../../client/better-sqlite3.ts";
+import { IssueQueue } from "../../client/call-order.ts";
+import { ConnectionTracker } from "../../client/connection-tracker.ts";
+import type { Database, Row } from "../../client/index.ts";
+import { SqlConnection } from "../../client/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
+import { enableScopes, reserveScope } from "../../client/transaction/transaction-scope.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { checkNames } from "../../model/option-names.ts";
+import { quoteName } from "../../model/tokenizer.ts";
+import { MigrationLock } from "./migration-lock.ts";
+
+export interface BalsaDialectConfig {
+  /** A connection URL, or a client from `connect`. Kysely's `destroy` closes it. */
+  readonly database: DatabaseOrUrl;
+}
+
+export class BalsaDialect implements Dialect {
+  readonly #database: Database;
+
+  /** @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option */
+  constructor(config: BalsaDialectConfig) {
+    const example = 'new BalsaDialect({ database: "balsa://127.0.0.1:4001" })';
+    const given: Partial<BalsaDialectConfig> = config ?? {};
+    this.#database = toDatabase("database" in Object(given) ? given.database : null, example);
+    checkNames("BalsaDialect", config, ["database"]);
+  }
+
+  createAdapter(): SqliteAdapter {
+    return new BalsaAdapter(this.#database);
+  }
+
+  createDriver(): Driver {
+    return new BalsaDriver(this.#database);
+  }
+
+  createIntrospector(db: ConstructorParameters<typeof SqliteIntrospector>[0]): SqliteIntrospector {
+    return new SqliteIntrospector(db);
+  }
+
+  createQueryCompiler(): SqliteQueryCompiler {
+    return new SqliteQueryCompiler();
+  }
+}
+
+/** As on SQLite, migrations run without a transaction, in which `PRAGMA foreign_keys` would have no effect. */
+class BalsaAdapter extends SqliteAdapter {
+  readonly #lock: MigrationLock;
+
+  constructor(database: Database) {
+    super();
+    this.#lock = new MigrationLock(database);
+  }
+
+  /** Otherwise Kysely 0.29 holds back every query while a transaction is open, also one that the transaction waits for. */
+  get supportsMultipleConnections(): boolean {
+    return true;
+  }
+
+  override acquireMigrationLock(_db: unknown, options: MigrationLockOptions): Promise<void> {
+    return this.#lock.acquire(options);
+  }
+
+  override releaseMigrationLock(_db: unknown, options: MigrationLockOptions): Promise<void> {
+    return this.#lock.release(options);
+  }
+}
+
+const send = (sql: string) => async (connection: DatabaseConnection) => {
+  await connection.executeQuery(CompiledQuery.raw(sql));
+};
+
+class BalsaDriver implements Driver {
+  readonly #database: Database;
+  /** On SQLite, an instance of Kysely is one connection. */
+  readonly #tracker = new ConnectionTracker();
+  readonly #queue = new IssueQueue();
+  readonly commitTransaction = send("commit");
+  readonly rollbackTransaction = send("rollback");
+
+  constructor(database: Database) {
+    this.#database = database;
+    enableScopes();
+  }
+
+  async init(): Promise<void> {}
+
+  /** Each has its own transaction, and all share the client's connections to the nodes. */
+  async acquireConnection(): Promise<DatabaseConnection> {
+    const { ready, onIssued } = this.#queue.next();
+    await ready;
+    return new Connection(this.#database, this.#tracker, onIssued);
+  }
+
+  /** Kysely's code that calls this goes on to call the function, in which a write through `db` is then refused. */
+  async beginTransaction(connection: DatabaseConnection): Promise<void> {
+    const begun = send("begin")(connection);
+    const join = reserveScope();
+    await begun;
+    (connection as Connection).enter(join);
+  }
+
+  savepoint(connection: DatabaseConnection, name: string): Promise<void> {
+    return send(`savepoint ${quoteName(name)}`)(connection);
+  }
+
+  rollbackToSavepoint(connection: DatabaseConnection, name: string): Promise<void> {
+    return send(`rollback to ${quoteName(name)}`)(connection);
+  }
+
+  releaseSavepoint(connection: DatabaseConnection, name: string): Promise<void> {
+    return send(`release ${quoteName(name)}`)(connection);
+  }
+
+  async releaseConnection(connection: DatabaseConnection): Promise<void> {
+    await (connection as Connection).release();
+  }
+
+  async destroy(): Promise<void> {
+    await this.#tracker.order.drain({ transactions: false });
+    await this.#database.close();
+  }
+}
+
+class Connection implements DatabaseConnection {
+  readonly #connection: SqlConnection;
+  readonly #toRow: (row: Row) => Row;
+  readonly #onIssued: () => void;
+
+  constructor(database: Database, tracker: ConnectionTracker, onIssued: () => void) {
+    this.#onIssued = onIssued;
+    this.#connection = new SqlConnection(database, { tracker });
+    this.#toRow = database.integers === "bigint" ? (row) => row : withNumbers;
+  }
+
+  enter(run: () => void): void {
+    this.#connection.enter(run);
+  }
+
+  /** @throws BalsaError REFUSED if a BEGIN or SAVEPOINT in plain SQL has left a transaction open */
+  async release(): Promise<void> {
+    const wasOpen = this.#connection.isOpen;
+    await this.#connection.release();
+    if (!wasOpen) return;
+    const message =
+      "a transaction that was begun in plain SQL was rolled back, because the next query would not be part of it: " +
+      "use db.transaction(), or begin and end it within one db.connection()";
+    throw new BalsaError("REFUSED", message);
+  }
+
+  async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
+    this.#onIssued();
+    const { columns, rows, changes, lastInsertRowid } = await this.#connection
+      .query(sql, parameters.map(toParameter))
+      .catch(throwAsSqliteError);
+    // Kysely expects these only from statements that return no rows.
+    if (columns.length > 0) return { rows: rows.map(this.#toRow) as R[] };
+    return { rows: [], numAffectedRows: BigInt(changes), insertId: BigInt(lastInsertRowid) };
+  }
+
+  async *streamQuery<R>(
+    { sql, parameters }: CompiledQuery,
+    chunkSize: number,
+  ): AsyncIterableIterator<QueryResult<R>> {
+    this.#onIssued();
+    let rows: R[] = [];
+    try {
+      for await (const row of this.#connection.iterate(sql, parameters.map(toParameter))) {
+        rows.push(this.#toRow(row) as R);
+        if (rows.length < chunkSize) continue;
+        yield { rows };
+        rows = [];
+      }
+    } catch (error) {
+      throwAsSqliteError(error);
+    }
+    if (rows.length > 0) yield { rows };
+  }
+}

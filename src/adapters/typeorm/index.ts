@@ -1,0 +1,213 @@
+/**
+ * The package's entry "balsa/typeorm": a data source for TypeORM.
+ *
+ * TypeORM's classes for better-sqlite3 build the SQL and change the schema. This file replaces how they execute it.
+ */
+
+import { AsyncResource } from "node:async_hooks";
+import { DataSource, QueryFailedError, QueryResult, type QueryRunner } from "typeorm";
+import type { BaseDataSourceOptions } from "typeorm/data-source/BaseDataSourceOptions.js";
+import { BetterSqlite3Driver } from "typeorm/driver/better-sqlite3/BetterSqlite3Driver.js";
+import { BetterSqlite3QueryRunner } from "typeorm/driver/better-sqlite3/BetterSqlite3QueryRunner.js";
+import type { IsolationLevel } from "typeorm/driver/types/IsolationLevel.js";
+import { NamedPlaceholdersNotSupportedError } from "typeorm/error/NamedPlaceholdersNotSupportedError.js";
+import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
+import { throwAsSqliteError, toParameter, withNumbers } from "../../client/better-sqlite3.ts";
+import { type ConnectOptions, connect, type Database } from "../../client/index.ts";
+import { SqlConnection } from "../../client/sql-connection.ts";
+import { opensSavepoint } from "../../client/transaction/savepoints.ts";
+import { type ConnectTarget, toConnectOptions } from "../../client/url.ts";
+import { controlOf } from "../../model/control-statement.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { checkNames } from "../../model/option-names.ts";
+import { quoteName } from "../../model/tokenizer.ts";
+import type { Args } from "../../model/value.ts";
+import { ConnectionQueue, type Ticket } from "./connection-queue.ts";
+
+const OPTION_NAMES = [
+  ...(["entities", "subscribers", "migrations", "migrationsTableName", "migrationsRun"] as const),
+  ...(["migrationsTransactionMode", "metadataTableName", "namingStrategy", "typename"] as const),
+  ...(["logging", "logger", "maxQueryExecutionTime", "synchronize", "dropSchema"] as const),
+  ...(["entityPrefix", "entitySkipConstructor", "relationLoadStrategy", "cache"] as const),
+  ...(["isolationLevel", "isolateWhereStatements", "invalidWhereValuesBehavior"] as const),
+];
+
+/** The options that TypeORM has for all databases, without `type`, `poolSize` and `extra`. */
+export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_NAMES)[number]>;
+
+/**
+ * A `DataSource` that behaves like one of the type `better-sqlite3`. `initialize` connects, and `destroy` disconnects.
+ *
+ * A failed query is a `QueryFailedError`, with the `code` of SQLite or of Balsa.
+ *
+ * @example
+ * const dataSource = new BalsaDataSource(process.env.DATABASE_URL, { entities: [City], synchronize: true });
+ * await dataSource.initialize();
+ */
+export class BalsaDataSource extends DataSource {
+  static {
+    // typeorm-transactional recognizes a data source by the name of its class.
+    Object.defineProperty(BalsaDataSource, "name", { value: DataSource.name });
+  }
+
+  /** @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or an unknown option */
+  constructor(cluster: ConnectTarget, options: BalsaDataSourceOptions = {}) {
+    checkNames("BalsaDataSource", options, OPTION_NAMES);
+    // With `driver`, TypeORM does not load better-sqlite3.
+    super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
+    this.driver = new BalsaDriver(this, toConnectOptions(cluster));
+    // A separate scope: only the transaction's function joins the transaction, not a caller that does not await it.
+    const { manager } = this;
+    const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
+    manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
+  }
+}
+
+class BalsaDriver extends BetterSqlite3Driver {
+  readonly #cluster: ConnectOptions;
+  #open: { readonly db: Database; readonly queue: ConnectionQueue<Runner> } | null = null;
+
+  constructor(dataSource: DataSource, cluster: ConnectOptions) {
+    super(dataSource);
+    this.#cluster = cluster;
+  }
+
+  /** @throws BalsaError CLOSED */
+  get queue(): ConnectionQueue<Runner> {
+    if (this.#open !== null) return this.#open.queue;
+    throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
+  }
+
+  get hasExactIntegers(): boolean {
+    return this.#cluster.integers === "bigint";
+  }
+
+  override async connect(): Promise<void> {
+    const db = connect(this.#cluster);
+    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db)) };
+  }
+
+  override async disconnect(): Promise<void> {
+    const open = this.#open;
+    this.#open = null;
+    await open?.queue.close().finally(() => open.db.close());
+  }
+
+  override createQueryRunner(): QueryRunner {
+    return this.#open?.queue.joined ?? new Runner(this);
+  }
+}
+
+class Runner extends BetterSqlite3QueryRunner {
+  declare driver: BalsaDriver;
+  /** From `startTransaction`, for its BEGIN. */
+  #ticket: Ticket<Runner> | null = null;
+
+  override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
+    const { queue } = this.driver;
+    if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
+    this.#ticket = queue.enter(this);
+    try {
+      await super.startTransaction(isolationLevel);
+    } finally {
+      this.#ticket = null;
+      this.#forgetEndedTransaction();
+    }
+  }
+
+  override async rollbackTransaction(): Promise<void> {
+    try {
+      await super.rollbackTransaction();
+    } finally {
+      this.#forgetEndedTransaction();
+    }
+  }
+
+  /** After a failed BEGIN or ROLLBACK, TypeORM would take the transaction for open, and run the next `save` without one. */
+  #forgetEndedTransaction(): void {
+    if (this.driver.queue.isInTransaction(this)) return;
+    this.isTransactionActive = false;
+    this.transactionDepth = 0;
+  }
+
+  override async beforeMigration(): Promise<void> {
+    await this.#execute("PRAGMA foreign_keys = OFF");
+  }
+
+  override async afterMigration(): Promise<void> {
+    await this.#execute("PRAGMA foreign_keys = ON");
+  }
+
+  protected override async loadPragmaRecords(tablePath: string, pragma: string): Promise<unknown> {
+    const [, table = ""] = this.splitTablePath(tablePath);
+    return (await this.#execute(`PRAGMA ${pragma}(${quoteName(table)})`)).records;
+  }
+
+  // biome-ignore lint/suspicious/noExplicitAny: TypeORM's signature.
+  override async query(sql: string, given: unknown = [], isStructured = false): Promise<any> {
+    if (!Array.isArray(given)) throw new NamedPlaceholdersNotSupportedError();
+    const parameters = given.map((value) => (typeof value === "boolean" ? Number(value) : value));
+    const { queue } = this.driver;
+    const isBegin = !queue.isInTransaction(this) && beginsTransaction(sql);
+    const ticket = isBegin ? (this.#ticket ?? queue.enter(this)) : null;
+    const { logger, options } = this.dataSource;
+    logger.logQuery(sql, parameters, this);
+    await this.broadcaster.broadcast("BeforeQuery", sql, parameters);
+    const after = new BroadcasterResult();
+    const notify = this.broadcaster.broadcastAfterQueryEvent.bind(
+      this.broadcaster,
+      after,
+      sql,
+      parameters,
+    );
+    const start = performance.now();
+    try {
+      const result = await this.#execute(sql, toArgs(parameters), ticket);
+      const ms = performance.now() - start;
+      if (ms > (options.maxQueryExecutionTime || ms))
+        logger.logQuerySlow(ms, sql, parameters, this);
+      notify(true, ms, result.raw, undefined);
+      return isStructured ? result : result.raw;
+    } catch (error) {
+      logger.logQueryError(error as Error, sql, parameters, this);
+      notify(false, undefined, undefined, error);
+      throw new QueryFailedError(sql, parameters, error as Error);
+    } finally {
+      await after.wait();
+    }
+  }
+
+  async #execute(
+    sql: string,
+    args: Args = [],
+    ticket: Ticket<Runner> | null = null,
+  ): Promise<QueryResult> {
+    const { columns, rows, changes, lastInsertRowid } = await this.driver.queue
+      .run(this, ticket, (connection) => connection.query(sql, args))
+      .catch(throwAsSqliteError);
+    const result = new QueryResult();
+    if (columns.length > 0) {
+      result.records = this.driver.hasExactIntegers ? [...rows] : rows.map(withNumbers);
+      result.raw = result.records;
+    } else {
+      result.affected = changes;
+      // TypeORM calculates the ids of inserted rows from it.
+      result.raw = Number(lastInsertRowid);
+    }
+    return result;
+  }
+}
+
+function beginsTransaction(sql: string): boolean {
+  return controlOf(sql).kind === "begin" || opensSavepoint(sql);
+}
+
+/** TypeORM spreads the parameters, so better-sqlite3 takes a list for several values, and an object for named ones. */
+function toArgs(parameters: readonly unknown[]): Args {
+  const [first] = parameters;
+  const isNamed = parameters.length === 1 && first?.constructor === Object;
+  if (!isNamed) return parameters.flat().map(toParameter);
+  return Object.fromEntries(
+    Object.entries(first).map(([name, value]) => [name, toParameter(value)]),
+  );
+}

@@ -1,0 +1,295 @@
+/**
+ * SHA-256 digest of a database's content, the same for any layout of its pages.
+ *
+ * The cluster logs this digest once a day (src/node/repair/content-check.ts). To compare a file with it, such as one restored
+ * from an archive, bring the file to the state before the log entry that the check names, and call `readFileContent(path)`:
+ * its `digest` must be the logged one. Any SQLite file will do, also a plain one that `balsa export` made.
+ *
+ * The digest covers the schema's text, `user_version`, `application_id` and every row of every table with its rowid, also of
+ * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes and the layout of pages.
+ *
+ * It depends only on stored values, so it reads no views, virtual columns or virtual tables that may compute their rows. FTS5 is
+ * covered by its own content and the terms of its index, R*Tree by its rows, and any other module by its shadow tables.
+ */
+
+import { createHash, type Hash } from "node:crypto";
+import Database from "better-sqlite3";
+import type { Extension } from "../../model/extension.ts";
+import { quoteName } from "../../model/tokenizer.ts";
+import type { ContentDigests } from "../../ports/snapshot.ts";
+import { isFault, isSqliteError } from "../engine-fault.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import { RowBytes } from "./row-encoder.ts";
+import { readRows } from "./row-reader.ts";
+import {
+  describeTable,
+  moduleOf,
+  ROWID_NAMES,
+  type StoredTable,
+  storedNames,
+} from "./table-reader.ts";
+
+export interface TableContent {
+  readonly name: string;
+  readonly rows: number;
+  /** SHA-256, hex; or `unreadable: ` and SQLite's code. */
+  readonly hash: string;
+  /** Was only read because of the option `beneath`. */
+  readonly isBeneath?: boolean;
+}
+
+export interface Content {
+  /** Covers the schema's text, user_version and application_id. */
+  readonly schemaHash: string;
+  /** Sorted by name. */
+  readonly tables: readonly TableContent[];
+  /** Covers everything: equal if and only if the content is equal. */
+  readonly digest: string;
+}
+
+interface TableInfo {
+  readonly name: string;
+  /** Of a virtual table; null: the table is stored. */
+  readonly module: string | null;
+  readonly isBeneath?: boolean;
+}
+
+export interface ReadTablesOptions {
+  /**
+   * Includes shadow tables and Balsa's sessions. They are equal on all nodes of a cluster, but not in an exported file.
+   * Default false.
+   */
+  readonly beneath?: boolean;
+  /** Receives the number of rows read of the current table, every few thousand rows. */
+  progress?(table: string, rows: number): void;
+}
+
+const OWN = "name NOT IN ('balsa_meta', 'balsa_session')";
+/** Codes of a damaged file or disk. */
+const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)/;
+/** Modules whose rows are exactly what their shadow tables store. */
+const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
+const PROGRESS_ROWS = 4_096;
+export const SCHEMA_NAME = "(schema)";
+
+/** Reads the content in one transaction, or in the one that is open. */
+export function readContent(database: Database.Database): Content {
+  const began = !database.inTransaction;
+  if (began) database.exec("BEGIN");
+  try {
+    const all = [...readTables(database)];
+    const [schema, ...tables] = all;
+    return { schemaHash: schema?.hash ?? "", tables, digest: digestOf(all) };
+  } finally {
+    if (began) database.exec("ROLLBACK");
+  }
+}
+
+function digestOf([schema, ...tables]: readonly TableContent[]): string {
+  const digest = createHash("sha256").update(schema?.hash ?? "");
+  for (const { name, rows, hash } of tables) digest.update(JSON.stringify([name, rows, hash]));
+  return digest.digest("hex");
+}
+
+/** @param tables from `readTables` with `beneath` */
+export function digestsOf(tables: readonly TableContent[]): ContentDigests {
+  const isWhole = !tables.some(({ hash }) => hash.startsWith("unreadable"));
+  const content = isWhole ? digestOf(tables.filter(({ isBeneath }) => isBeneath !== true)) : "";
+  return { content, all: digestOf(tables) };
+}
+
+export function readFileContent(path: string, extensions: readonly Extension[] = []): Content {
+  const database = new Database(path, { readonly: true, fileMustExist: true });
+  try {
+    loadExtensions(database, extensions);
+    return readContent(database);
+  } finally {
+    database.close();
+  }
+}
+
+/** Reads the schema, then the tables by name, within the open transaction. */
+export function* readTables(
+  database: Database.Database,
+  { beneath = false, progress }: ReadTablesOptions = {},
+): Generator<TableContent> {
+  yield hashSchema(database);
+  const listed = listTables(database);
+  const names = new Set(listed.map(({ name }) => name));
+  const allStored = storedNames(database);
+  if (beneath) {
+    const others = allStored.filter((name) => !names.has(name));
+    listed.push(...others.map((name) => ({ name, module: null, isBeneath: true })));
+  }
+  listed.sort((a, b) => (a.name < b.name ? -1 : 1));
+  for (const { name, module, isBeneath } of listed) {
+    const report = (rows: number) => progress?.(name, rows);
+    const read = (what: string, run: () => TableContent) => (beneath ? readable(what, run) : run());
+    yield read(name, () => {
+      if (SPATIAL.includes(module ?? "")) {
+        return hashSelect(database, name, selectVirtual(database, name), report);
+      }
+      const source = module === "fts5" ? allStored.find(isContentOf(name)) : name;
+      const isStored = source !== undefined && (module === null || module === "fts5");
+      const stored = isStored ? describeTable(database, source) : null;
+      if (stored === null) return { name, rows: 0, hash: new RowHash().finish() };
+      const content = { ...hashStored(database, stored, report), name };
+      return isBeneath === true ? { ...content, isBeneath } : content;
+    });
+    const index = `${name} (index)`;
+    if (module === "fts5") {
+      yield read(index, () => indexOf(database, name, index, report));
+    }
+  }
+}
+
+/** Returns an error as the content of a damaged table. */
+function readable(name: string, read: () => TableContent): TableContent {
+  try {
+    return read();
+  } catch (error) {
+    return unreadable(name, error);
+  }
+}
+
+/** @throws `error` if it is not about the content, such as a lack of memory */
+export function unreadable(name: string, error: unknown): TableContent {
+  if (!isSqliteError(error) || (isFault(error.code) && !DAMAGE.test(error.code))) throw error;
+  return { name, rows: 0, hash: `unreadable: ${error.code}` };
+}
+
+function hashSchema(database: Database.Database): TableContent {
+  const sum = new RowHash();
+  for (const pragma of ["user_version", "application_id"]) {
+    sum.bytes.plain([BigInt(Number(database.pragma(`main.${pragma}`, { simple: true })))]);
+  }
+  const select = `SELECT type, name, tbl_name, sql FROM main.sqlite_schema
+    WHERE tbl_${OWN} ORDER BY 1, 2`;
+  let rows = 0;
+  for (const row of rowsOf(database, select)) {
+    sum.bytes.plain(row, true);
+    rows += 1;
+  }
+  return { name: SCHEMA_NAME, rows, hash: sum.finish() };
+}
+
+/** Leaves out the shadow tables of FTS5 and R*Tree, whose layout depends on the order of the writes. */
+function listTables(database: Database.Database): TableInfo[] {
+  const tables = database
+    .prepare<unknown[], { name: string; type: string; sql: string }>(
+      `SELECT l.name, l.type, coalesce(s.sql, '') AS sql
+       FROM pragma_table_list AS l LEFT JOIN main.sqlite_schema AS s
+         ON s.name = l.name AND s.type = 'table'
+       WHERE l.schema = 'main' AND l.type <> 'view'
+         AND l.${OWN} AND l.name <> 'sqlite_schema'`,
+    )
+    .all()
+    .map(({ name, type, sql }) => ({
+      name,
+      type,
+      module: type === "virtual" ? moduleOf(sql) : null,
+    }));
+  const covered = tables.filter(
+    ({ module }) => module === "fts5" || SPATIAL.includes(module ?? ""),
+  );
+  const owners = new Set(covered.map(({ name }) => name.toLowerCase()));
+  return tables.filter(({ name, type }) => {
+    return type !== "shadow" || !owners.has(name.slice(0, name.lastIndexOf("_")).toLowerCase());
+  });
+}
+
+/** An FTS5 table with external content, or without content, has no such table. */
+function isContentOf(fts5: string): (name: string) => boolean {
+  return (name) => name.toLowerCase() === `${fts5}_content`.toLowerCase();
+}
+
+type Progress = (rows: number) => void;
+
+function hashStored(
+  database: Database.Database,
+  table: StoredTable,
+  progress: Progress,
+): TableContent {
+  const sum = new RowHash();
+  const rows = readRows(database, table, sum.bytes, progress);
+  return { name: table.name, rows, hash: sum.finish() };
+}
+
+/** Selects the rows of a virtual table, ordered by rowid if possible. */
+function selectVirtual(database: Database.Database, name: string): string {
+  const from = `main.${quoteName(name)}`;
+  const columns = database
+    .prepare<unknown[], string>("SELECT lower(name) FROM pragma_table_xinfo(?)")
+    .pluck(true)
+    .all(name);
+  const rowid = ROWID_NAMES.find((alias) => !columns.includes(alias));
+  if (rowid !== undefined) return `SELECT ${rowid}, * FROM ${from} ORDER BY ${rowid}`;
+  const order = columns.map((_, index) => index + 1).join(", ");
+  return `SELECT * FROM ${from} ORDER BY ${order}`;
+}
+
+/** Reads the terms of an FTS5 index, which may differ from the indexed content. */
+function indexOf(
+  database: Database.Database,
+  name: string,
+  index: string,
+  progress: Progress,
+): TableContent {
+  const vocabulary = quoteName(`terms of ${name}`);
+  database.exec(
+    `CREATE VIRTUAL TABLE temp.${vocabulary} USING fts5vocab('main', ${literal(name)}, 'instance')`,
+  );
+  try {
+    // The columns that an index with less detail lacks are NULL.
+    const select = `SELECT term, doc, col, "offset" FROM temp.${vocabulary}`;
+    return hashSelect(database, index, select, progress);
+  } finally {
+    database.exec(`DROP TABLE temp.${vocabulary}`);
+  }
+}
+
+/** Hashes the rows, or the error if they cannot be read on any node. */
+function hashSelect(
+  database: Database.Database,
+  name: string,
+  select: string,
+  progress: Progress,
+): TableContent {
+  const sum = new RowHash();
+  let rows = 0;
+  try {
+    for (const row of rowsOf(database, select)) {
+      // Exact bytes are compared in the shadow tables.
+      sum.bytes.plain(row, true);
+      rows += 1;
+      if (rows % PROGRESS_ROWS === 0) progress(rows);
+    }
+  } catch (error) {
+    if (!(error instanceof Database.SqliteError) || !isOfTable(error.code)) throw error;
+    sum.bytes.plain([error.code, error.message], true);
+  }
+  return { name, rows, hash: sum.finish() };
+}
+
+/** Is it an error of the table, not of the file or the machine? */
+function isOfTable(code: string): boolean {
+  return code === "SQLITE_ERROR" || code === "SQLITE_CORRUPT_VTAB";
+}
+
+function rowsOf(database: Database.Database, select: string): IterableIterator<unknown[]> {
+  return database.prepare<unknown[], unknown[]>(select).raw(true).safeIntegers(true).iterate();
+}
+
+class RowHash {
+  readonly #hash: Hash = createHash("sha256");
+  readonly bytes = new RowBytes((bytes) => void this.#hash.update(bytes));
+
+  finish(): string {
+    this.bytes.flush();
+    return this.#hash.digest("hex");
+  }
+}
+
+function literal(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
+}

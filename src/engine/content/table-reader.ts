@@ -1,0 +1,245 @@
+/** Builds SQL that reads a table's rows as they are stored, in key order, from any key on. */
+
+import type { Database } from "better-sqlite3";
+import { anyName, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
+
+/** A stored value: INTEGER as bigint, REAL as number, BLOB as bytes, TEXT as a string or as its bytes. */
+export type StoredValue =
+  | (null | bigint | number | string | Uint8Array)
+  | { readonly text: Uint8Array };
+
+/** The rowid, or a column of the primary key of a table without rowids. */
+export interface KeyPart {
+  readonly sql: string;
+  readonly collation: string;
+  readonly isDescending: boolean;
+  /** Position among the values. */
+  readonly at: number;
+}
+
+export interface StoredTable {
+  readonly name: string;
+  /** Empty if columns use all names of the rowid. The rows are still in order. */
+  readonly key: readonly KeyPart[];
+  /** SQL expressions of all stored columns. */
+  readonly values: readonly string[];
+}
+
+/** `plain`: text as strings, which loses invalid UTF-8. `exact`: text as blobs, and each value followed by its type. */
+export type ReadMode = "plain" | "exact";
+
+interface ColumnRow {
+  readonly name: string;
+  readonly type: string;
+  readonly pk: bigint | number;
+  readonly hidden: bigint | number;
+}
+
+interface KeyRow {
+  readonly name: string;
+  readonly coll: string;
+  readonly isDescending: bigint | number;
+}
+
+export const ROWID_NAMES = ["rowid", "_rowid_", "oid"];
+/** Ordinary and stored generated columns. */
+const STORED = "hidden IN (0, 3)";
+/** Larger values are read in pieces, because they may not fit into memory. */
+export const LARGE_BYTES = 16 * 1024 * 1024;
+/** SQLite's limit. A row with its key and types may need several selects. */
+const RESULT_COLUMNS_MAX = 2_000;
+/** Read instead of a large value, followed by its type and length. */
+const LARGE_MARK = "a large value: ";
+
+/** The module in CREATE VIRTUAL TABLE, in lower case. */
+export function moduleOf(sql: string): string {
+  const tokens = tokenize(sql);
+  const using = tokens.findIndex((token) => wordOf(sql, token) === "using");
+  return anyName(sql, tokens[using + 1]) ?? "";
+}
+
+/** Names of all tables with stored rows, including shadow tables, without `balsa_meta`. */
+export function storedNames(database: Database): string[] {
+  return database
+    .prepare<unknown[], string>(
+      "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0 AND name <> 'balsa_meta'",
+    )
+    .pluck(true)
+    .all();
+}
+
+/** @returns null if there is no such table */
+export function describeTable(database: Database, name: string): StoredTable | null {
+  const columns = database
+    .prepare<unknown[], ColumnRow>(
+      `SELECT name, type, pk, hidden FROM pragma_table_xinfo(?, 'main') WHERE ${STORED}`,
+    )
+    .all(name);
+  if (columns.length === 0) return null;
+  const isWithoutRowid = database
+    .prepare<unknown[], bigint | number>(
+      "SELECT wr FROM pragma_table_list(?) WHERE schema = 'main'",
+    )
+    .pluck(true)
+    .get(name);
+  const values = columns.map((column) => storedSql(database, name, column.name));
+  if (Number(isWithoutRowid) !== 0)
+    return { name, key: primaryKey(database, name, columns), values };
+  const rowid = rowidName(columns);
+  if (rowid === undefined) return { name, key: [], values };
+  const key = { sql: rowid, collation: "BINARY", isDescending: false, at: 0 };
+  return { name, key: [key], values: [rowid, ...values] };
+}
+
+/** Omits FTS5's counter of configuration changes (in row 10 of `_data`), which may differ between nodes. */
+function storedSql(database: Database, table: string, column: string): string {
+  const sql = quoteName(column);
+  if (column !== "block" || !table.endsWith("_data")) return sql;
+  const owner = database
+    .prepare<unknown[], string>(
+      "SELECT sql FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0 AND name = ?",
+    )
+    .pluck(true)
+    .get(table.slice(0, -"_data".length));
+  return owner !== undefined && moduleOf(owner) === "fts5"
+    ? "CASE id WHEN 10 THEN substr(block, 5) ELSE block END"
+    : sql;
+}
+
+function primaryKey(database: Database, table: string, columns: readonly ColumnRow[]): KeyPart[] {
+  const rows = database
+    .prepare<unknown[], KeyRow>(
+      `SELECT x.name, x.coll, x."desc" AS isDescending
+         FROM pragma_index_list(?1, 'main') AS l, pragma_index_xinfo(l.name, 'main') AS x
+         WHERE l.origin = 'pk' AND x.key ORDER BY x.seqno`,
+    )
+    .all({ 1: table });
+  return rows.map(({ name, coll, isDescending }) => ({
+    sql: quoteName(name),
+    collation: coll,
+    isDescending: Number(isDescending) !== 0,
+    at: columns.findIndex((column) => column.name === name),
+  }));
+}
+
+/** SQL that names the rowid in a table of these columns; undefined if they have taken all its names. */
+export function rowidName(
+  columns: readonly Pick<ColumnRow, "name" | "type" | "pk">[],
+): string | undefined {
+  const taken = new Set(columns.map(({ name }) => name.toLowerCase()));
+  const free = ROWID_NAMES.find((name) => !taken.has(name));
+  if (free !== undefined) return free;
+  const keys = columns.filter(({ pk }) => Number(pk) > 0);
+  const alias = keys.find(({ type }) => keys.length === 1 && type.toUpperCase() === "INTEGER");
+  return alias === undefined ? undefined : quoteName(alias.name);
+}
+
+/**
+ * Selects the rows after a key, whose values are the parameters (`rowArguments`). A table of many columns takes several
+ * statements, to be read side by side: each gives the next columns of the same rows.
+ */
+export function selectRows(
+  table: StoredTable,
+  mode: ReadMode,
+  after: readonly StoredValue[],
+): string[] {
+  const selected = table.values.flatMap((sql) => (mode === "plain" ? [plain(sql)] : exact(sql)));
+  const statements: string[] = [];
+  for (let at = 0; at < selected.length; at += RESULT_COLUMNS_MAX) {
+    const some = selected.slice(at, at + RESULT_COLUMNS_MAX);
+    statements.push(selectColumns(table, some, after));
+  }
+  return statements;
+}
+
+function selectColumns(
+  { name, key }: StoredTable,
+  selected: readonly string[],
+  after: readonly StoredValue[],
+): string {
+  const where = after.length === 0 ? "" : ` WHERE ${isAfter(key, after)}`;
+  const order = key.map(({ sql, collation, isDescending }) => {
+    return `${sql} COLLATE ${quoteName(collation)}${isDescending ? " DESC" : ""}`;
+  });
+  const ordered = order.length === 0 ? "" : ` ORDER BY ${order.join(", ")}`;
+  const from = `main.${quoteName(name)} NOT INDEXED`;
+  return `SELECT ${selected.join(", ")} FROM ${from}${where}${ordered}`;
+}
+
+function large(sql: string): string {
+  return `'${LARGE_MARK}' || typeof(${sql}) || ' ' || octet_length(${sql})`;
+}
+
+function plain(sql: string): string {
+  return `iif(octet_length(${sql}) > ${LARGE_BYTES}, ${large(sql)}, ${sql})`;
+}
+
+function exact(sql: string): string[] {
+  const isLarge = `WHEN octet_length(${sql}) > ${LARGE_BYTES} THEN ${large(sql)}`;
+  const asBlob = `WHEN typeof(${sql}) = 'text' THEN CAST(${sql} AS BLOB)`;
+  return [`CASE ${isLarge} ${asBlob} ELSE ${sql} END`, `typeof(${sql})`];
+}
+
+/** Condition for rows after a key. A comparison of row values uses the b-tree, but needs columns of one direction. */
+function isAfter(key: readonly KeyPart[], after: readonly StoredValue[]): string {
+  const [first] = key;
+  const columns = key.map(({ sql, collation }) => `${sql} COLLATE ${quoteName(collation)}`);
+  const parameters = after.map((value, at) => parameter(value, at + 1));
+  if (first === undefined || key.every((part) => part.isDescending === first.isDescending)) {
+    const operator = first?.isDescending === true ? "<" : ">";
+    return `(${columns.join(", ")}) ${operator} (${parameters.join(", ")})`;
+  }
+  const ways = key.map((part, at) => {
+    const equal = columns.slice(0, at).map((column, i) => `${column} = ${parameters[i]}`);
+    return [...equal, `${columns[at]} ${part.isDescending ? "<" : ">"} ${parameters[at]}`].join(
+      " AND ",
+    );
+  });
+  const bound = `${columns[0]} ${first.isDescending ? "<=" : ">="} ${parameters[0]}`;
+  return `${bound} AND (${ways.map((way) => `(${way})`).join(" OR ")})`;
+}
+
+function parameter(value: StoredValue, number: number): string {
+  return isText(value) ? `CAST(?${number} AS TEXT)` : `?${number}`;
+}
+
+function isText(value: StoredValue): value is { readonly text: Uint8Array } {
+  return typeof value === "object" && value !== null && "text" in value;
+}
+
+/** Selects a piece of a value as a blob. Parameters: the row's key, the piece's length, and its first byte from 1. */
+export function selectPiece(
+  { name, key }: StoredTable,
+  sql: string,
+  at: readonly StoredValue[],
+): string {
+  const where = key.map((part, i) => {
+    return `${part.sql} COLLATE ${quoteName(part.collation)} = ${parameter(at[i] ?? null, i + 1)}`;
+  });
+  const piece = `substr(CAST(${sql} AS BLOB), ?${at.length + 2}, ?${at.length + 1})`;
+  return `SELECT ${piece} FROM main.${quoteName(name)} NOT INDEXED WHERE ${where.join(" AND ")}`;
+}
+
+export function isLargeMark(value: string): boolean {
+  return value.startsWith(LARGE_MARK);
+}
+
+/** Numbered parameters of `selectRows` and `selectPiece`. */
+export function rowArguments(values: readonly StoredValue[]): { [number: number]: unknown } {
+  return Object.fromEntries(
+    values.map((value, at) => [at + 1, isText(value) ? value.text : value]),
+  );
+}
+
+/** Returns the key of a row that was read in this mode. */
+export function keyOf(
+  { key }: StoredTable,
+  row: readonly unknown[],
+  mode: ReadMode,
+): StoredValue[] {
+  return key.map(({ at }) => {
+    const value = row[mode === "plain" ? at : at * 2];
+    if (mode === "exact" && row[at * 2 + 1] === "text") return { text: value as Uint8Array };
+    return value as StoredValue;
+  });
+}

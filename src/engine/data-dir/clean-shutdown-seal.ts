@@ -1,0 +1,292 @@
+/**
+ * Detects that another program changed the database file (docs/decisions/divergence.md).
+ *
+ *   main.db.seal      size and time of the file after a clean shutdown; removed before the node writes again
+ *   main.db.changed   the file was found changed, and was not replaced since
+ */
+
+import { randomInt } from "node:crypto";
+import {
+  closeSync,
+  constants,
+  fsyncSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeSync,
+} from "node:fs";
+import { dirname } from "node:path";
+import type { EngineState, FileCheck, Verdict } from "../../ports/engine.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
+import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
+import { FileChanged } from "../engine-fault.ts";
+import type { WriterEngine } from "../ipc/process-engines.ts";
+import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
+
+export const SEAL_SUFFIX = ".seal";
+export const CHANGED_SUFFIX = ".changed";
+
+/** Format of both files. */
+const VERSION = 1;
+/** The file's time is set back by this, so that no write produces the same, even with a resolution of seconds. */
+const MARK_BEHIND_S = 3;
+const MICROSECONDS = 1_000_000;
+
+interface FileFacts {
+  readonly bytes: bigint;
+  readonly modifiedNs: bigint;
+  readonly inode: bigint;
+}
+
+export class FileSeal {
+  readonly #path: string;
+  /** Inode of the file that the writer has open. */
+  #inode: bigint | null = null;
+  /** Size at the last check. */
+  #bytes = 0n;
+
+  /** Called before each step on the disk. Tests throw in it to simulate a crash. */
+  onStep: (step: string) => void = () => {};
+
+  /** @param path of the database file */
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  /** Compares the file with its seal. */
+  check(): FileCheck {
+    const changed = this.#read(CHANGED_SUFFIX);
+    const text = this.#read(SEAL_SUFFIX);
+    const seal = parse(text ?? "");
+    if (changed !== null) {
+      // Its existence is enough: the content may be missing.
+      const { what, state } = parse(changed) ?? {};
+      const words = typeof what === "string" ? what : "an earlier start or run has found that";
+      return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
+    }
+    if (text === null) return { kind: "unsealed" };
+    const { version, bytes, modifiedNs, state } = seal ?? {};
+    if (version !== VERSION || !isNumber(bytes) || !isNumber(modifiedNs)) {
+      const isLater = typeof version === "number" && version > VERSION;
+      const why = isLater ? `it has version ${version}` : "it cannot be read";
+      return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
+    }
+    const what = this.#difference(bytes, modifiedNs);
+    return what === "" ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
+  }
+
+  /**
+   * Removes the seal durably before the writer opens the database, or records that the file was changed.
+   * The caller holds the writer's lock.
+   */
+  break(): FileCheck {
+    const found = this.check();
+    if (found.kind === "changed") this.note(found.what, found.state);
+    else if (found.kind !== "unsealed") this.#remove(SEAL_SUFFIX);
+    return found;
+  }
+
+  /** Call it after the writer opened the database. */
+  opened(): void {
+    const facts = this.#facts();
+    this.#inode = facts?.inode ?? null;
+    this.#bytes = facts?.bytes ?? 0n;
+  }
+
+  /** @throws FileChanged if the open file was replaced, removed or emptied */
+  checkSameFile(): void {
+    const facts = this.#facts();
+    if (facts === null) throw new FileChanged("it was removed while the node had it open");
+    if (this.#inode !== null && facts.inode !== this.#inode) {
+      throw new FileChanged("another file took its place while the node had it open");
+    }
+    if (facts.bytes === 0n && this.#bytes > 0n) {
+      throw new FileChanged("it was emptied while the node had it open");
+    }
+    this.#bytes = facts.bytes;
+  }
+
+  /** Records that the file was changed. @param state before the change, if known */
+  note(what: string, state: EngineState | null): void {
+    try {
+      const note = { version: VERSION, what, state: state === null ? null : toJson(state) };
+      this.#write(CHANGED_SUFFIX, JSON.stringify(note));
+    } catch {
+      this.#noteWithoutRoom();
+    }
+  }
+
+  /** Accepts the file as it is. Durable. */
+  forget(): void {
+    this.#remove(CHANGED_SUFFIX);
+    this.#remove(SEAL_SUFFIX);
+  }
+
+  /**
+   * Closes the database and seals the file.
+   * @returns why the file has no seal; empty if it has one
+   * @throws FileChanged if another program has written to it
+   */
+  close(engine: Pick<WriterEngine, "emptyWal" | "detectChange" | "state" | "close">): string {
+    this.onStep("empty the WAL");
+    const isEmpty = engine.emptyWal();
+    this.checkSameFile();
+    // Later writes change the file's time; `engine.detectChange` detects earlier ones.
+    this.onStep("mark");
+    const marked = isEmpty ? this.#mark() : null;
+    this.onStep("check");
+    engine.detectChange();
+    const { state } = engine;
+    this.onStep("close");
+    engine.close();
+    if (marked === null) return "another program is reading it";
+    const { bytes, modifiedNs } = marked;
+    const what = this.#difference(String(bytes), String(modifiedNs));
+    if (what !== "") throw new FileChanged(what);
+    this.onStep("sync the file");
+    try {
+      syncPathNow(this.#path);
+      const seal = { version: VERSION, bytes: `${bytes}`, modifiedNs: `${modifiedNs}` };
+      this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state) }));
+      return "";
+    } catch (error) {
+      return messageOf(error);
+    }
+  }
+
+  /** Sets a random time on the file: two writes within one tick of the clock would leave the same time. */
+  #mark(): FileFacts {
+    const second = Math.floor(Date.now() / 1_000) - MARK_BEHIND_S;
+    try {
+      utimesSync(this.#path, second, second + randomInt(MICROSECONDS) / MICROSECONDS);
+    } catch {
+      // The file belongs to another user: keep the time of the last write.
+    }
+    const facts = this.#facts();
+    if (facts === null) throw new FileChanged("it was removed while the node had it open");
+    return facts;
+  }
+
+  /** Describes the difference; empty if there is none. */
+  #difference(bytes: string, modifiedNs: string): string {
+    const facts = this.#facts();
+    if (facts === null) return "it does not exist";
+    if (String(facts.bytes) !== bytes) return `it has ${facts.bytes} bytes instead of ${bytes}`;
+    for (const suffix of ["-wal", "-journal"]) {
+      const size = statSync(this.#path + suffix, { throwIfNoEntry: false })?.size ?? 0;
+      if (size > 0) return `${this.#path}${suffix} has ${size} bytes, and the node left none there`;
+    }
+    if (String(facts.modifiedNs) === modifiedNs) return "";
+    return `it was last written at ${time(facts.modifiedNs)}, and not by the node, which left the mark ${time(modifiedNs)}`;
+  }
+
+  #facts(): FileFacts | null {
+    const found = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
+    if (found === undefined) return null;
+    return { bytes: found.size, modifiedNs: found.mtimeNs, inode: found.ino };
+  }
+
+  #read(suffix: string): string | null {
+    try {
+      return readFileSync(this.#path + suffix, "utf8");
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+      throw error;
+    }
+  }
+
+  /** Writes a file atomically and durably. */
+  #write(suffix: string, text: string): void {
+    const [path, part] = [this.#path + suffix, `${this.#path}${suffix}.new`];
+    try {
+      const file = openSync(part, "w", PRIVATE_FILE);
+      try {
+        const bytes = Buffer.from(`${text}\n`);
+        if (writeSync(file, bytes) !== bytes.length) throw new Error(`no room for ${part}`);
+        this.onStep(`sync ${suffix}`);
+        fsyncSync(file);
+      } finally {
+        closeSync(file);
+      }
+      this.onStep(`name ${suffix}`);
+      renameSync(part, path);
+      this.onStep(`sync the name of ${suffix}`);
+      syncPathNow(dirname(this.#path));
+    } catch (error) {
+      rmSync(part, { force: true });
+      throw error;
+    }
+  }
+
+  /** On a full disk an empty file may still be created. */
+  #noteWithoutRoom(): void {
+    try {
+      const { O_CREAT, O_WRONLY } = constants;
+      closeSync(openSync(this.#path + CHANGED_SUFFIX, O_CREAT | O_WRONLY, PRIVATE_FILE));
+      syncPathNow(dirname(this.#path));
+    } catch {
+      // The next start notices the change by the seal, if there is one.
+    }
+  }
+
+  #remove(suffix: string): void {
+    this.onStep(`remove ${suffix}`);
+    for (const end of ["", ".new"]) rmSync(this.#path + suffix + end, { force: true });
+    this.onStep(`sync the removal of ${suffix}`);
+    syncPathNow(dirname(this.#path));
+  }
+}
+
+function time(ns: bigint | string): string {
+  return new Date(Number(BigInt(ns) / 1_000_000n)).toISOString();
+}
+
+function parse(text: string): { readonly [name: string]: unknown } | null {
+  try {
+    const found: unknown = JSON.parse(text);
+    return typeof found === "object" && found !== null ? { ...found } : null;
+  } catch {
+    return null;
+  }
+}
+
+/** Integers are stored as text, because nanoseconds exceed the range of a number. */
+function isNumber(given: unknown): given is string {
+  return typeof given === "string" && /^[0-9]{1,20}$/.test(given);
+}
+
+function toJson(state: EngineState): object {
+  const { configuration, settings, changed: _, ...rest } = state;
+  const text = configuration === null ? null : encodeConfiguration(configuration);
+  return { ...rest, configuration: text, settings: encodeSettings(settings) };
+}
+
+/** @returns null if it cannot be read */
+function toState(given: unknown): EngineState | null {
+  try {
+    const found = given as {
+      readonly [name: string]: number;
+    } & { configuration: string | null; settings: string; settled: Verdict | null };
+    const { configuration: text, settings, settled } = found;
+    const number = (name: string): number => {
+      const value = found[name];
+      if (Number.isSafeInteger(value) && (value as number) >= 0) return value as number;
+      throw new RangeError(name);
+    };
+    return {
+      appliedIndex: number("appliedIndex"),
+      appliedTerm: number("appliedTerm"),
+      timeMs: number("timeMs"),
+      originIndex: number("originIndex"),
+      configuration: text === null ? null : decodeConfiguration(text),
+      settings: decodeSettings(settings),
+      settled,
+    };
+  } catch {
+    return null;
+  }
+}

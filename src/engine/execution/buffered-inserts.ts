@@ -1,0 +1,52 @@
+/** Where Balsa's own INSERT triggers (max-rowid.ts) would change last_insert_rowid(): see also row-by-row.ts. */
+
+import { BalsaError } from "../../model/errors.ts";
+import { tokenize } from "../../model/tokenizer.ts";
+import type { PreparedStatement } from "../statement/prepared-statement.ts";
+import { beginsNextRow, rowByRowTargets } from "../statement/row-by-row.ts";
+import type { SchemaFacts } from "../statement/schema-facts.ts";
+
+/** `triggers`: names of those that the statement may fire. @throws BalsaError REFUSED */
+export function refuseBufferedRows(
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+  triggers: readonly string[],
+): void {
+  const { insertTarget, functions, names, text } = prepared.shape;
+  if (insertTarget !== null && functions.has("last_insert_rowid") && isReordered(prepared, facts)) {
+    if (rowByRowTargets(text, tokenize(text)).length > 0) throw refused(insertTarget);
+  }
+  for (const trigger of triggers) {
+    for (const table of facts.rowByRowWriters.get(trigger) ?? []) {
+      // REPLACE removes rows without the DELETE trigger on which the guard of such a table relies.
+      if (facts.replaces || names.has("replace") || facts.storedDates.has(table))
+        throw refused(table);
+    }
+  }
+}
+
+/** Whether the statement is an insert to which Balsa adds a trigger or RETURNING, and which otherwise has no trigger. */
+export function isReordered(
+  { shape, givesRowids }: PreparedStatement,
+  facts: SchemaFacts,
+): boolean {
+  const table = shape.insertTarget;
+  if (table === null || facts.insertTriggerTables.has(table)) return false;
+  return givesRowids || facts.guardedTables.has(table) || facts.storedDates.has(table);
+}
+
+function refused(table: string): BalsaError {
+  const message =
+    `an insert of several rows into ${table} calls last_insert_rowid(), which SQLite would change after each row, but Balsa ` +
+    "cannot here: use (SELECT max(rowid) FROM …) or a parameter, or insert one row at a time";
+  return new BalsaError("REFUSED", message);
+}
+
+/** Whether SQLite would find a missing parent before it inserts the row. With Balsa's triggers, it finds that afterwards. */
+export function checksKeysFirst({ shape }: PreparedStatement, facts: SchemaFacts): boolean {
+  const { insertTarget, names, text } = shape;
+  if (insertTarget === null || facts.insertTriggerTables.has(insertTarget)) return false;
+  if (["select", "replace", "conflict", "returning"].some((word) => names.has(word))) return false;
+  const tokens = tokenize(text);
+  return !tokens.some((_, at) => beginsNextRow(text, tokens, at));
+}

@@ -1,0 +1,131 @@
+/**
+ * DROP TABLE that neither fires nor checks foreign keys, so that rebuilding a table never deletes the rows that refer to it
+ * (docs/decisions/connections.md).
+ *
+ * SQLite cannot turn foreign keys off inside a transaction. So during the statement, the keys name a table that does not exist.
+ */
+
+import type { Database } from "better-sqlite3";
+import { anyName, foldCase, isOperator, tokenize, wordOf } from "../../model/tokenizer.ts";
+import type { StatementShape } from "../statement/statement-shape.ts";
+
+/** A table with a foreign key to another one. */
+interface Child {
+  readonly rowid: bigint;
+  readonly name: string;
+  readonly sql: string;
+  /** `sql` with another parent. */
+  readonly detached: string;
+}
+
+/** The table of `DROP TABLE [IF EXISTS] [schema.]name`, in lower case; null for any other statement. */
+export function droppedTable({ verb, explain, text }: StatementShape): string | null {
+  if (verb !== "drop" || explain) return null;
+  const tokens = tokenize(text).filter(({ kind }) => kind !== "semicolon");
+  if (wordOf(text, tokens[1]) !== "table") return null;
+  const at = wordOf(text, tokens[2]) === "if" && tokens.length > 4 ? 4 : 2;
+  return anyName(text, tokens[isOperator(text, tokens[at + 1], ".") ? at + 2 : at]);
+}
+
+export class DroppedTables {
+  readonly #database: Database;
+  /** Dropped while other tables referred to them, and not created again since. */
+  readonly #parents = new Set<string>();
+  #hasSchemaChanged = false;
+
+  constructor(database: Database) {
+    this.#database = database;
+  }
+
+  /**
+   * Runs the DROP TABLE of this table. If it throws, the caller must roll back and read the schema again.
+   *
+   * @returns whether keys that refer to it were hidden from SQLite
+   */
+  drop(table: string, areKeysOn: boolean, run: () => void): boolean {
+    return this.#detach(table, this.#childrenOf(table), areKeysOn, run);
+  }
+
+  /** As `drop`, for statements that also create and fill the table again: SQLite's count of violations stays right. */
+  rebuild(table: string, areKeysOn: boolean, run: () => void): void {
+    const others = this.#childrenOf(table).filter(({ name }) => foldCase(name) !== table);
+    this.#detach(table, others, areKeysOn, run);
+  }
+
+  #detach(table: string, children: readonly Child[], areKeysOn: boolean, run: () => void): boolean {
+    if (children.length > 0) this.#parents.add(table);
+    const isHidden = children.length > 0 && areKeysOn;
+    if (isHidden) this.#rewrite(children, "detached");
+    run();
+    if (isHidden) this.#rewrite(children, "sql");
+    return isHidden;
+  }
+
+  schemaChanged(): void {
+    this.#hasSchemaChanged = true;
+  }
+
+  /** After a write: describes the rows that have no parent because a table was dropped. Null: there is nothing new. */
+  takeWarning(): string | null {
+    if (!this.#hasSchemaChanged) return null;
+    this.#hasSchemaChanged = false;
+    const found = [...this.#parents].flatMap((parent) => this.#describeOrphans(parent));
+    return found.length === 0 ? null : `DROP TABLE has left ${found.join("; ")}`;
+  }
+
+  #describeOrphans(parent: string): string[] {
+    const count = (sql: string, ...args: string[]) =>
+      Number(this.#database.prepare(`SELECT count(*) FROM ${sql}`).pluck(true).get(args));
+    const children = this.#childrenOf(parent);
+    const exists = count("main.sqlite_schema WHERE type = 'table' AND lower(name) = ?", parent) > 0;
+    if (exists || children.length === 0) this.#parents.delete(parent);
+    const until = exists ? "" : ", unless that table is created again";
+    return children.flatMap(({ name }) => {
+      try {
+        const rows = count("pragma_foreign_key_check(?) WHERE lower(parent) = ?", name, parent);
+        return rows === 0
+          ? []
+          : [
+              `${rows} ${rows === 1 ? "row" : "rows"} of ${name} without a parent in ${parent}${until}`,
+            ];
+      } catch {
+        return [`a foreign key of ${name} that does not match the columns of its parent`];
+      }
+    });
+  }
+
+  #childrenOf(table: string): Child[] {
+    // In the schema, a quote in a name may be doubled.
+    const [unquoted] = table.split(/["'`]/);
+    const candidates = this.#database
+      .prepare<unknown[], Omit<Child, "detached">>(
+        `SELECT rowid, name, sql FROM main.sqlite_schema
+         WHERE type = 'table' AND sql LIKE '%references%' AND instr(lower(sql), ?)`,
+      )
+      .all(unquoted);
+    return candidates
+      .map((row) => ({ ...row, detached: withoutParent(row.sql, table) }))
+      .filter(({ sql, detached }) => sql !== detached);
+  }
+
+  #rewrite(children: readonly Child[], text: "sql" | "detached"): void {
+    const database = this.#database;
+    database.unsafeMode(true);
+    try {
+      database.exec("PRAGMA writable_schema = ON");
+      const update = database.prepare("UPDATE main.sqlite_schema SET sql = ? WHERE rowid = ?");
+      for (const child of children) update.run(child[text], child.rowid);
+    } finally {
+      database.unsafeMode(false);
+      database.exec("PRAGMA writable_schema = RESET");
+    }
+  }
+}
+
+function withoutParent(sql: string, parent: string): string {
+  const tokens = tokenize(sql);
+  return tokens.reduceRight((text, token, at) => {
+    const isParent = wordOf(sql, tokens[at - 1]) === "references" && anyName(sql, token) === parent;
+    return isParent ? `${text.slice(0, token.start)} balsa_none ${text.slice(token.end)}` : text;
+  }, sql);
+}

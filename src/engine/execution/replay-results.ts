@@ -1,0 +1,106 @@
+/** Compares the results of a repeated transaction with those that its client has seen, and collects the new ones. */
+
+import { hash } from "node:crypto";
+import { type Failure, failure } from "../../model/errors.ts";
+import type { Limits } from "../../model/limits.ts";
+import type { ExecuteOutcome } from "../../ports/engine.ts";
+import type { Replay, ReplayStep } from "../../wire/generated/messages.ts";
+import type { DecodedAnswer } from "../../wire/replay-codec.ts";
+import { encodeReplayResult, type ReplayContext } from "../../wire/replay-codec.ts";
+import type { Rowid } from "../../wire/result-codec.ts";
+import { splitRowids } from "../../wire/result-codec.ts";
+
+type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" }>;
+
+/** Length of a SHA-512 hash. A shorter content is its own checksum, which is faster. */
+const HASH_BYTES = 64;
+const NOTHING = Buffer.alloc(0);
+const EMPTY_CONTENT = Buffer.of(0);
+
+export const NEEDS_WRITER = failure(
+  "TRANSACTION_ABORTED",
+  "the transaction must hold the writer, because it is slow or changes the schema; it may be run again",
+  "not-applied",
+  { reason: "needsWriter" },
+);
+
+export function conflict(step: number): Failure {
+  const message = "another client has changed what the transaction has read; it may be run again";
+  return failure("TRANSACTION_ABORTED", message, "not-applied", {
+    reason: "conflict",
+    step: String(step),
+  });
+}
+
+/** How much the time of a replay may differ from now: it is that of the first one, perhaps by another leader's clock. */
+const TIME_OLD_MS = 30_000;
+const TIME_AHEAD_MS = 5_000;
+/** Other writes wait for a replay. One that takes longer would block them again with each step. */
+const REPLAY_MS_MAX = 200;
+
+/** False: the function must run again, with a new time. */
+export function isCurrent({ timeMs }: Replay, nowMs: number): boolean {
+  return timeMs === 0 || (timeMs >= nowMs - TIME_OLD_MS && timeMs <= nowMs + TIME_AHEAD_MS);
+}
+
+export class ReplayResults {
+  readonly #isOpen: boolean;
+  readonly #limits: Limits;
+  readonly #answers: DecodedAnswer[] = [];
+  readonly #rowids: (readonly Rowid[])[] = [];
+  #bytes = 0;
+  #statements = 0;
+  readonly #beganAt = performance.now();
+
+  /** `isOpen`: the transaction goes on, and the client wants the results of its new steps. */
+  constructor(isOpen: boolean, limits: Limits) {
+    this.#isOpen = isOpen;
+    this.#limits = limits;
+  }
+
+  /** `full`: the result of this step, and of later ones, must be requested again. */
+  add(step: ReplayStep, outcome: Outcome): "same" | "differs" | "full" | "needsWriter" {
+    const result = outcome.kind === "answer" ? outcome.result : NOTHING;
+    const { content, rowids } = splitRowids(result);
+    const why = outcome.kind === "failure" ? outcome.failure : null;
+    const checksum = checksumOf(why === null ? content : describe(why));
+    // The commit's entry contains a rowid for each statement.
+    this.#statements += rowids.length;
+    const isSlow = this.#isOpen && performance.now() - this.#beganAt > REPLAY_MS_MAX;
+    if (isSlow || this.#statements > this.#limits.statements) return "needsWriter";
+    if (step.checksum.length > 0) {
+      if (!isEqual(checksum, step.checksum)) return "differs";
+      if (step.rowids.some((rowid, at) => rowid !== rowids[at])) return "differs";
+    } else if (this.#isOpen) {
+      this.#bytes += result.length + (why?.message.length ?? 0);
+      if (this.#bytes > this.#limits.resultBytes && this.#answers.length > 0) return "full";
+      this.#answers.push({ result, checksum, failure: why });
+    } else if (why !== null) return "differs";
+    this.#rowids.push(rowids);
+    return "same";
+  }
+
+  /** @returns an encoded balsa.v1.BatchResult */
+  encode(context: ReplayContext): Buffer {
+    const { timeMs, seed } = context;
+    const [answers, rowids] = [this.#answers, this.#rowids];
+    return encodeReplayResult({ timeMs, seed, answers, rowids });
+  }
+}
+
+/** Faster than a call into C++ for so few bytes. */
+function isEqual(one: Uint8Array, other: Uint8Array): boolean {
+  if (one.length !== other.length) return false;
+  for (let at = 0; at < one.length; at += 1) if (one[at] !== other[at]) return false;
+  return true;
+}
+
+function describe({ code, message, statementIndex }: Failure): Buffer {
+  return Buffer.from(`${code} ${statementIndex} ${message}`);
+}
+
+/** Never empty. Two results with the same checksum would be a lost update. */
+function checksumOf(content: Uint8Array): Uint8Array {
+  if (content.length === 0) return EMPTY_CONTENT;
+  return content.length < HASH_BYTES ? content : hash("sha512", content, "buffer");
+}

@@ -1,0 +1,774 @@
+/**
+ * Executes one request inside the open transaction: all its statements, or none of them.
+ *
+ * The result is the same on the leader and on followers, to the byte. Beginning and committing the transaction, sessions and the
+ * log belong to state-machine.ts.
+ */
+
+import type { Database, RunResult, Statement } from "better-sqlite3";
+import type { ConnectionKeys } from "../../model/connection.ts";
+import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
+import { BalsaError, type Failure, failure } from "../../model/errors.ts";
+import type { Limits } from "../../model/limits.ts";
+import { quoteName, scriptStatements } from "../../model/tokenizer.ts";
+import { BatchResultWriter } from "../../wire/result-codec.ts";
+import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
+import type { SqliteValue } from "../../wire/value-codec.ts";
+import { isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
+import type { SpaceGuard } from "../state-machine/space-guard.ts";
+import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
+import { refusalOfFail } from "../statement/conflict-fail.ts";
+import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
+import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
+import { settingOf } from "../statement/pragmas.ts";
+import {
+  bindArguments,
+  type ClassifiedStatement,
+  type PreparedStatement,
+  StatementCache,
+} from "../statement/prepared-statement.ts";
+import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
+import { checkCount, checkParameters, checkRequest } from "../statement/request-limits.ts";
+import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
+import { transactionMarks, withoutTemporary } from "../statement/script.ts";
+import {
+  type ConnectionUse,
+  connectionUseOf,
+  givesOneRow,
+  isShort,
+} from "../statement/statement-program.ts";
+import {
+  addsNoData,
+  countsChanges,
+  isRead,
+  isWithoutEffect,
+  onlyDefines,
+  type RowidRule,
+  rowidRule,
+  SCHEMA_VERBS,
+  sendsFtsCommand,
+  usesConnectionState,
+  walksSchema,
+  withoutRows,
+} from "../statement/statement-rules.ts";
+import { shapeOf } from "../statement/statement-shape.ts";
+import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
+import { checksKeysFirst, isReordered, refuseBufferedRows } from "./buffered-inserts.ts";
+import { ConnectionValues } from "./connection-values.ts";
+import type { DeterministicFunctions } from "./deterministic-functions.ts";
+import { DroppedTables, droppedTable } from "./drop-table.ts";
+import {
+  actionForbidden,
+  clusterWide,
+  ForeignKeys,
+  type KeySettings,
+  keysNeededOff,
+} from "./foreign-keys.ts";
+import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
+import {
+  type Broken,
+  type Done,
+  digestOfEffects,
+  explain,
+  type Failed,
+  isSqlite,
+  type Progress,
+  type RequestBounds,
+  type RequestOutcome,
+  readsNodeState,
+  resultTooLarge,
+  type TransactionProgress,
+  withValues,
+} from "./request-outcome.ts";
+import { SingleWriteFastPath } from "./single-write-fast-path.ts";
+import { refuseStoredCurrentTime, StoredDateGuard } from "./stored-dates.ts";
+
+/** A statement of a request, checked but not executed yet. */
+interface Step {
+  readonly text: string;
+  readonly classified: ClassifiedStatement;
+  readonly args: BoundArgs;
+  /** Drops a temporary table at the end of its script, and has no result. */
+  readonly isCleanup?: true;
+  /** Only in a request that switches foreign keys, if they affect the statement: what SQLite would have for it. */
+  readonly keys?: ConnectionKeys;
+}
+
+const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
+/** SQLite discards its schema when a schema change is rolled back, and reads it again. */
+const RELOAD_SCHEMA = `
+  SAVEPOINT balsa_reload;
+  CREATE TEMP TABLE balsa_reload(value);
+  ROLLBACK TO balsa_reload;
+  RELEASE balsa_reload;
+`;
+/** The caller executes the request again, between transactions. */
+const NEEDS_OWN_TRANSACTION: Failed = {
+  kind: "failure",
+  failure: failure("REFUSED", "it needs a transaction of its own"),
+  guarded: false,
+  needsOwnTransaction: true,
+};
+
+const NOTHING_DONE: Done = {
+  kind: "done",
+  result: Buffer.alloc(0),
+  digest: 0,
+  wrote: false,
+  inspected: false,
+  guarded: false,
+};
+
+/** A write on the fast path must be undone: its transaction must run again without the fast path. */
+export class NeedsSavepoint extends Error {}
+
+export interface ExecutorParts {
+  readonly functions: DeterministicFunctions;
+  /** Writes the sessions that are only in memory into the transaction. */
+  readonly flush: () => void;
+  readonly preparedStatements: number;
+  readonly settings: KeySettings;
+  readonly space: SpaceGuard;
+  readonly undeclared: UndeclaredNames | null;
+}
+
+/** A sequence with fewer rowids left counts as used up. */
+const ROWIDS_AT_END = 2n ** 32n;
+
+export class RequestExecutor {
+  readonly keys: ForeignKeys;
+  readonly dropped: DroppedTables;
+  readonly #database: Database;
+  readonly #functions: DeterministicFunctions;
+  readonly #flush: () => void;
+  readonly #space: SpaceGuard;
+  readonly #cache: StatementCache;
+  readonly #schema: SchemaReader;
+  readonly #values: ConnectionValues;
+  readonly #uses = new WeakMap<PreparedStatement, ConnectionUse & { readonly epoch: number }>();
+  readonly #writer = new BatchResultWriter();
+  readonly #savepoint: Statement;
+  readonly #release: Statement;
+  readonly #rollbackTo: Statement;
+  readonly #maxRowid: MaxRowidGuard;
+  readonly #storedDates: StoredDateGuard;
+  readonly #fastPath: SingleWriteFastPath;
+  #isOpen = false;
+  /** The statement of the request that is being checked. */
+  #current = 0;
+
+  constructor(database: Database, parts: ExecutorParts) {
+    this.#database = database;
+    this.#functions = parts.functions;
+    this.#flush = parts.flush;
+    this.#space = parts.space;
+    this.#values = new ConnectionValues(database);
+    database.exec(SHOWN_SCHEMA);
+    this.#cache = new StatementCache(database, "write", {
+      size: parts.preparedStatements,
+      undeclared: parts.undeclared,
+      withRowids: (shape) =>
+        shape.insertTarget === null ? null : withRowids(shape, this.#schema.facts),
+      clockUses: () => parts.functions.dates.clockUses,
+    });
+    this.#storedDates = new StoredDateGuard(database, parts.functions.dates);
+    this.#schema = new SchemaReader(database);
+    this.#maxRowid = new MaxRowidGuard(database, this.#schema.facts);
+    this.keys = new ForeignKeys(database, parts.settings);
+    this.dropped = new DroppedTables(database);
+    this.#savepoint = database.prepare("SAVEPOINT balsa_request");
+    this.#release = database.prepare("RELEASE balsa_request");
+    this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
+    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.#maxRowid);
+  }
+
+  /** The transaction is certainly open, because the last statement was a request's. Faster than asking SQLite. */
+  get isOpen(): boolean {
+    return this.#isOpen;
+  }
+
+  /** The caller has committed or rolled back the transaction. */
+  transactionEnded(): void {
+    this.#isOpen = false;
+  }
+
+  /**
+   * Executes a single write on the fast path. Null: it does not qualify, and nothing was done.
+   *
+   * @throws NeedsSavepoint in a transaction, which the caller then undoes
+   */
+  runFast(
+    batch: Uint8Array,
+    limits: Limits,
+    resultBytesMax: number,
+    transaction: TransactionProgress | null = null,
+  ): RequestOutcome | null {
+    const { known: facts } = this.#schema;
+    const prepared = this.#fastPath.find(batch, limits, resultBytesMax, facts);
+    if (prepared === null || facts === null || !this.#space.isAmple()) return null;
+    this.#isOpen = false;
+    if (transaction !== null) {
+      if (transaction.statement > 0) this.#functions.beginStatement(transaction.statement);
+      transaction.statement += 1;
+    }
+    try {
+      const outcome = this.#fastPath.run(prepared, facts, transaction);
+      this.#space.check(prepared.shape.verb === "delete");
+      this.#isOpen = true;
+      return outcome;
+    } catch (error) {
+      const outcome = this.#undo(error, { index: 0, changedSchema: false }, false);
+      // Balsa refused a row that SQLite had written: without a savepoint, only a new connection gets rid of it.
+      const isWritten = error instanceof BalsaError && outcome.kind === "failure";
+      if (isWritten && transaction !== null) throw new NeedsSavepoint();
+      if (isWritten) return { ...outcome, kind: "broken", exhausted: false };
+      if (transaction !== null) transaction.changes = 0;
+      return this.#fastPath.hasConnection
+        ? withValues(outcome, { rowid: null, changes: 0 })
+        : outcome;
+    }
+  }
+
+  /** The encoded balsa.v1.Batch is one statement that was executed before and takes little time: see isShort. */
+  isShort(batch: Uint8Array): boolean {
+    const prepared = this.#fastPath.known(batch);
+    return prepared !== null && isShort(this.#database, prepared) && this.#space.isAmple();
+  }
+
+  /** The caller has given the request's time and random seed to the deterministic functions. */
+  run(
+    batch: BoundBatch,
+    batchBytes: number,
+    bounds: RequestBounds,
+    transaction: TransactionProgress | null = null,
+  ): RequestOutcome {
+    let steps: Step[];
+    this.#current = 0;
+    try {
+      checkRequest(batch, batchBytes, bounds.limits);
+      steps = this.#classify(batch, bounds.limits);
+      if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
+      const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
+      if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
+      if (this.#needsOwnTransaction(batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, this.#current), guarded: false };
+    }
+    if (steps.some(({ classified }) => walksSchema(classified))) {
+      if (transaction?.isRepeated === true) {
+        transaction.changedSchema = true;
+        return NEEDS_OWN_TRANSACTION;
+      }
+      this.#normalizeSchema();
+      if (transaction !== null) transaction.changedSchema = true;
+    }
+    const { facts } = this.#schema;
+    const { connection } = batch;
+    const progress: Progress = {
+      index: 0,
+      transaction,
+      wrote: false,
+      inspected: false,
+      changedSchema: false,
+      rowid: transaction?.rowid ?? null,
+      isRowidLost: transaction?.isRowidLost === true,
+      changes: transaction?.changes ?? null,
+      connection,
+      keys: "default",
+      resultBytes: bounds.limits.resultBytes,
+    };
+    // SQLite does not undo every statement that fails: see isAtomic in statement-program.ts.
+    const guarded =
+      facts.needsSavepoint ||
+      !steps.every(({ classified }) => isRead(classified) && deferralOf(classified) === null);
+    // At a savepoint, virtual tables write the changes that they buffer, which count as changes.
+    if (guarded) this.#savepoint.run();
+    if (transaction === null) this.keys.begin();
+    const needsKeys = steps.some(needsKeysOn);
+    this.keys.beginStep(connection, needsKeys && steps.some(({ keys }) => keys === "off"));
+    this.#values.invalidate();
+    const outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
+    if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
+    if (outcome.kind === "done" || connection === undefined) return outcome;
+    // A request whose keys are off first runs with them on, together with others. Mostly that makes no difference.
+    const isTrial =
+      connection.keys === "off" && !needsKeys && this.keys.areOn && outcome.kind === "failure";
+    if (isTrial && mayBeDueToKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
+    return isSqlite(outcome.failure) ? withValues(outcome, progress) : outcome;
+  }
+
+  /** Has the effect of a request that changed nothing, but ran in a savepoint. */
+  touchSavepoint(): void {
+    this.#savepoint.run();
+    this.#release.run();
+  }
+
+  /** After the rollback of a schema change: reads the schema again. */
+  schemaUndone(): void {
+    this.#cache.clear();
+    this.#schema.invalidate();
+    this.#database.exec(RELOAD_SCHEMA);
+  }
+
+  /** @throws SqlError if a foreign key is violated that SQLite has not checked yet. */
+  checkKeys(): void {
+    this.keys.check(this.#schema.facts.deferrable);
+  }
+
+  /** Checks all statements before the first one is executed, so that a refusal needs no rollback. */
+  #classify({ statements, script }: BoundBatch, limits: Limits): Step[] {
+    if (!script) {
+      return statements.map(({ sql, args }, index) => {
+        this.#current = index;
+        const classified = this.#cache.find(sql);
+        checkParameters(classified.shape.parameters.count, limits);
+        return { text: sql, classified, args };
+      });
+    }
+    const { statements: own, drops } = withoutTemporary(scriptStatements(statements[0]?.sql ?? ""));
+    checkCount(own.length + drops.length, limits);
+    const marks = transactionMarks(own);
+    const steps = own.map((split, index): Step => {
+      this.#current = index;
+      const { text } = split;
+      if (marks.has(index)) {
+        return { text, classified: { shape: shapeOf(split), policy: "ignored" }, args: NO_ARGS };
+      }
+      return { text, classified: withoutRows(this.#cache.classify(split)), args: NO_ARGS };
+    });
+    for (const split of drops) {
+      const classified = this.#cache.classify(split);
+      steps.push({ text: split.text, classified, args: NO_ARGS, isCleanup: true });
+    }
+    return steps;
+  }
+
+  /** Gives each statement the `PRAGMA foreign_keys` that precedes it. */
+  #withKeys({ connection }: BoundBatch, steps: readonly Step[]): Step[] {
+    const script = new ScriptKeys();
+    return steps.map((step, statementIndex) => {
+      script.note(controlOf(step.text));
+      if (!dependsOnKeys(step.classified)) return step;
+      if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
+      if (!script.isOff && !this.keys.areOn) {
+        throw clusterWide({ name: "foreign_keys", value: "on", statementIndex });
+      }
+      return { ...step, keys: script.isOff ? "off" : "default" };
+    });
+  }
+
+  #needsOwnTransaction(
+    { connection }: BoundBatch,
+    steps: readonly Step[],
+    transaction: TransactionProgress | null,
+  ): boolean {
+    const needsKeys = steps.some(needsKeysOn);
+    if (connection?.keys === "off" && !needsKeys && this.keys.areOn) {
+      if (transaction !== null || steps.some(({ classified }) => showsKeys(classified)))
+        return true;
+    }
+    if (!steps.some(({ classified }) => classified.policy === "switch")) return false;
+    const switches = steps.flatMap(({ classified: { policy, shape } }, statementIndex) => {
+      if (policy !== "switch" || shape.pragma === null) return [];
+      return [{ ...settingOf(shape.pragma), statementIndex }];
+    });
+    // The errors below have an index of their own.
+    this.#current = 0;
+    if (transaction !== null && !transaction.isBatch)
+      return this.keys.mustSuspend(switches, "transaction");
+    return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request") && !needsKeys;
+  }
+
+  /**
+   * ANALYZE and REINDEX process all tables, also Balsa's own, in an order that depends on how the connection learned them. This
+   * makes content and order those of a new connection.
+   */
+  #normalizeSchema(): void {
+    this.#flush();
+    this.#database.exec(RELOAD_SCHEMA);
+  }
+
+  #runSteps(
+    steps: readonly Step[],
+    progress: Progress,
+    guarded: boolean,
+    resultBytesMax: number,
+  ): RequestOutcome {
+    const before = this.#values.totalChanges;
+    const wasDeferring = this.keys.isDeferring;
+    this.#isOpen = false;
+    this.#writer.start();
+    const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
+    try {
+      if (guarded) this.#space.begin(onlyDeletes);
+      for (const [at, step] of steps.entries()) {
+        const isCleanup = step.isCleanup === true;
+        // If the cleanup fails, the error names the last statement of the script.
+        if (!isCleanup) progress.index = at;
+        progress.keys = step.keys ?? progress.connection?.keys ?? "default";
+        const { length } = this.#writer;
+        if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
+        else this.#runStep(step, progress);
+        if (!this.#database.inTransaction) {
+          throw new BalsaError("REFUSED", "the statement ended the transaction that it ran in");
+        }
+        if (isCleanup) this.#writer.truncate(length);
+      }
+      if (progress.wrote) this.#space.check(onlyDeletes);
+      if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
+    } catch (error) {
+      this.keys.defer(wasDeferring);
+      const isDueToKeys =
+        steps[progress.index]?.keys === "off" && this.keys.areOn && isOfKeys(error);
+      const reason = isDueToKeys ? keysNeededOff() : this.#reasonOf(error, steps, before);
+      return this.#undo(reason, progress, guarded);
+    }
+    if (progress.transaction === null) this.keys.defer(false);
+    // Before the savepoint ends: then FTS5 may write its buffer, depending on when SQLite last committed.
+    const changes = this.#values.totalChanges - before;
+    if (guarded) this.#release.run();
+    if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
+    this.#maxRowid.update(this.#schema.facts);
+    this.#isOpen = true;
+    const result = this.#writer.finish();
+    const digest = digestOfEffects(result, changes, steps.length);
+    const { wrote, inspected } = progress;
+    return { kind: "done", result, digest, wrote, inspected, guarded };
+  }
+
+  /** The error to report, before the request is undone. `before`: total_changes() when it began. */
+  #reasonOf(error: unknown, steps: readonly Step[], before: number): unknown {
+    if (!isViolation(error)) return error;
+    const refusal = this.#maxRowid.takeRefusal();
+    if (refusal !== null) return refusal;
+    // Several statements are all or nothing anyway.
+    const [step] = steps;
+    if (step === undefined || steps.length > 1 || !this.#database.inTransaction) return error;
+    const { verb, names } = step.classified.shape;
+    if (SCHEMA_VERBS.has(verb) || !(names.has("fail") || this.#schema.facts.mayFail)) return error;
+    const prepared = this.#cache.prepare(step.text, step.classified);
+    const hasCounted = this.#values.totalChanges > before;
+    return refusalOfFail(this.#database, prepared, error.message, hasCounted) ?? error;
+  }
+
+  /** Checks that need all statements of the request. */
+  #checkWrite(progress: Progress, resultBytesMax: number): void {
+    refuseOverShadowTable(this.#schema.facts);
+    refuseStoredCurrentTime(this.#schema.facts);
+    // Here the request can still fail if SQLite rejects a trigger.
+    this.#maxRowid.update(this.#schema.facts);
+    if (progress.inspected) throw readsNodeState();
+    if (this.#writer.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
+    if (progress.transaction !== null) return;
+    // In SQLite, changes() is 0 after a statement that a deferred key has failed.
+    if (progress.changes !== null) progress.changes = 0;
+    this.checkKeys();
+  }
+
+  /** A statement that SQLite does not compile. */
+  #skipStep({ classified }: Step, progress: Progress): void {
+    const isDeferring = deferralOf(classified);
+    if (isDeferring !== null) {
+      this.keys.defer(isDeferring);
+      // Followers need it for the steps that follow.
+      if (progress.transaction !== null) progress.wrote = true;
+    }
+    this.#writer.beginResult();
+    this.#writer.endResult(null, progress.rowid);
+  }
+
+  #runStep(step: Step, progress: Progress): void {
+    const change = columnChangeOf(step.classified.shape);
+    if (change !== null) return this.#changeColumn(change, progress);
+    const table = droppedTable(step.classified.shape);
+    if (table === null) return this.#runStatement(step, progress);
+    progress.changedSchema = true;
+    const run = () => this.#runStatement(step, progress);
+    if (this.dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
+  }
+
+  /** To the caller it is one statement, which changes no row. */
+  #changeColumn(change: ColumnChange, progress: Progress): void {
+    const { rowid, changes } = progress;
+    const { length } = this.#writer;
+    try {
+      const texts = rebuildStatements(this.#database, change);
+      progress.changedSchema = true;
+      this.dropped.rebuild(change.table, this.keys.areOn, () => {
+        for (const text of texts) {
+          this.#runStep({ text, classified: this.#cache.find(text), args: NO_ARGS }, progress);
+        }
+      });
+      this.#cache.clear();
+      this.#schema.invalidate();
+    } finally {
+      Object.assign(progress, { rowid, changes });
+    }
+    this.#writer.truncate(length);
+    this.#writer.beginResult();
+    this.#writer.endResult(null, rowid);
+  }
+
+  #runStatement(step: Step, progress: Progress): void {
+    const number = (progress.transaction?.statement ?? 0) + progress.index;
+    if (number > 0) this.#functions.beginStatement(number);
+    this.#maxRowid.restoreTriggers();
+    const prepared = this.#cache.prepare(step.text, step.classified);
+    const args = bindArguments(prepared, step.args);
+    const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;
+    const facts = onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
+    if (facts.deferrable) this.keys.noteDeferrable();
+    if (!onlyDefines(prepared)) {
+      refuseOverShadowTable(facts);
+      refuseStoredCurrentTime(facts);
+    }
+    if (!changesSchema) this.#maxRowid.update(facts);
+    else if (prepared.shape.verb === "alter") this.#maxRowid.dropDateTriggers(facts);
+    const inspects =
+      prepared.class === "inspection" || readsFts5Index(this.#database, prepared, facts);
+    if (inspects) progress.inspected = true;
+    if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
+    if (prepared.class === "replicated") progress.wrote = true;
+    const usesKeys = !facts.plain && countsChanges(prepared);
+    if (usesKeys) this.keys.noteWrite();
+    if (progress.keys === "off" && this.keys.areOn) {
+      // An action can do more than change rows: fail, or fire a trigger that ends the transaction.
+      const differs = usesKeys ? this.#useOf(prepared).keyActions : showsKeys(prepared);
+      if (differs) throw keysNeededOff();
+    }
+    const forbidsActions = usesKeys && this.keys.forbidsActions(progress.keys);
+    const before = forbidsActions ? this.#values.totalChanges : 0;
+    const changes = this.#execute(prepared, args, progress, facts);
+    // Triggers change further rows too, so this may refuse more than it must.
+    const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
+    if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
+    if (prepared.class === "replicated" && !changesSchema) this.#fastPath.learn(prepared, facts);
+    if (changesSchema) {
+      this.dropped.schemaChanged();
+      this.#cache.clear();
+      this.#schema.invalidate(prepared.shape.verb === "create");
+      if (!onlyDefines(prepared)) refuseOverFts5Index(this.#schema.facts);
+    }
+  }
+
+  /** Executes a statement, and writes its result. @returns the number of rows that it changed itself */
+  #execute(
+    prepared: PreparedStatement,
+    args: readonly unknown[],
+    progress: Progress,
+    facts: SchemaFacts,
+  ): number {
+    const rule = rowidRule(prepared, facts);
+    const isSet = this.#setValues(prepared, progress, facts, rule);
+    const counts = countsChanges(prepared);
+    if (counts) progress.changes = 0;
+    let info: { readonly changes: number; readonly lastInsertRowid?: number | bigint };
+    this.#storedDates.begin();
+    try {
+      info =
+        prepared.columns === null
+          ? this.#runSilent(prepared, args)
+          : this.#runRows(prepared, args, progress);
+    } catch (error) {
+      // As in SQLite, the rowid of a row that was undone stays.
+      const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
+      const isInserted =
+        isSet && rule !== "keeps" && !(lacksParent && checksKeysFirst(prepared, facts));
+      // How far SQLite would have come is not known if Balsa's triggers have changed the order of its work.
+      if (isInserted && (lacksParent || !isViolation(error)) && isReordered(prepared, facts)) {
+        progress.rowid = null;
+        progress.isRowidLost = true;
+      } else if (isInserted) progress.rowid = this.#values.readRowid();
+      // With FAIL, it is not 0.
+      if (counts && isViolation(error)) progress.changes = this.#values.changes;
+      // SQLite would have stopped before it reached the constraint.
+      if (isViolation(error) && this.#database.inTransaction)
+        this.#storedDates.check(prepared, facts);
+      throw error;
+    }
+    this.#storedDates.check(prepared, facts);
+    const { changes } = info;
+    // Unless it was set, SQLite returns the rowid of an earlier request for a statement that inserts nothing.
+    const hasRowid = rule !== "keeps" && (isSet || changes > 0);
+    const rowid = hasRowid ? this.#values.readRowid(info.lastInsertRowid) : 0n;
+    if (hasRowid) progress.rowid = rowid;
+    else this.#values.invalidate();
+    // A new virtual table inserts rows into its shadow tables, which SQLite counts.
+    const isCounted = counts || (rule === "ask" && changes > 0);
+    if (isCounted) progress.changes = changes;
+    if (counts) {
+      this.#maxRowid.check(prepared.shape, changes, rowid ?? ROWID_MAX, facts);
+    }
+    this.#writer.endResult(isCounted ? changes : null, progress.rowid);
+    return changes;
+  }
+
+  /** Sets last_insert_rowid() and changes() as far as the statement needs. @returns whether it has set the former */
+  #setValues(
+    prepared: PreparedStatement,
+    { rowid, isRowidLost, changes, connection, transaction }: Progress,
+    facts: SchemaFacts,
+    rule: RowidRule,
+  ): boolean {
+    if (facts.usesConnectionState || usesConnectionState(prepared)) {
+      // Else virtual tables could write their buffers when the statement begins, which sets changes().
+      if (facts.needsSavepoint) this.touchSavepoint();
+      const values = {
+        rowid: rowid ?? (isRowidLost ? null : (connection?.rowid ?? null)),
+        changes: changes ?? connection?.changes ?? null,
+      };
+      const use = this.#useOf(prepared);
+      refuseBufferedRows(prepared, facts, use.triggers);
+      this.#values.set(values, use);
+      return true;
+    }
+    // Only a caller that can continue after a failure needs the rowid of a failed insert.
+    const canContinue = connection !== undefined || transaction !== null;
+    if (rule === "keeps" || (rule === "inserts" && !canContinue)) return false;
+    this.#values.setRowid(rowid);
+    return true;
+  }
+
+  #useOf(prepared: PreparedStatement): ConnectionUse {
+    const { epoch } = this.keys;
+    const known = this.#uses.get(prepared);
+    if (known?.epoch === epoch) return known;
+    const use = { ...connectionUseOf(this.#database, prepared), epoch };
+    this.#uses.set(prepared, use);
+    return use;
+  }
+
+  #runSilent({ statement }: PreparedStatement, args: readonly unknown[]): RunResult {
+    this.#writer.beginResult();
+    return statement.run(...args);
+  }
+
+  #runRows(
+    prepared: PreparedStatement,
+    args: readonly unknown[],
+    { resultBytes }: Progress,
+  ): { readonly changes: number } {
+    const columns = prepared.columns ?? [];
+    this.#writer.beginResult(prepared.header);
+    for (const row of this.#rowsOf(prepared, args)) {
+      if (prepared.givesRowids) checkWrittenRowid(row.pop());
+      if (columns.length > 0) this.#writer.row(row);
+      if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
+    }
+    return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
+  }
+
+  /** A list is faster than an iterator, and small if it has at most one row. */
+  #rowsOf(prepared: PreparedStatement, args: readonly unknown[]): Iterable<SqliteValue[]> {
+    const { statement } = prepared;
+    const isSmall = prepared.class === "readonly" && givesOneRow(this.#database, prepared);
+    return isSmall ? statement.all(...args) : statement.iterate(...args);
+  }
+
+  /**
+   * SQLite's error is then the same as for a full disk. The failed statement may have needed several rowids. An UPDATE of the key
+   * does not change the sequence, but SQLite goes on after the largest rowid too.
+   */
+  #hasSequenceAtEnd(): boolean {
+    const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'sqlite_sequence'";
+    if (this.#database.prepare(exists).get() === undefined) return false;
+    const end = `${ROWID_MAX - ROWIDS_AT_END}`;
+    const atEnd = `SELECT 1 FROM main.sqlite_sequence WHERE seq > ${end}`;
+    if (this.#database.prepare(atEnd).get() !== undefined) return true;
+    const tables = this.#database
+      .prepare<unknown[], string>(
+        "SELECT name FROM main.sqlite_sequence JOIN main.sqlite_schema USING (name) WHERE type = 'table'",
+      )
+      .pluck(true)
+      .all();
+    return tables.some((name) => {
+      const last = `SELECT 1 FROM main.${quoteName(name)} WHERE rowid > ${end} LIMIT 1`;
+      return this.#database.prepare(last).get() !== undefined;
+    });
+  }
+
+  #undo(
+    error: unknown,
+    { index, changedSchema }: Pick<Progress, "index" | "changedSchema">,
+    guarded: boolean,
+  ): Failed | Broken {
+    const exhaustion = toExhaustion(error, index);
+    if (exhaustion?.code === "NO_SPACE" && this.#hasSequenceAtEnd()) {
+      const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
+      const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
+      return { kind: "broken", failure, exhausted: false };
+    }
+    if (exhaustion !== null) return { kind: "broken", failure: exhaustion, exhausted: true };
+    const failure = explain(toStatementFailure(error, index));
+    if (!this.#database.inTransaction) return { kind: "broken", failure, exhausted: false };
+    if (guarded) {
+      this.#rollbackTo.run();
+      this.#release.run();
+    }
+    if (changedSchema) this.schemaUndone();
+    return { kind: "failure", failure, guarded };
+  }
+}
+
+function endStep(
+  transaction: TransactionProgress,
+  statements: number,
+  progress: Progress,
+  outcome: RequestOutcome,
+): void {
+  transaction.statement += statements;
+  if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
+  // Followers do not execute a step that Balsa refused.
+  else if (!isSqlite(outcome.failure)) return;
+  transaction.rowid = progress.rowid;
+  transaction.isRowidLost = progress.isRowidLost;
+  transaction.changes = progress.changes;
+}
+
+/** The value of `PRAGMA defer_foreign_keys = …`; null for any other statement. */
+function deferralOf({ policy, shape: { pragma } }: ClassifiedStatement): boolean | null {
+  if (policy !== "switch" || pragma?.name !== "defer_foreign_keys") return null;
+  return settingOf(pragma).value === "on";
+}
+
+/** The value of `PRAGMA foreign_keys = …`, if that is the only statement of a libSQL stream's request; else null. */
+function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): string | null {
+  if (connection?.keys !== "unknown" || steps.length !== 1) return null;
+  const { policy, shape } = (steps[0] as Step).classified;
+  if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
+  return settingOf(shape.pragma).value;
+}
+
+function showsKeys({ shape }: ClassifiedStatement): boolean {
+  return shape.pragma?.name === "foreign_keys";
+}
+
+function switchesKeys({ classified }: Step): boolean {
+  return classified.policy === "switch" && showsKeys(classified);
+}
+
+function needsKeysOn({ keys }: Step): boolean {
+  return keys !== undefined && keys !== "off";
+}
+
+/** Whether `PRAGMA foreign_keys` can change the effect of a statement. */
+function dependsOnKeys(classified: ClassifiedStatement): boolean {
+  const { shape, policy } = classified;
+  if (showsKeys(classified)) return policy !== "switch";
+  if (shape.verb === "alter" && shape.names.has("references")) return true;
+  if (shape.verb === "with") return shape.target !== null || shape.names.has("delete");
+  return /^(insert|replace|update|delete)$/.test(shape.verb) || columnChangeOf(shape) !== null;
+}
+
+/** SQLite names the schema of a missing table only if it is the parent of a key, or is used by a trigger or view. */
+function isOfKeys(error: unknown): boolean {
+  return (
+    error instanceof Error &&
+    /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
+  );
+}
+
+/** Whether a request might succeed with foreign keys off. No action has run, so a duplicate key is not due to them. */
+function mayBeDueToKeys({ code }: Failure): boolean {
+  return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
+}

@@ -1,0 +1,612 @@
+/**
+ * Executes transactions of several steps inside the open SQLite transaction.
+ *
+ * The leader executes an interactive transaction step by step, as its client sends them, and notes each step for the log.
+ * Followers replay the noted steps. A batch that continues after an error is such a transaction too, without a client in between.
+ * A step that fails is undone, and leaves the connection in the same state on every node.
+ */
+
+import { isDeepStrictEqual } from "node:util";
+import { crc32 } from "node:zlib";
+import type { Database, Statement } from "better-sqlite3";
+import { BalsaError, type Failure, failure } from "../../model/errors.ts";
+import { type Limits, SEED_BYTES } from "../../model/limits.ts";
+import type { StepAction } from "../../model/write-action.ts";
+import type { ExecuteOutcome } from "../../ports/engine.ts";
+import { invariant, unreachable } from "../../std/invariant.ts";
+import type {
+  FailedStatement,
+  LoggedStep,
+  Replay,
+  TransactionAction,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import { BatchResultWriter } from "../../wire/result-codec.ts";
+import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
+import { EngineFault, toStatementFailure } from "../engine-fault.ts";
+import { limitExceeded } from "../statement/request-limits.ts";
+import type { DeterministicFunctions } from "./deterministic-functions.ts";
+import { conflict, isCurrent, NEEDS_WRITER, ReplayResults } from "./replay-results.ts";
+import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
+import {
+  type Broken,
+  type Done,
+  describe,
+  type Failed,
+  isSqlite,
+  type RequestBounds,
+  type RequestOutcome,
+  readsNodeState,
+  type TransactionProgress,
+} from "./request-outcome.ts";
+
+export type StepOutcome =
+  | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
+  | Committed;
+
+type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
+
+/** The transaction wrote, and belongs into the log. */
+interface Committed {
+  readonly kind: "committed";
+  readonly context: WriteContext;
+  readonly digest: number;
+  readonly transaction: TransactionAction;
+}
+
+/** A step that was executed on top of writes that SQLite has not committed. */
+interface EarlyStep {
+  readonly batch: Uint8Array;
+  readonly timeMs: number;
+  readonly outcome: RunOutcome;
+}
+
+/** A transaction that is interrupted by a commit of the writes before it. */
+export interface Interrupted {
+  readonly context: WriteContext;
+  readonly steps: readonly EarlyStep[];
+}
+
+/** What a replayed transaction did, or how it differs from the leader's. */
+export type ReplayOutcome = { readonly digest: number } | { readonly difference: string };
+
+export interface TransactionParts {
+  readonly requests: RequestExecutor;
+  readonly functions: DeterministicFunctions;
+  /** Limits of interactive transactions. */
+  readonly limits: Limits;
+  /** Writes the sessions that are only in memory into SQLite's transaction: inside a savepoint, a rollback would undo them. */
+  readonly flush: () => void;
+}
+
+interface Open extends TransactionProgress {
+  wrote: boolean;
+  inspected: boolean;
+  digest: number;
+  readonly steps: LoggedStep[];
+  /** Approximate size of `steps`. */
+  bytes: number;
+  /** Whether the schema changed: in the transaction, and in each open nested one. */
+  readonly levels: boolean[];
+}
+
+/** Size of a noted step without its batch. */
+const STEP_BYTES = 32;
+const NESTED_MAX = 100;
+/** A transaction with more steps and results waits for the commit of the writes before it, which must repeat them. */
+const EARLY_BYTES_MAX = 64 * 1024;
+const EMPTY = Buffer.alloc(0);
+const DONE: RunOutcome = { kind: "answer", result: EMPTY, index: 0 };
+const NEEDS_COMMIT: StepOutcome = { kind: "needsCommit" };
+
+const NESTED = {
+  savepoint: { digest: 1, sql: "SAVEPOINT balsa_nested" },
+  release: { digest: 2, sql: "RELEASE balsa_nested" },
+  rollbackTo: { digest: 3, sql: "ROLLBACK TO balsa_nested; RELEASE balsa_nested" },
+} as const;
+
+export class TransactionExecutor {
+  readonly #database: Database;
+  readonly #parts: TransactionParts;
+  readonly #requests: RequestExecutor;
+  readonly #results = new BatchResultWriter();
+  readonly #savepoint: Statement;
+  readonly #release: Statement;
+  readonly #rollbackTo: Statement;
+  /** Context of the interactive transaction. */
+  #context: WriteContext | null = null;
+  #open: Open | null = null;
+  /** Its steps so far, if SQLite has not committed the writes before them; else null. */
+  #early: EarlyStep[] | null = null;
+  #earlyBytes = 0;
+  /** Steps may take the fast path. */
+  #isFast = false;
+
+  constructor(database: Database, parts: TransactionParts) {
+    this.#database = database;
+    this.#parts = parts;
+    this.#requests = parts.requests;
+    this.#savepoint = database.prepare("SAVEPOINT balsa_transaction");
+    this.#release = database.prepare("RELEASE balsa_transaction");
+    this.#rollbackTo = database.prepare("ROLLBACK TO balsa_transaction");
+  }
+
+  /** An interactive transaction is open. */
+  get isOpen(): boolean {
+    return this.#context !== null;
+  }
+
+  /**
+   * Leader: begins the interactive transaction with its first step, an encoded balsa.v1.Batch or empty. A step that fails is
+   * undone, and the result is empty, as if it was not sent.
+   *
+   * `isEarly`: SQLite has not committed the writes before. Readers wait for that, so only short steps are executed until
+   * then, and are repeated after it.
+   */
+  begin(context: WriteContext, batch: Uint8Array, isEarly: boolean): StepOutcome {
+    if (isEarly && batch.length > 0 && !this.#requests.isShort(batch)) return NEEDS_COMMIT;
+    this.#start(context, isEarly);
+    if (batch.length === 0) return DONE;
+    const outcome = this.#runNext(batch, context.timeMs);
+    if (outcome.kind !== "failure") return outcome;
+    this.#rollback();
+    this.#start(context, isEarly);
+    return DONE;
+  }
+
+  #start(context: WriteContext, isEarly: boolean): void {
+    this.#parts.functions.beginRequest(context.timeMs, context.seed);
+    this.#parts.flush();
+    this.#begin();
+    this.#context = context;
+    this.#early = isEarly ? [] : null;
+    this.#earlyBytes = 0;
+  }
+
+  /** Rolls the interactive transaction back, so that the writes before it can be committed. Null: none is open. */
+  interrupt(): Interrupted | null {
+    const [context, steps] = [this.#context, this.#early];
+    if (context === null) return null;
+    invariant(steps !== null, "SQLite commits before a transaction, or between two");
+    this.#context = null;
+    this.#rollback();
+    return { context, steps };
+  }
+
+  /** Repeats its steps, which must have the same results. */
+  resume({ context, steps }: Interrupted): void {
+    this.#start(context, false);
+    for (const { batch, timeMs, outcome } of steps) {
+      const isSame = isDeepStrictEqual(this.#run(batch, timeMs), outcome);
+      if (!isSame)
+        throw new EngineFault("a step of a transaction had another result after a commit");
+    }
+  }
+
+  /** Leader: executes a step of the interactive transaction. */
+  continue(step: StepAction, timeMs: number): StepOutcome {
+    const context = this.#context;
+    // Its begin was refused, and the client ended it before that answer arrived.
+    if (context === null && step.kind === "rollback") return DONE;
+    invariant(context !== null, `${step.kind}: a transaction is open`);
+    switch (step.kind) {
+      case "run":
+        if (this.#early !== null && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
+        return this.#runNext(step.batch, timeMs);
+      case "commit":
+        return this.#commit(context);
+      case "rollback":
+        this.#context = null;
+        this.#rollback();
+        return DONE;
+      case "savepoint":
+      case "release":
+      case "rollbackTo":
+        return this.#early === null ? this.#control(step.kind) : NEEDS_COMMIT;
+      default:
+        return unreachable(step);
+    }
+  }
+
+  #mayRunEarly(batch: Uint8Array): boolean {
+    return this.#earlyBytes < EARLY_BYTES_MAX && this.#requests.isShort(batch);
+  }
+
+  #runNext(frame: Uint8Array, timeMs: number): RunOutcome {
+    // A copy: the batch lies in a frame whose memory is reused.
+    const batch = Buffer.from(frame);
+    const outcome = this.#run(batch, timeMs);
+    if (this.#early !== null) {
+      this.#early.push({ batch, timeMs, outcome });
+      const resultBytes = outcome.kind === "answer" ? outcome.result.length : 0;
+      this.#earlyBytes += STEP_BYTES + batch.length + resultBytes;
+    }
+    return outcome;
+  }
+
+  /** Executes an encoded balsa.v1.Batch, all of it or nothing, and notes it. `timeMs`: see LoggedStep. */
+  #run(batch: Uint8Array, timeMs = 0): RunOutcome {
+    const { limits, functions } = this.#parts;
+    if (timeMs > 0) functions.beginStep(timeMs);
+    const open = this.#current();
+    const { statement } = open;
+    if (open.bytes + batch.length + STEP_BYTES > limits.requestBytes) {
+      return { kind: "failure", failure: tooLarge(limits) };
+    }
+    let outcome = this.#runFast(batch, limits);
+    if (outcome === null) {
+      let bound: BoundBatch;
+      try {
+        bound = decodeBatch(batch);
+        refuseContinuing(bound);
+      } catch (error) {
+        return { kind: "failure", failure: toStatementFailure(error, 0) };
+      }
+      const bounds = { limits, resultBytesMax: limits.resultBytes };
+      outcome = this.#step(bound, batch.length, bounds);
+    }
+    if (outcome.kind === "broken") return { kind: "broken", failure: outcome.failure };
+    // Followers do not execute a step that Balsa refused, but open a savepoint in its place.
+    const isRefused = outcome.kind === "failure" && !isSqlite(outcome.failure);
+    if (isRefused && !outcome.guarded) this.#requests.touchSavepoint();
+    const isRead = outcome.kind === "done" && !outcome.wrote;
+    const step = {
+      kind: "run",
+      batch: isRead ? EMPTY : batch,
+      statement,
+      failed: "",
+      timeMs,
+    } as const;
+    this.#note(open, step, outcome);
+    if (outcome.kind === "failure") return { kind: "failure", failure: outcome.failure };
+    return { kind: "answer", result: outcome.result, index: 0 };
+  }
+
+  /** `nowMs` and `result`: see TransactionAction. */
+  #commit(context: WriteContext, nowMs = 0, result: Uint8Array = EMPTY): StepOutcome {
+    const { steps } = this.#current();
+    this.#context = null;
+    const ending = this.#finish();
+    if (ending.kind !== "done") return { kind: ending.kind, failure: ending.failure };
+    if (!ending.wrote) return { kind: "answer", result, index: 0 };
+    const { digest } = ending;
+    return { kind: "committed", context, digest, transaction: { steps, nowMs, result } };
+  }
+
+  /**
+   * Leader: executes an optimistic transaction from its beginning. Only a commit has effects. Fails with TRANSACTION_ABORTED if a
+   * step has another result than the client has seen.
+   */
+  repeat(context: WriteContext, replay: Replay): StepOutcome {
+    return this.#runWhole(() => this.#repeat(context, replay));
+  }
+
+  #repeat(context: WriteContext, replay: Replay): StepOutcome {
+    const { limits } = this.#parts;
+    if (replay.steps.length > limits.statements) return { kind: "failure", failure: NEEDS_WRITER };
+    if (!isCurrent(replay, context.timeMs)) return { kind: "failure", failure: conflict(0) };
+    const { timeMs: firstMs, seed } = replay.timeMs > 0 ? replay : context;
+    if (seed.length !== SEED_BYTES) return { kind: "failure", failure: conflict(0) };
+    // It may see rows with the time of a later write. If the function has seen the earlier time, that is a conflict.
+    const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
+    this.#parts.functions.beginRequest(timeMs, seed);
+    this.#begin("optimistic");
+    const results = new ReplayResults(replay.end === "open", limits);
+    for (const [at, step] of replay.steps.entries()) {
+      const outcome = step.kind === "run" ? this.#run(step.batch) : this.#control(step.kind);
+      if (outcome.kind === "broken") return outcome;
+      const isExclusive = this.#current().levels.includes(true);
+      const verdict = isExclusive ? "needsWriter" : results.add(step, outcome);
+      if (verdict === "same") continue;
+      if (verdict === "full") break;
+      this.#rollback();
+      return { kind: "failure", failure: verdict === "needsWriter" ? NEEDS_WRITER : conflict(at) };
+    }
+    const result = results.encode({ timeMs, seed });
+    if (replay.end === "commit") {
+      return this.#commit({ ...context, seed }, timeMs, result);
+    }
+    this.#rollback();
+    return replay.end === "open" ? { kind: "provisional", result } : DONE;
+  }
+
+  #control(kind: keyof typeof NESTED): RunOutcome {
+    const failure = this.#nest(kind);
+    return failure === null ? DONE : { kind: "failure", failure };
+  }
+
+  /** Follower: executes the steps that the leader noted. */
+  replay(context: WriteContext, transaction: TransactionAction, limits: Limits): ReplayOutcome {
+    return this.#runWhole(() => this.#replay(context, transaction, limits));
+  }
+
+  #replay(
+    context: WriteContext,
+    { steps, nowMs }: TransactionAction,
+    limits: Limits,
+  ): ReplayOutcome {
+    const { timeMs, seed } = context;
+    this.#parts.functions.beginRequest(nowMs > 0 ? nowMs : timeMs, seed);
+    if (steps.some(({ kind }) => kind === "rollbackTo")) this.#parts.flush();
+    this.#begin();
+    const bounds = { limits, resultBytesMax: Number.POSITIVE_INFINITY };
+    for (const [at, step] of steps.entries()) {
+      const difference = this.#replayStep(step, bounds);
+      if (difference !== null) return { difference: `step ${at}: ${difference}` };
+    }
+    const ending = this.#finish();
+    return ending.kind === "done" ? ending : { difference: describe(ending.failure) };
+  }
+
+  /** Null, or how the step differs from the leader's. */
+  #replayStep(step: LoggedStep, bounds: RequestBounds): string | null {
+    const open = this.#current();
+    if (step.kind !== "run") {
+      const failure = this.#nest(step.kind);
+      return failure === null ? null : describe(failure);
+    }
+    open.statement = step.statement;
+    if (step.timeMs > 0) this.#parts.functions.beginStep(step.timeMs);
+    if (step.batch.length === 0) {
+      this.#requests.touchSavepoint();
+      this.#keep(open, step, 0);
+      return null;
+    }
+    const outcome =
+      this.#runFast(step.batch, bounds.limits) ??
+      this.#step(decodeBatch(step.batch), step.batch.length, bounds);
+    refuseExhausted(outcome);
+    const code = outcome.kind === "done" ? "" : outcome.failure.code;
+    if (outcome.kind === "broken" || code !== step.failed) {
+      return differing(step.failed, outcome);
+    }
+    this.#note(open, step, outcome);
+    return null;
+  }
+
+  /**
+   * Executes a batch that continues after an error. `expected`: the statements that failed on the leader; null on the leader
+   * itself.
+   */
+  runBatch(
+    batch: BoundBatch,
+    batchBytes: number,
+    bounds: RequestBounds,
+    expected: readonly FailedStatement[] | null,
+  ): RequestOutcome {
+    this.#begin("batch");
+    const open = this.#current();
+    const { resultBytesMax } = bounds;
+    const failed: FailedStatement[] = [];
+    const parts: Uint8Array[] = [];
+    let bytes = 0;
+    for (const [index, statement] of batch.statements.entries()) {
+      const known = expected?.find((each) => each.index === index) ?? null;
+      open.statement = index;
+      const outcome = this.#runOne(
+        { ...batch, statements: [statement] },
+        batchBytes,
+        bounds,
+        known,
+      );
+      if (outcome.kind === "broken") {
+        if (expected !== null) refuseExhausted(outcome);
+        const failure = { ...outcome.failure, statementIndex: index };
+        return { kind: "broken", failure, exhausted: false };
+      }
+      if (outcome.kind === "done") {
+        open.wrote ||= outcome.wrote;
+        open.inspected ||= outcome.inspected;
+        parts.push(outcome.result);
+      } else {
+        const { code, message } = known ?? outcome.failure;
+        failed.push({ index, code, message, savepoint: outcome.guarded });
+        parts.push(this.#failedResult(code as Failure["code"], message));
+      }
+      bytes += parts.at(-1)?.length ?? 0;
+      if (bytes > resultBytesMax) {
+        const error = limitExceeded(
+          "resultBytes",
+          resultBytesMax,
+          "the results have",
+          "split the batch",
+        );
+        return this.#abandon(error);
+      }
+    }
+    if (open.wrote && open.inspected) return this.#abandon(readsNodeState());
+    const ending = this.#finish();
+    if (ending.kind !== "done") return ending;
+    const result = Buffer.concat(parts);
+    return { ...ending, digest: crc32(result), result, failed };
+  }
+
+  /** Statements that Balsa refused are not tried again on followers: the refusal may depend on the leader's limits. */
+  #runOne(
+    batch: BoundBatch,
+    batchBytes: number,
+    bounds: RequestBounds,
+    known: FailedStatement | null,
+  ): RequestOutcome {
+    if (known !== null && !known.code.startsWith("SQLITE_")) {
+      if (known.savepoint) this.#requests.touchSavepoint();
+      const refused = failure(known.code as Failure["code"], known.message);
+      return { kind: "failure", failure: refused, guarded: known.savepoint };
+    }
+    return this.#step({ ...batch, script: false }, batchBytes, bounds);
+  }
+
+  /** Null: nothing was done. */
+  #runFast(batch: Uint8Array, limits: Limits): RequestOutcome | null {
+    if (!this.#isFast) return null;
+    const open = this.#current();
+    const outcome = this.#requests.runFast(batch, limits, limits.resultBytes, open);
+    if (outcome?.kind === "broken") this.#open = null;
+    return outcome;
+  }
+
+  /** Runs a transaction from its beginning, and again if its steps cannot take the fast path. */
+  #runWhole<T>(run: () => T): T {
+    this.#isFast = true;
+    try {
+      return run();
+    } catch (error) {
+      if (!(error instanceof NeedsSavepoint)) throw error;
+      this.#rollback();
+      this.#isFast = false;
+      return run();
+    } finally {
+      this.#isFast = false;
+    }
+  }
+
+  #begin(kind: "held" | "optimistic" | "batch" = "held"): void {
+    invariant(this.#open === null, "one transaction at a time");
+    this.#savepoint.run();
+    this.#requests.keys.begin();
+    this.#open = {
+      statement: 0,
+      rowid: null,
+      changes: null,
+      changedSchema: false,
+      isRepeated: kind === "optimistic",
+      isBatch: kind === "batch",
+      wrote: false,
+      inspected: false,
+      digest: 0,
+      steps: [],
+      bytes: 0,
+      levels: [false],
+    };
+  }
+
+  #step(batch: BoundBatch, bytes: number, bounds: RequestBounds): RequestOutcome {
+    const open = this.#current();
+    open.changedSchema = false;
+    const outcome = this.#requests.run(batch, bytes, bounds, open);
+    if (outcome.kind === "broken") this.#open = null;
+    else if (open.changedSchema) open.levels[open.levels.length - 1] = true;
+    return outcome;
+  }
+
+  /** Begins or ends a nested transaction. Null, or why it cannot. */
+  #nest(kind: keyof typeof NESTED): Failure | null {
+    const open = this.#current();
+    const { levels } = open;
+    if (kind === "savepoint" && levels.length > NESTED_MAX) {
+      const facts = { limit: "nested", value: String(NESTED_MAX) };
+      const message = `transactions can be nested ${NESTED_MAX} deep`;
+      return failure("LIMIT_EXCEEDED", message, "not-applied", facts);
+    }
+    if (kind !== "savepoint" && levels.length === 1) {
+      return failure("INVALID_ARGUMENT", "no nested transaction is open");
+    }
+    this.#database.exec(NESTED[kind].sql);
+    if (kind === "savepoint") levels.push(false);
+    else {
+      const changed = levels.pop() === true;
+      if (changed && kind === "rollbackTo") this.#requests.schemaUndone();
+      else if (changed) levels[levels.length - 1] = true;
+    }
+    this.#keep(
+      open,
+      { kind, batch: EMPTY, statement: 0, failed: "", timeMs: 0 },
+      NESTED[kind].digest,
+    );
+    return null;
+  }
+
+  /** Ends the transaction: all of its changes stay in SQLite's open transaction, or none. */
+  #finish(): Done | Failed | Broken {
+    const open = this.#current();
+    try {
+      if (open.levels.length > 1) {
+        throw new BalsaError("INVALID_ARGUMENT", "a nested transaction is still open");
+      }
+      if (open.wrote) this.#requests.checkKeys();
+    } catch (error) {
+      return this.#abandon(error);
+    }
+    this.#requests.keys.defer(false);
+    this.#release.run();
+    this.#open = null;
+    const { wrote, inspected, digest } = open;
+    return { kind: "done", result: EMPTY, digest, wrote, inspected, guarded: true };
+  }
+
+  #rollback(): void {
+    const { levels } = this.#current();
+    this.#open = null;
+    this.#requests.keys.defer(false);
+    this.#rollbackTo.run();
+    this.#release.run();
+    if (levels.includes(true)) this.#requests.schemaUndone();
+  }
+
+  /** Broken after a schema change: ANALYZE stores the sessions of earlier requests, and this rollback undoes that. */
+  #abandon(error: unknown): Failed | Broken {
+    const failure = toStatementFailure(error, 0);
+    const isBroken = this.#current().levels.includes(true);
+    this.#rollback();
+    return isBroken
+      ? { kind: "broken", failure, exhausted: false }
+      : { kind: "failure", failure, guarded: true };
+  }
+
+  #failedResult(code: Failure["code"], message: string): Buffer {
+    this.#results.start();
+    this.#results.failed(failure(code, message));
+    return this.#results.finish();
+  }
+
+  #current(): Open {
+    invariant(this.#open !== null, "a transaction is open");
+    return this.#open;
+  }
+
+  /** Notes a step for the log. Reads are left out, unless they ran in a savepoint. */
+  #note(open: Open, step: LoggedStep, outcome: Done | Failed): void {
+    if (outcome.kind === "failure") {
+      const { code } = outcome.failure;
+      const batch = isSqlite(outcome.failure) ? step.batch : EMPTY;
+      return this.#keep(open, { ...step, batch, failed: code }, batch.length > 0 ? crc32(code) : 0);
+    }
+    if (outcome.wrote) {
+      open.wrote = true;
+      return this.#keep(open, step, outcome.digest);
+    }
+    if (outcome.guarded) this.#keep(open, { ...step, batch: EMPTY }, 0);
+  }
+
+  #keep(open: Open, step: LoggedStep, digest: number): void {
+    open.steps.push(step);
+    open.bytes += STEP_BYTES + (step.kind === "run" ? step.batch.length : 0);
+    open.digest = crc32(String(digest), open.digest);
+  }
+}
+
+function refuseContinuing({ onError }: BoundBatch): void {
+  if (onError === "stop") return;
+  const message =
+    "a batch that continues after an error is not allowed in a transaction: send its statements one by one, each " +
+    "that fails is undone alone";
+  throw new BalsaError("INVALID_ARGUMENT", message);
+}
+
+function tooLarge({ requestBytes }: Limits): Failure {
+  const advice = "they become one log entry: split the transaction";
+  const what = "the transaction's statements have";
+  return toStatementFailure(limitExceeded("requestBytes", requestBytes, what, advice), 0);
+}
+
+function differing(expected: string, outcome: RequestOutcome): string {
+  const found = outcome.kind === "done" ? "it succeeded" : describe(outcome.failure);
+  return expected === "" ? found : `${found}; the leader's failed with ${expected}`;
+}
+
+/** On a follower, a lack of space or memory says nothing about the entry. @throws EngineFault */
+function refuseExhausted(outcome: RequestOutcome): void {
+  if (outcome.kind !== "broken" || !outcome.exhausted) return;
+  const { code, message } = outcome.failure;
+  throw new EngineFault(message, { code });
+}

@@ -1,0 +1,126 @@
+/** Exports a node's database as a plain SQLite file, without Balsa's own tables. */
+
+import { existsSync, renameSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import Database from "better-sqlite3";
+import { BalsaError } from "../../model/errors.ts";
+import type { Extension } from "../../model/extension.ts";
+import type { EntryId } from "../../raft/entry.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { findDamage } from "../content/find-damage.ts";
+import { vacuumInto } from "../content/whole-file.ts";
+import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
+import { DirectoryLock } from "../data-dir/directory-lock.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
+import { copyDatabase } from "../snapshot/snapshot-main.ts";
+
+/**
+ * Copies the database of a stopped node.
+ *
+ * @returns its last applied entry
+ * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node runs, or if its next start may replace
+ * the database; FILE_CHANGED if another program changed it and `acceptsChangedFile` is false
+ */
+export async function copyStopped(
+  dir: string,
+  to: string,
+  acceptsChangedFile = false,
+): Promise<EntryId> {
+  const path = join(dir, "main.db");
+  if (!existsSync(path)) {
+    throw new BalsaError(
+      "INVALID_ARGUMENT",
+      `${dir} is not a node's data directory: it has no main.db`,
+    );
+  }
+  const lock = DirectoryLock.take(dir);
+  try {
+    if (await new SnapshotDirectory(dir).hasPending()) {
+      throw new BalsaError(
+        "UNAVAILABLE",
+        `${path} is out of date: the node was stopped before a copy from another node replaced it. ` +
+          "Start the node once to complete this",
+      );
+    }
+    const found = new FileSeal(path).check();
+    if (found.kind === "changed" && !acceptsChangedFile) {
+      throw new BalsaError(
+        "FILE_CHANGED",
+        `${path} was changed from outside: ${found.what}. Copy another node's, or ` +
+          "copy this one as it is with --accept-changed-file",
+      );
+    }
+    return await copyDatabase(path, to);
+  } finally {
+    lock.release();
+  }
+}
+
+/**
+ * Removes Balsa's tables from a copy of a database, and rebuilds the file: any page that was once free may still hold
+ * token hashes and stored results. It needs disk space for a second copy.
+ *
+ * @throws BalsaError INTERNAL if the result is damaged
+ */
+export function makePlain(path: string, extensions: readonly Extension[] = []): void {
+  const rebuilt = `${path}.rebuilt`;
+  const withFile = (file: string, use: (database: Database.Database) => void) => {
+    const database = new Database(file, { fileMustExist: true });
+    try {
+      loadExtensions(database, extensions);
+      use(database);
+    } finally {
+      database.close();
+    }
+  };
+  try {
+    withFile(path, (database) => {
+      database.pragma("journal_mode = DELETE");
+      database.pragma("foreign_keys = OFF");
+      dropOwnTables(database);
+      checkIntegrity(database, path);
+      vacuumInto(database, rebuilt);
+    });
+    withFile(rebuilt, (database) => checkIntegrity(database, path));
+    renameSync(rebuilt, path);
+  } finally {
+    rmSync(rebuilt, { force: true });
+  }
+}
+
+/** Removes Balsa's tables from a copy that is too damaged to be rebuilt. Its free pages may still hold their content. */
+export function makePlainInPlace(path: string): void {
+  const database = new Database(path, { fileMustExist: true });
+  try {
+    database.pragma("journal_mode = DELETE");
+    database.pragma("foreign_keys = OFF");
+    database.pragma("secure_delete = ON");
+    dropOwnTables(database);
+  } finally {
+    database.close();
+  }
+}
+
+function dropOwnTables(database: Database.Database): void {
+  database.transaction(() => {
+    for (const name of ["balsa_meta", "balsa_session"]) {
+      database.exec(`DROP TABLE IF EXISTS main.${name}`);
+    }
+  })();
+}
+
+function checkIntegrity(database: Database.Database, path: string): void {
+  let damage: string | undefined;
+  try {
+    [damage] = findDamage(database, "quick_check");
+  } catch (error) {
+    const hint = "if the cluster has extensions, name them with --extension";
+    throw new BalsaError(
+      "INVALID_ARGUMENT",
+      `the copy at ${path} cannot be checked: ${messageOf(error)}; ${hint}`,
+    );
+  }
+  if (damage === undefined) return;
+  throw new BalsaError("INTERNAL", `the copy at ${path} is damaged: ${damage}`);
+}

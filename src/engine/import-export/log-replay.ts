@@ -1,0 +1,124 @@
+/**
+ * Replays log entries on a copy of a database, through the code of a node's writer.
+ *
+ * It compares the digest of each entry's effects with its leader's, and the whole content wherever the log has a digest of that.
+ */
+
+import Database from "better-sqlite3";
+import { BalsaError } from "../../model/errors.ts";
+import type { KnownExtension } from "../../model/extension.ts";
+import type { ClusterSettings } from "../../model/settings.ts";
+import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
+import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
+import { readContent } from "../content/content-digest.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import { contentCodec } from "../state-machine/majority-verdict.ts";
+import { StateMachine } from "../state-machine/state-machine.ts";
+
+/** Size of the write-ahead log at which it is copied into the file. */
+const WAL_BYTES_MAX = 64 * 1024 * 1024;
+
+/** A replay has other results than the cluster. Its code is INTERNAL. */
+export class ReplayDiffers extends BalsaError {
+  constructor(message: string) {
+    super("INTERNAL", message);
+  }
+}
+
+export class LogReplay {
+  readonly #path: string;
+  readonly #extensions: readonly KnownExtension[];
+  readonly #engine: StateMachine;
+  /** Holds the content before the entry that began a check of it, until the log says what it was. */
+  #check: { readonly index: number; readonly snapshot: Database.Database } | null = null;
+  #checkedIndex: LogIndex | null = null;
+
+  /** @throws EngineFault if the file is not a node's database */
+  constructor(path: string, extensions: readonly KnownExtension[] = []) {
+    this.#path = path;
+    this.#extensions = extensions;
+    this.#engine = new StateMachine({ path, extensions });
+  }
+
+  /** The last entry that the database contains. */
+  get at(): EntryId {
+    const { appliedIndex: index, appliedTerm: term } = this.#engine.state;
+    return { index, term };
+  }
+
+  /** Its log time, ms since 1970. */
+  get timeMs(): number {
+    return this.#engine.state.timeMs;
+  }
+
+  /** The cluster's settings as of that entry. */
+  get settings(): ClusterSettings {
+    return this.#engine.state.settings;
+  }
+
+  /** The last entry after which the whole content had the digest that the cluster has logged; null: none was compared. */
+  get checkedIndex(): LogIndex | null {
+    return this.#checkedIndex;
+  }
+
+  /**
+   * Applies the entries that follow. @returns the entry whose effects differ, which is not applied; null: none
+   * @throws ReplayDiffers if the whole content differs from what the log says
+   */
+  apply(entries: readonly Entry[]): DigestMismatch | null {
+    let done = 0;
+    for (const [at, entry] of entries.entries()) {
+      const step = contentCodec.read(entry);
+      if (step === null) continue;
+      const mismatch = this.#applyAll(entries.slice(done, at));
+      if (mismatch !== null) return mismatch;
+      done = at;
+      if (step.index === 0) this.#beginCheck(entry.index);
+      else this.#endCheck(step.index, step.digest);
+    }
+    return this.#applyAll(done === 0 ? entries : entries.slice(done));
+  }
+
+  #applyAll(entries: readonly Entry[]): DigestMismatch | null {
+    if (entries.length === 0) return null;
+    const { mismatch } = this.#engine.apply(entries);
+    if (this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
+    return mismatch;
+  }
+
+  /** Applies the entries that a majority's verdict covers as that says. */
+  settle(verdict: Verdict): void {
+    this.#engine.settle(verdict);
+  }
+
+  #beginCheck(index: number): void {
+    this.#endSnapshot();
+    const snapshot = new Database(this.#path, { readonly: true });
+    this.#check = { index, snapshot };
+    loadExtensions(snapshot, this.#extensions);
+    snapshot.exec("BEGIN; SELECT applied_index FROM balsa_meta");
+  }
+
+  #endCheck(index: number, digest: string): void {
+    if (this.#check?.index !== index) return;
+    const found = readContent(this.#check.snapshot).digest;
+    this.#endSnapshot();
+    if (found !== digest) {
+      throw new ReplayDiffers(
+        `the content before entry ${index} differs from that of the cluster: its digest is ${found} instead of ${digest}`,
+      );
+    }
+    this.#checkedIndex = index - 1;
+  }
+
+  #endSnapshot(): void {
+    this.#check?.snapshot.close();
+    this.#check = null;
+  }
+
+  /** Everything is in the database file afterwards. */
+  close(): void {
+    this.#endSnapshot();
+    this.#engine.close();
+  }
+}

@@ -1,0 +1,417 @@
+/**
+ * Messages between a node and its child processes: types of frames, and encoding of their payloads.
+ *
+ * Both ends are of the same build, so there are no versions.
+ * Requests and results are passed on without decoding. Larger integers are encoded as doubles.
+ */
+
+import type { Failure } from "../../model/errors.ts";
+import type { KnownExtension } from "../../model/extension.ts";
+import type { Limits } from "../../model/limits.ts";
+import type { AutoVacuum, ClusterSettings, Setting } from "../../model/settings.ts";
+import type { WriteAction } from "../../model/write-action.ts";
+import type {
+  DigestMismatch,
+  EngineState,
+  ExecuteJob,
+  ExecuteOutcome,
+} from "../../ports/engine.ts";
+import type { Entry, EntryId, EntryKind } from "../../raft/entry.ts";
+import { unreachable } from "../../std/invariant.ts";
+import { WriteContextCodec } from "../../wire/generated/codecs.ts";
+import { MessageReader } from "../../wire/message-reader.ts";
+import { MessageWriter } from "../../wire/message-writer.ts";
+
+/**
+ * Node to writer, and back. Answers have the order of the requests.
+ *
+ * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`.
+ * - `checkpoint` is answered by one of these:
+ *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
+ *   `copying` if it shall be requested again. Their id is 1, or 0 if the writer started the checkpoint itself.
+ * - `configure`, `settle`, `limitSpace` and `checkFile` have no answer. `spaceUsed` follows `ready` and `checkFile`.
+ * - After `changed`, the writer only answers `close`.
+ * - `copierFailed` is sent once, if the background checkpointer fails.
+ */
+export const TO_WRITER = {
+  execute: 1,
+  apply: 2,
+  commit: 3,
+  checkpoint: 4,
+  close: 5,
+  configure: 6,
+  settle: 7,
+  checkFile: 8,
+  limitSpace: 9,
+} as const;
+export const FROM_WRITER = {
+  ready: 1,
+  executed: 2,
+  applied: 3,
+  committed: 4,
+  checkpointed: 5,
+  fault: 6,
+  closed: 7,
+  settings: 8,
+  pinned: 9,
+  changed: 10,
+  copying: 11,
+  copierFailed: 12,
+  spaceUsed: 13,
+} as const;
+
+/** First byte of the answer to a step of a read-only transaction, before a BatchResult or a Failure. */
+export const STEP_ANSWER = { result: 0, failure: 1 } as const;
+
+/**
+ * Node to reader, and back.
+ *
+ * - `query` and `queryOnce` (with a credit of one chunk) end with exactly one of `last`, `failed` and `dropped`.
+ * - A query without a statement opens a snapshot; each `step` in it is answered by a `chunk`.
+ * - After a slow query the reader sends `sync` and waits for `go`, so that it receives cancellations first.
+ */
+export const TO_READER = {
+  query: 1,
+  fetch: 2,
+  cancel: 3,
+  go: 4,
+  close: 5,
+  step: 6,
+  queryOnce: 7,
+} as const;
+export const FROM_READER = {
+  ready: 1,
+  chunk: 2,
+  last: 3,
+  failed: 4,
+  dropped: 5,
+  sync: 6,
+  fault: 7,
+  closed: 8,
+  /** The chunks that follow come from a snapshot with this last log entry. */
+  snapshot: 9,
+} as const;
+
+/** Snapshot process to node: one of these, then it ends. */
+export const FROM_SNAPSHOT = { done: 1, fault: 2 } as const;
+
+/** Node to the process that reads the whole content, and back. */
+export const TO_DIGEST = { open: 1 } as const;
+export const FROM_DIGEST = {
+  ready: 1,
+  opened: 2,
+  progress: 3,
+  table: 4,
+  damage: 5,
+  done: 6,
+  fault: 7,
+} as const;
+
+export type ChildRole = "writer" | "reader" | "snapshot" | "extensions";
+
+/** Task of a snapshot process. */
+export type SnapshotTask =
+  /** Copies all pages of the database to `to`, and writes their hashes; answers with a SnapshotManifest. */
+  | { readonly kind: "copy"; readonly to: string; readonly hashes: string }
+  /** The same without hashes, as a base for a snapshot that is fetched. */
+  | { readonly kind: "seed"; readonly to: string }
+  /** Copies the database without free pages; answers with its last applied entry. */
+  | { readonly kind: "compact"; readonly to: string }
+  /** Reads the whole content; see digest-main.ts. */
+  | { readonly kind: "digest"; readonly deep: boolean }
+  /** Checks the database, which no other process may have open; answers with its last applied entry. */
+  | { readonly kind: "inspect" }
+  /** Checks the copy at `path` and reads its whole content; answers with CopyCheck. */
+  | { readonly kind: "checkCopy"; readonly path: string }
+  /** Compares the file at `path` with its description, and syncs it. */
+  | { readonly kind: "check"; readonly path: string; readonly expected: SnapshotFacts };
+
+export interface SnapshotFacts extends EntryId {
+  readonly bytes: number;
+  readonly digest: string;
+}
+
+/** First message to a child, as JSON. */
+export interface ChildArguments {
+  readonly role: ChildRole;
+  /** The data directory. */
+  readonly dir: string;
+  readonly limits: Limits;
+  /** Engine version of this node: a writer stops if the cluster uses another. */
+  readonly engineVersion?: string;
+  /** See StateMachineOptions. */
+  readonly engine?: string;
+  /** For a new database file. */
+  readonly autoVacuum?: AutoVacuum;
+  /** See StateMachineOptions. */
+  readonly minFreeBytes?: number;
+  /** Time limit for the previous writer to end. */
+  readonly lockWaitMs: number;
+  /** Size of the WAL at which the writer checkpoints at the latest. */
+  readonly walBytesMax: number;
+  readonly extensions: readonly KnownExtension[];
+  /** For the role `snapshot`. */
+  readonly task?: SnapshotTask;
+}
+
+const EMPTY = new Uint8Array(0);
+const KINDS: readonly EntryKind[] = ["command", "noop", "configuration"];
+const KIND_NUMBER: { readonly [kind in EntryKind]: number } = {
+  command: 0,
+  noop: 1,
+  configuration: 2,
+};
+
+// Little-endian numbers. A DataView for each message would cost a tenth of the node's processor time.
+const float = new Float64Array(1);
+const floatBytes = new Uint8Array(float.buffer);
+
+function putF64(target: Uint8Array, at: number, value: number): void {
+  float[0] = value;
+  for (let i = 0; i < 8; i += 1) target[at + i] = floatBytes[i] as number;
+}
+
+function getF64(source: Uint8Array, at: number): number {
+  for (let i = 0; i < 8; i += 1) floatBytes[i] = source[at + i] as number;
+  return float[0] as number;
+}
+
+function putU32(target: Uint8Array, at: number, value: number): void {
+  target[at] = value;
+  target[at + 1] = value >>> 8;
+  target[at + 2] = value >>> 16;
+  target[at + 3] = value >>> 24;
+}
+
+function getU32(source: Uint8Array, at: number): number {
+  const low = (source[at] as number) | ((source[at + 1] as number) << 8);
+  return (low | ((source[at + 2] as number) << 16) | ((source[at + 3] as number) << 24)) >>> 0;
+}
+
+export function encodeJson(value: unknown): Uint8Array {
+  return Buffer.from(JSON.stringify(value));
+}
+
+export function decodeJson(bytes: Uint8Array): unknown {
+  return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString());
+}
+
+export function decodeText(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString();
+}
+
+export function decodeFailure(bytes: Uint8Array): Failure {
+  return decodeJson(bytes) as Failure;
+}
+
+export function decodeArguments(bytes: Uint8Array): ChildArguments {
+  return decodeJson(bytes) as ChildArguments;
+}
+
+export function decodeSettings(bytes: Uint8Array): ClusterSettings {
+  return decodeJson(bytes) as ClusterSettings;
+}
+
+export function decodeState(bytes: Uint8Array): EngineState {
+  return decodeJson(bytes) as EngineState;
+}
+
+// --- execute --------------------------------------------------------------------------------------------------
+
+const ACTIONS: readonly WriteAction["kind"][] = [
+  "batch",
+  "openSession",
+  "setting",
+  "resolveTransaction",
+  "begin",
+  "run",
+  "savepoint",
+  "release",
+  "rollbackTo",
+  "commit",
+  "rollback",
+];
+
+const jobWriter = new MessageWriter();
+
+/**
+ * Parts of an `execute` frame. The head is the number of the action and the length-prefixed balsa.v1.WriteContext.
+ * It is valid until the next call. The body is the action's batch, which is not copied, or its setting.
+ */
+export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
+  const { action } = job;
+  WriteContextCodec.write(job, jobWriter.start().uint32(ACTIONS.indexOf(action.kind)).fork());
+  const head = jobWriter.ldelim().detach();
+  if ("batch" in action) return [head, action.batch];
+  return [head, action.kind === "setting" ? encodeJson(action.setting) : EMPTY];
+}
+
+export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
+  const reader = new MessageReader(payload);
+  const kind = ACTIONS[reader.uint32()] ?? "batch";
+  const context = WriteContextCodec.read(reader, reader.uint32());
+  // Extended in place: a spread or Object.assign is slow in V8.
+  const job: { seed: Uint8Array; id?: number; action?: WriteAction } = context;
+  // A transaction keeps its seed while the pipe reuses its buffer.
+  if (kind !== "batch") job.seed = Buffer.from(job.seed);
+  job.id = id;
+  job.action = decodeAction(kind, payload.subarray(reader.pos));
+  return job as ExecuteJob;
+}
+
+function decodeAction(kind: WriteAction["kind"], body: Uint8Array): WriteAction {
+  if (kind === "batch" || kind === "begin" || kind === "run") return { kind, batch: body };
+  return kind === "setting" ? { kind, setting: decodeJson(body) as Setting } : { kind };
+}
+
+const OUTCOME = {
+  proposal: 0,
+  answer: 1,
+  failure: 2,
+  broken: 3,
+  needsOwnTransaction: 4,
+  provisional: 5,
+  needsCommit: 6,
+  warning: 15,
+} as const;
+
+const proposalHead = new Uint8Array(5);
+const answerHead = new Uint8Array(9);
+
+/**
+ * Parts of an `executed` frame, whose first is valid until the next call. A proposal: kind, u32 length of the payload,
+ * payload, result. A warning comes before it: kind, u32 length, text.
+ */
+export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
+  switch (outcome.kind) {
+    case "proposal":
+      if (outcome.warning !== undefined) {
+        const { warning, ...proposal } = outcome;
+        const text = Buffer.from(warning);
+        const head = Uint8Array.of(OUTCOME.warning, 0, 0, 0, 0);
+        putU32(head, 1, text.length);
+        return [head, text, ...encodeOutcome(proposal)];
+      }
+      proposalHead[0] = OUTCOME.proposal;
+      putU32(proposalHead, 1, outcome.payload.length);
+      return [proposalHead, outcome.payload, outcome.result];
+    case "answer":
+      answerHead[0] = OUTCOME.answer;
+      putF64(answerHead, 1, outcome.index);
+      return [answerHead, outcome.result];
+    case "provisional":
+      return [Uint8Array.of(OUTCOME.provisional), outcome.result];
+    case "failure":
+    case "broken":
+      return [Uint8Array.of(OUTCOME[outcome.kind]), encodeJson(outcome.failure)];
+    case "needsOwnTransaction":
+    case "needsCommit":
+      return [Uint8Array.of(OUTCOME[outcome.kind])];
+    default:
+      return unreachable(outcome);
+  }
+}
+
+export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
+  const kind = bytes[0];
+  if (kind === OUTCOME.proposal) {
+    const end = 5 + getU32(bytes, 1);
+    return { kind: "proposal", payload: bytes.subarray(5, end), result: bytes.subarray(end) };
+  }
+  if (kind === OUTCOME.warning) {
+    const end = 5 + getU32(bytes, 1);
+    const warning = Buffer.from(bytes.subarray(5, end)).toString();
+    return Object.assign(decodeOutcome(bytes.subarray(end)), { warning });
+  }
+  if (kind === OUTCOME.answer) {
+    return { kind: "answer", index: getF64(bytes, 1), result: bytes.subarray(9) };
+  }
+  if (kind === OUTCOME.provisional) return { kind: "provisional", result: bytes.subarray(1) };
+  if (kind === OUTCOME.needsOwnTransaction) return { kind: "needsOwnTransaction" };
+  if (kind === OUTCOME.needsCommit) return { kind: "needsCommit" };
+  const failure = decodeFailure(bytes.subarray(1));
+  return { kind: kind === OUTCOME.broken ? "broken" : "failure", failure };
+}
+
+// --- apply and commit -------------------------------------------------------------------------------------------
+
+const ENTRY_HEAD_BYTES = 21;
+
+/** An `apply` frame's payload: for each entry f64 index, f64 term, u8 kind, u32 length, payload. */
+export function encodeEntries(entries: readonly Entry[]): Uint8Array {
+  let size = 0;
+  for (const { payload } of entries) size += ENTRY_HEAD_BYTES + payload.length;
+  const bytes = new Uint8Array(size);
+  let at = 0;
+  for (const { index, term, kind, payload } of entries) {
+    putF64(bytes, at, index);
+    putF64(bytes, at + 8, term);
+    bytes[at + 16] = KIND_NUMBER[kind];
+    putU32(bytes, at + 17, payload.length);
+    bytes.set(payload, at + ENTRY_HEAD_BYTES);
+    at += ENTRY_HEAD_BYTES + payload.length;
+  }
+  return bytes;
+}
+
+export function decodeEntries(bytes: Uint8Array): readonly Entry[] {
+  const entries: Entry[] = [];
+  let offset = 0;
+  while (offset < bytes.length) {
+    const start = offset + ENTRY_HEAD_BYTES;
+    const end = start + getU32(bytes, offset + 17);
+    entries.push({
+      index: getF64(bytes, offset),
+      term: getF64(bytes, offset + 8),
+      kind: KINDS[bytes[offset + 16] ?? 0] ?? "command",
+      payload: bytes.subarray(start, end),
+    });
+    offset = end;
+  }
+  return entries;
+}
+
+export function encodeEntryId(id: EntryId): Uint8Array {
+  const bytes = new Uint8Array(16);
+  putF64(bytes, 0, id.index);
+  putF64(bytes, 8, id.term);
+  return bytes;
+}
+
+export function decodeEntryId(bytes: Uint8Array): EntryId {
+  return { index: getF64(bytes, 0), term: getF64(bytes, 8) };
+}
+
+/** Parts of an `applied` frame: the last entry, and the mismatch if there is one. */
+export function encodeApplied(
+  last: EntryId,
+  mismatch: DigestMismatch | null,
+): readonly Uint8Array[] {
+  return [encodeEntryId(last), mismatch === null ? EMPTY : encodeJson(mismatch)];
+}
+
+export function decodeApplied(bytes: Uint8Array): {
+  readonly last: EntryId;
+  readonly mismatch: DigestMismatch | null;
+} {
+  const rest = bytes.subarray(16);
+  const mismatch = rest.length === 0 ? null : (decodeJson(rest) as DigestMismatch);
+  return { last: decodeEntryId(bytes), mismatch };
+}
+
+// --- numbers ----------------------------------------------------------------------------------------------------
+
+/** Chunks allowed, at the head of a `query` frame and alone in a `fetch` frame. */
+export function encodeCount(count: number): Uint8Array {
+  const bytes = new Uint8Array(4);
+  putU32(bytes, 0, count);
+  return bytes;
+}
+
+export function decodeCount(bytes: Uint8Array): number {
+  return getU32(bytes, 0);
+}
+
+export function decodeQuery(payload: Uint8Array): { credit: number; statement: Uint8Array } {
+  return { credit: decodeCount(payload), statement: payload.subarray(4) };
+}

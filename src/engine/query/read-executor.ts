@@ -1,0 +1,234 @@
+/**
+ * Executes queries on one read-only connection, one at a time, and returns their rows in chunks.
+ *
+ * It has no deadline: the node kills the process instead.
+ */
+
+import Database from "better-sqlite3";
+import { BalsaError, SqlError } from "../../model/errors.ts";
+import type { Extension } from "../../model/extension.ts";
+import { DEFAULT_LIMITS, type Limits } from "../../model/limits.ts";
+import { invariant } from "../../std/invariant.ts";
+import { encodeHeader, RowChunkWriter } from "../../wire/result-codec.ts";
+import { type BoundStatement, decodeStatement } from "../../wire/statement-codec.ts";
+import type { SqliteValue } from "../../wire/value-codec.ts";
+import { isSqliteError } from "../engine-fault.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import {
+  bindArguments,
+  type PreparedStatement,
+  SchemaWatch,
+  StatementCache,
+} from "../statement/prepared-statement.ts";
+import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
+import { checkStatement, limitExceeded } from "../statement/request-limits.ts";
+import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
+import { givesOneRow } from "../statement/statement-program.ts";
+import { ConnectionFunctions } from "./connection-functions.ts";
+import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
+
+export interface ReadExecutorOptions {
+  readonly path: string;
+  readonly limits?: Limits;
+  /** A chunk ends after the row with which it reaches this size. Bytes, default 64 KiB. */
+  readonly chunkBytes?: number;
+  /** Loaded into the connection. Default none. */
+  readonly extensions?: readonly Extension[];
+}
+
+export interface ReadChunk {
+  /** Encoded balsa.v1.RowChunk. The first one contains the columns. */
+  readonly bytes: Buffer;
+  readonly done: boolean;
+}
+
+const CHUNK_BYTES = 64 * 1024;
+/** A chunk also ends with the first row after this time, so that the rows of a slow query arrive steadily. */
+const CHUNK_MS = 250;
+const BUSY_TIMEOUT_MS = 1000;
+
+/** Throws BalsaError and SqlError for failed queries. */
+export class ReadExecutor {
+  readonly #database: Database.Database;
+  readonly #cache: StatementCache;
+  readonly #schema: SchemaWatch;
+  readonly #functions: ConnectionFunctions;
+  readonly #limits: Limits;
+  readonly #chunkBytes: number;
+  readonly #writer = new RowChunkWriter();
+  readonly #begin: Database.Statement;
+  readonly #end: Database.Statement;
+  readonly #selectApplied: Database.Statement<[], number>;
+  appliedIndex = 0;
+  #rows: Iterator<SqliteValue[]> | null = null;
+  #snapshot: ReadSnapshot | null = null;
+  /** The transaction of `hold` is open. A field, because asking SQLite takes a tenth of a read. */
+  #isHeld = false;
+  /** The cached statements fit the schema of the held snapshot. */
+  #isCurrent = false;
+
+  /** The file must have been created by a writer. */
+  constructor(options: ReadExecutorOptions) {
+    this.#limits = options.limits ?? DEFAULT_LIMITS;
+    this.#chunkBytes = options.chunkBytes ?? CHUNK_BYTES;
+    this.#database = new Database(options.path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+    loadExtensions(this.#database, options.extensions ?? []);
+    this.#database.defaultSafeIntegers(true);
+    this.#functions = new ConnectionFunctions(this.#database);
+    this.#database.exec(SHOWN_SCHEMA);
+    this.#database.pragma("query_only = ON");
+    this.#cache = new StatementCache(this.#database, "read");
+    this.#schema = new SchemaWatch(this.#database);
+    this.#begin = this.#database.prepare("BEGIN");
+    this.#end = this.#database.prepare("COMMIT");
+    this.#selectApplied = this.#database
+      .prepare<[], number>("SELECT applied_index FROM main.balsa_meta")
+      .pluck(true)
+      .safeIntegers(false);
+  }
+
+  /** Begins a query with a new snapshot. The query before must be done or stopped. */
+  start(statement: Uint8Array): ReadChunk {
+    invariant(this.#rows === null && this.#snapshot === null, "one query at a time");
+    try {
+      if (statement.length === 0) return this.#openSnapshot();
+      this.#renewStatements();
+      const bound = decodeStatement(statement);
+      this.#functions.state = bound.connection;
+      const prepared = this.#prepare(bound, statement.length);
+      const args = bindArguments(prepared, bound.args);
+      const isSingle = this.#isHeld && givesOneRow(this.#database, prepared);
+      return isSingle ? this.#single(prepared, args) : this.#first(prepared, args);
+    } catch (error) {
+      throw this.#failed(error);
+    }
+  }
+
+  /** Drops cached statements if the schema has changed. In a transaction, this query also takes the snapshot. */
+  #renewStatements(): void {
+    if (this.#isCurrent) return;
+    if (this.#schema.hasChanged()) this.#cache.clear();
+    this.appliedIndex = this.#selectApplied.get() ?? 0;
+    this.#isCurrent = this.#isHeld;
+  }
+
+  #first(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
+    const dueAtMs = performance.now() + CHUNK_MS;
+    const rows = prepared.statement.iterate(...args);
+    this.#rows = rows;
+    const first = rows.next();
+    // Without a held snapshot, the schema may have changed before the first row was read.
+    this.#writer.start(this.#isHeld ? prepared.header : encodeHeader(prepared.statement.columns()));
+    return this.#fill(rows, first, dueAtMs);
+  }
+
+  /** Fast path for queries with at most one row: one call instead of an iterator's four. */
+  #single(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
+    const row = prepared.statement.get(...args);
+    this.#writer.start(prepared.header);
+    if (row !== undefined) this.#writer.row(row);
+    if (this.#writer.length >= this.#chunkBytes) this.#checkRow();
+    return { bytes: this.#writer.finish(), done: true };
+  }
+
+  /** Returns the next rows, or in a snapshot the answer to a step: an encoded balsa.v1.Batch. */
+  next(step?: Uint8Array): ReadChunk {
+    if (step !== undefined) {
+      invariant(this.#snapshot !== null, "a snapshot is held");
+      return { bytes: this.#snapshot.run(step), done: false };
+    }
+    const rows = this.#rows;
+    invariant(rows !== null, "a query is open");
+    try {
+      this.#writer.start();
+      const dueAtMs = performance.now() + CHUNK_MS;
+      return this.#fill(rows, rows.next(), dueAtMs);
+    } catch (error) {
+      throw this.#failed(error);
+    }
+  }
+
+  /** Ends the open query, if any, and releases its snapshot unless that is held. */
+  stop(): void {
+    this.#rows?.return?.();
+    this.#rows = null;
+    if (this.#snapshot?.isOwn === true) this.#end.run();
+    this.#snapshot = null;
+    if (!this.#isHeld || this.#database.inTransaction) return;
+    // Some errors end the transaction. The next query takes a new snapshot.
+    this.#isCurrent = false;
+    this.#begin.run();
+  }
+
+  /** Holds one snapshot for all queries until `release`: taking and releasing one takes as long as three reads by key. */
+  hold(): void {
+    if (!this.#database.inTransaction) this.#begin.run();
+    this.#isHeld = true;
+  }
+
+  release(): void {
+    this.#isHeld = false;
+    this.#isCurrent = false;
+    if (this.#database.inTransaction) this.#end.run();
+  }
+
+  close(): void {
+    this.stop();
+    this.release();
+    this.#database.close();
+  }
+
+  /** Begins a read-only transaction, which lasts until `stop`. */
+  #openSnapshot(): ReadChunk {
+    const isOwn = !this.#database.inTransaction;
+    if (isOwn) this.#begin.run();
+    // SQLite takes the snapshot at the first query, which is in here.
+    this.#renewStatements();
+    this.#snapshot = new ReadSnapshot(this.#cache, this.#functions, this.#limits, isOwn);
+    return { bytes: Buffer.alloc(0), done: false };
+  }
+
+  #prepare(bound: BoundStatement, bytes: number): PreparedStatement {
+    const { statementBytes, valueBytes } = this.#limits;
+    if (bytes > Math.min(statementBytes, valueBytes)) checkStatement(bound, this.#limits);
+    const prepared = prepareQuery(this.#cache, bound.sql, this.#limits);
+    if (writes(prepared)) {
+      throw new BalsaError("REFUSED", `the statement writes: ${SEND_AS_WRITE}`);
+    }
+    if (prepared.columns === null) {
+      throw new BalsaError("REFUSED", `the statement returns no rows: ${SEND_AS_WRITE}`);
+    }
+    return prepared;
+  }
+
+  #fill(
+    rows: Iterator<SqliteValue[]>,
+    first: IteratorResult<SqliteValue[]>,
+    dueAtMs: number,
+  ): ReadChunk {
+    let { done, value } = first;
+    while (done !== true) {
+      this.#writer.row(value);
+      if (this.#writer.length >= this.#chunkBytes || performance.now() >= dueAtMs) {
+        this.#checkRow();
+        return { bytes: this.#writer.finish(), done: false };
+      }
+      ({ done, value } = rows.next());
+    }
+    this.#rows = null;
+    return { bytes: this.#writer.finish(), done: true };
+  }
+
+  /** Rows are not split, and a very large one would block the node for too long. */
+  #checkRow(): void {
+    const { resultBytes } = this.#limits;
+    if (this.#writer.length <= resultBytes + this.#chunkBytes) return;
+    const advice = "select fewer columns, or a part of a large value with substr()";
+    throw limitExceeded("resultBytes", resultBytes, "one row has", advice);
+  }
+
+  #failed(error: unknown): unknown {
+    this.stop();
+    return isSqliteError(error) ? new SqlError(error.code, error.message) : error;
+  }
+}

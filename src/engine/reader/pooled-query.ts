@@ -1,0 +1,85 @@
+/** A query in the reader pool, with its limits and the number of attempts. */
+
+import type { Failure } from "../../model/errors.ts";
+import type { QuerySink, ReaderLimits, RunningQuery } from "../../ports/engine.ts";
+
+export interface QueryOwner {
+  fetched(query: PooledQuery): void;
+  stepped(query: PooledQuery, batch: Uint8Array): void;
+  /** The query is no longer held. */
+  released(query: PooledQuery): void;
+  cancelled(query: PooledQuery): void;
+}
+
+export class PooledQuery implements RunningQuery {
+  readonly statement: Uint8Array;
+  readonly deadlineMs: number;
+  readonly user: string;
+  readonly sink: QuerySink;
+  readonly #owner: QueryOwner;
+  /** Chunks that may still be delivered. */
+  credit: number;
+  /** A chunk was delivered, so the query cannot be retried. */
+  started = false;
+  ended = false;
+  /** The client receives nothing at the moment: the query does not start. */
+  isHeld: boolean;
+  /** Is in the queue of the pool. */
+  isWaiting = false;
+  /** May have crashed a reader: runs without other queries beside it. */
+  alone = false;
+  /** Readers that died or were killed while they had this query. */
+  attempts = 0;
+
+  constructor(
+    statement: Uint8Array,
+    limits: ReaderLimits,
+    parts: { readonly sink: QuerySink; readonly owner: QueryOwner },
+  ) {
+    this.statement = statement;
+    this.deadlineMs = limits.deadlineMs;
+    this.user = limits.user ?? "";
+    this.credit = Math.max(1, limits.window);
+    this.isHeld = limits.isHeld === true;
+    this.sink = parts.sink;
+    this.#owner = parts.owner;
+  }
+
+  fetch(chunks: number): void {
+    if (this.ended) return;
+    this.credit += chunks;
+    this.#owner.fetched(this);
+  }
+
+  step(batch: Uint8Array): void {
+    if (this.ended) return;
+    this.credit += 1;
+    this.#owner.stepped(this, batch);
+  }
+
+  hold(isHeld: boolean): void {
+    if (this.ended || this.isHeld === isHeld) return;
+    this.isHeld = isHeld;
+    if (!isHeld) this.#owner.released(this);
+  }
+
+  cancel(): void {
+    if (this.ended) return;
+    this.ended = true;
+    this.#owner.cancelled(this);
+  }
+
+  deliver(bytes: Uint8Array, done: boolean, index: number): void {
+    if (this.ended) return;
+    this.started = true;
+    this.credit -= 1;
+    if (done) this.ended = true;
+    this.sink.chunk(bytes, done, index);
+  }
+
+  fail(failure: Failure): void {
+    if (this.ended) return;
+    this.ended = true;
+    this.sink.failed(failure);
+  }
+}

@@ -1,0 +1,201 @@
+/**
+ * Main loop of a reader process: executes queries in order, one at a time.
+ *
+ * A query of more than one chunk keeps the process until its end, because the connection shows its old snapshot.
+ * An error of a query is its answer; any other error ends the process.
+ */
+
+import { toFailure } from "../../model/errors.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { invariant } from "../../std/invariant.ts";
+import { ChildChannel } from "../ipc/child-channel.ts";
+import {
+  decodeCount,
+  decodeQuery,
+  encodeEntryId,
+  encodeJson,
+  FROM_READER,
+  TO_READER,
+} from "../ipc/pipe-messages.ts";
+import type { Chunk, ReaderEngine } from "../ipc/process-engines.ts";
+
+/** After a query of this length the node may have moved the next ones: the reader asks before it continues. */
+const SLOW_MS = 5;
+/** Answers are held back for at most this time, so that the node processes them while the reader continues. */
+const HOLD_MS_MAX = 0.25;
+
+interface Query {
+  readonly id: number;
+  readonly statement: Uint8Array;
+  /** Chunks that may still be sent. */
+  credit: number;
+  cancelled: boolean;
+  /** Batches of a read-only transaction, which has no statement of its own. */
+  readonly steps: Uint8Array[];
+}
+
+function mayContinue({ statement, steps, credit }: Query): boolean {
+  return statement.length === 0 ? steps.length > 0 : credit > 0;
+}
+
+export function runReader(open: () => ReaderEngine): never {
+  let loop: ReaderLoop | null = null;
+  const channel = new ChildChannel((type, id, payload) => loop?.take(type, id, payload));
+  try {
+    loop = new ReaderLoop(channel, open());
+    channel.send(FROM_READER.ready, 0);
+    channel.flush();
+    // Late, because a thread takes long to start, and an idle reader notices a closed pipe without it.
+    channel.startWatchdog();
+    for (;;) loop.turn();
+  } catch (error) {
+    return channel.end(FROM_READER.fault, 0, Buffer.from(messageOf(error)));
+  }
+}
+
+class ReaderLoop {
+  readonly #channel: ChildChannel;
+  readonly #engine: ReaderEngine;
+  #queue: Query[] = [];
+  #running: Query | null = null;
+  #mayContinue = true;
+  /** Queries that will still use the open snapshot. */
+  #snapshotUses = 0;
+  /** Last sent to the node. */
+  #appliedIndex = 0;
+
+  constructor(channel: ChildChannel, engine: ReaderEngine) {
+    this.#channel = channel;
+    this.#engine = engine;
+  }
+
+  /** Records a frame. It may arrive during a query. */
+  take(type: number, id: number, payload: Uint8Array): void {
+    switch (type) {
+      case TO_READER.query: {
+        const { credit, statement } = decodeQuery(payload);
+        this.#queue.push({ id, statement, credit, cancelled: false, steps: [] });
+        return;
+      }
+      case TO_READER.queryOnce:
+        this.#queue.push({ id, statement: payload, credit: 1, cancelled: false, steps: [] });
+        return;
+      case TO_READER.fetch:
+        if (this.#running?.id === id) this.#running.credit += decodeCount(payload);
+        return;
+      case TO_READER.step:
+        // Copied because the buffer of its frame is reused.
+        if (this.#running?.id === id) this.#running.steps.push(Buffer.from(payload));
+        return;
+      case TO_READER.cancel:
+        return this.#cancel(id);
+      case TO_READER.go:
+        this.#mayContinue = true;
+        return;
+      case TO_READER.close:
+        this.#engine.close();
+        return this.#channel.end(FROM_READER.closed, 0);
+      default:
+        invariant(false, `a frame of unknown type ${type}`);
+    }
+  }
+
+  turn(): void {
+    this.#channel.receive();
+    const batch = this.#queue;
+    let nowMs = performance.now();
+    for (let query = batch.shift(); query !== undefined; query = batch.shift()) {
+      this.#channel.flushIfDue(nowMs, HOLD_MS_MAX);
+      this.#holdSnapshot(batch.length + 1);
+      const startedAtMs = nowMs;
+      this.#running = query;
+      const streamed = this.#run(query);
+      this.#running = null;
+      nowMs = performance.now();
+      const slow = streamed || nowMs - startedAtMs > SLOW_MS;
+      this.#snapshotUses -= 1;
+      if (slow || this.#snapshotUses === 0) this.#releaseSnapshot();
+      if (slow && batch.length > 0) {
+        this.#waitForGo();
+        nowMs = performance.now();
+      }
+    }
+    this.#releaseSnapshot();
+    // No query is left that refers to the buffer.
+    this.#channel.reuse();
+  }
+
+  /**
+   * Opens one snapshot for all queries that have arrived.
+   * Worth it even for one: schema facts stay valid within a snapshot, so they are not read again.
+   */
+  #holdSnapshot(present: number): void {
+    if (this.#snapshotUses > 0) return;
+    this.#snapshotUses = present;
+    this.#engine.hold();
+  }
+
+  #releaseSnapshot(): void {
+    this.#snapshotUses = 0;
+    this.#engine.release();
+  }
+
+  #cancel(id: number): void {
+    if (this.#running?.id === id) {
+      this.#running.cancelled = true;
+      return;
+    }
+    const at = this.#queue.findIndex((query) => query.id === id);
+    if (at < 0) return;
+    this.#queue.splice(at, 1);
+    this.#channel.send(FROM_READER.dropped, id);
+  }
+
+  /** @returns whether it took more than one chunk */
+  #run(query: Query): boolean {
+    let chunk = this.#step(query, "start");
+    if (chunk === null || chunk.done) return false;
+    while (chunk !== null && !chunk.done) {
+      // Fetch and cancel frames are received only here; the credit is a few chunks.
+      while (!mayContinue(query) && !query.cancelled) this.#channel.receive();
+      if (query.cancelled) {
+        this.#engine.stop();
+        this.#channel.send(FROM_READER.dropped, query.id);
+        return true;
+      }
+      chunk = this.#step(query, "next");
+    }
+    return true;
+  }
+
+  /** Computes one chunk and sends it. @returns null if the query failed */
+  #step(query: Query, verb: "start" | "next"): Chunk | null {
+    const engine = this.#engine;
+    try {
+      const chunk =
+        verb === "start" ? engine.start(query.statement) : engine.next(query.steps.shift());
+      if (engine.appliedIndex !== this.#appliedIndex) {
+        this.#appliedIndex = engine.appliedIndex;
+        this.#channel.send(
+          FROM_READER.snapshot,
+          0,
+          encodeEntryId({ index: engine.appliedIndex, term: 0 }),
+        );
+      }
+      const type = chunk.done ? FROM_READER.last : FROM_READER.chunk;
+      query.credit = Math.max(0, query.credit - 1);
+      this.#channel.send(type, query.id, chunk.bytes);
+      if (!chunk.done) this.#channel.flush();
+      return chunk;
+    } catch (error) {
+      this.#channel.send(FROM_READER.failed, query.id, encodeJson(toFailure(error)));
+      return null;
+    }
+  }
+
+  #waitForGo(): void {
+    this.#mayContinue = false;
+    this.#channel.send(FROM_READER.sync, 0);
+    while (!this.#mayContinue) this.#channel.receive();
+  }
+}

@@ -1,0 +1,490 @@
+/**
+ * A pool of reader processes that execute queries.
+ *
+ * - Short queries are sent in batches to the least busy reader.
+ * - A long query has a reader to itself: queries behind it move to another one.
+ * - A query that ignores its deadline or its cancellation is stopped by killing its reader.
+ * - If queries wait and no reader is free, another process is started, up to `readersMax`.
+ *   After that, a stream that is old, or whose client is slow, loses its reader.
+ * - Users take turns, and a user that occupies more readers than another loses one when the other has to wait.
+ */
+
+import { availableParallelism } from "node:os";
+import { type Failure, failure } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
+import type {
+  QuerySink,
+  ReaderLimits,
+  Readers,
+  RunningQuery,
+  StepAnswer,
+  UnfinishedQuery,
+} from "../../ports/engine.ts";
+import { EventCounter } from "../../std/metrics.ts";
+import { decodeFailure } from "../../wire/failure-codec.ts";
+import type { ChildSupply } from "../ipc/child-supply.ts";
+import { STEP_ANSWER } from "../ipc/pipe-messages.ts";
+import { PooledQuery, type QueryOwner } from "./pooled-query.ts";
+import { QueryQueue } from "./query-queue.ts";
+import { ReaderClient, type ReaderEvents } from "./reader-client.ts";
+
+export interface ReaderPoolOptions {
+  readonly supply: ChildSupply;
+  readonly readersMin: number;
+  readonly readersMax: number;
+  /** Queries of one user that may wait for a reader; further ones fail with OVERLOADED. */
+  readonly waitingMax: number;
+  /** A stream of this age loses its reader if other queries have none. */
+  readonly snapshotMsMax: number;
+  /** Memory that a reader may use while it executes a query. */
+  readonly memoryBytes: number;
+  databaseBytes(): number;
+}
+
+/** Interval of the checks while queries are executed. */
+const TICK_MS = 5;
+/** Other queries do not wait behind one that has run for this time. */
+const LONG_MS = 10;
+/** Another reader is started when queries have waited for this time. */
+const GROW_MS = 50;
+/** A slow client's stream keeps its reader for this time if other queries have none. */
+const PAUSED_MS_MAX = 1_000;
+/** Reads wait for this time before a user with more than its share of the readers loses one. */
+const RECLAIM_MS = 1_000;
+/** An additional reader ends after this time without a query. */
+const IDLE_MS_MAX = 30_000;
+const RESTART_MS_MAX = 5_000;
+const CLOSE_MS_MAX = 1_000;
+/** A query fails after this number of readers died while they had it. */
+const ATTEMPTS_MAX = 3;
+/** Waiting queries fail after this number of failed starts in a row. */
+const FAILED_STARTS_MAX = 3;
+
+export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
+  readonly #options: ReaderPoolOptions;
+  readonly #readers = new Set<ReaderClient>();
+  readonly #waiting = new QueryQueue((user) => this.#occupiedBy(user).length);
+  /** When the queue was last empty, or the readers for it last changed. */
+  #pressedSinceMs = 0;
+  #state: "new" | "open" | "suspended" | "closed" = "new";
+  #failedStarts = 0;
+  #lastExit = "";
+  #tickTimer: NodeJS.Timeout | null = null;
+  #restartTimer: NodeJS.Timeout | null = null;
+  #idleTimer: NodeJS.Timeout | null = null;
+  /** Processes that were replaced, by cause. */
+  readonly restarts = new EventCounter(["memory", "deadline", "crash"]);
+  /** Processes that have not exited, including those removed from the pool. */
+  #processes = 0;
+  #onClosed: (() => void) | null = null;
+  #onSuspended: (() => void) | null = null;
+
+  constructor(options: ReaderPoolOptions) {
+    this.#options = options;
+  }
+
+  get pids(): readonly number[] {
+    return [...this.#readers].map((reader) => reader.pid);
+  }
+
+  /** Starts the readers once the database file exists. Idempotent. */
+  start(): void {
+    if (this.#state !== "new" && this.#state !== "suspended") return;
+    this.#state = "open";
+    this.#startMissing();
+    this.#idleTimer ??= setInterval(() => this.#shrink(), IDLE_MS_MAX / 2).unref();
+  }
+
+  /**
+   * Ends all processes before the database file is replaced, then calls `done`.
+   * Queries wait for `start`; those that have returned rows fail.
+   */
+  suspend(done: () => void): void {
+    this.#onSuspended = done;
+    if (this.#state !== "closed") this.#state = "suspended";
+    for (const reader of this.#state === "closed" ? [] : this.#readers) {
+      const queries = this.#remove(reader, "the database file is being replaced");
+      for (const query of queries) {
+        if (query.started) query.fail(tooOld("the node took over a newer database file"));
+      }
+    }
+    setImmediate(() => this.#notifyIfEmpty());
+  }
+
+  /** Ends all streams, because their snapshots keep the WAL from being reset. */
+  releaseSnapshots(): void {
+    for (const reader of this.#readers) {
+      if (!reader.isStreaming) continue;
+      this.#endStream(reader, tooOld("the write-ahead log had no more room for what it held"));
+    }
+  }
+
+  query(statement: Uint8Array, limits: ReaderLimits, sink: QuerySink): RunningQuery {
+    const query = new PooledQuery(statement, limits, { sink, owner: this });
+    const refusal = this.#refusal(query.user);
+    if (refusal !== null) {
+      setImmediate(() => query.fail(refusal));
+      return query;
+    }
+    this.#waiting.add(query);
+    this.#dispatch();
+    return query;
+  }
+
+  readStep(bytes: Uint8Array): StepAnswer {
+    const rest = bytes.subarray(1);
+    return bytes[0] === STEP_ANSWER.result ? { result: rest } : { failure: decodeFailure(rest) };
+  }
+
+  queries(): UnfinishedQuery[] {
+    const waits = ({ sink }: PooledQuery) => ({ sink, state: "waiting", blocks: 0 }) as const;
+    const waiting = this.#waiting.toArray();
+    const blocked = waiting.filter(({ isHeld }) => !isHeld).length;
+    const sent = [...this.#readers].flatMap(({ queries, running, isPaused, isOccupied }) =>
+      queries.map((query): UnfinishedQuery => {
+        if (query !== running) return waits(query);
+        const state = isPaused ? "idle" : "running";
+        return { sink: query.sink, state, blocks: isOccupied ? blocked : 0 };
+      }),
+    );
+    return [...sent, ...waiting.map(waits)];
+  }
+
+  databaseBytes(): number {
+    return this.#options.databaseBytes();
+  }
+
+  close(done: () => void): void {
+    if (this.#state === "closed") {
+      setImmediate(done);
+      return;
+    }
+    this.#state = "closed";
+    for (const timer of [this.#tickTimer, this.#restartTimer, this.#idleTimer]) {
+      if (timer !== null) clearTimeout(timer);
+    }
+    const unanswered = this.#waiting.drain();
+    for (const reader of this.#readers) {
+      reader.close();
+      unanswered.push(...reader.takeBackAll());
+    }
+    setImmediate(() => {
+      for (const query of unanswered) query.fail(failure("CLOSED", "the node is closing"));
+    });
+    const killTimer = setTimeout(() => {
+      for (const reader of this.#readers) reader.kill("did not close in time");
+    }, CLOSE_MS_MAX);
+    this.#onClosed = () => {
+      clearTimeout(killTimer);
+      this.#options.supply.close(done);
+    };
+    setImmediate(() => this.#notifyIfEmpty());
+  }
+
+  // --- events of queries ------------------------------------------------------------------------------------------
+
+  fetched(query: PooledQuery): void {
+    for (const reader of this.#readers) reader.fetch(query);
+  }
+
+  stepped(query: PooledQuery, batch: Uint8Array): void {
+    for (const reader of this.#readers) reader.step(query, batch);
+  }
+
+  cancelled(query: PooledQuery): void {
+    if (query.isWaiting) return this.#waiting.remove(query);
+    for (const reader of this.#readers) if (reader.cancel(query)) return;
+  }
+
+  released(query: PooledQuery): void {
+    this.#waiting.rejoin(query);
+    this.#dispatch();
+  }
+
+  // --- events of readers ------------------------------------------------------------------------------------------
+
+  ready(): void {
+    this.#failedStarts = 0;
+    this.#pressedSinceMs = performance.now();
+    this.#dispatch();
+  }
+
+  progressed(): void {
+    if (this.#waiting.size > 0) this.#dispatch();
+  }
+
+  /** After the first excess the query runs again alone, because earlier queries may have used the memory. */
+  memoryUsed(reader: ReaderClient, bytes: number): void {
+    const query = reader.running;
+    const { memoryBytes } = this.#options;
+    if (query === null || bytes <= memoryBytes) return;
+    query.attempts += 1;
+    if (query.started || query.attempts > 1) {
+      const message = `the read was stopped: its process had ${bytes} bytes of memory, and memoryBytes allows ${memoryBytes}`;
+      const facts = { limit: "memoryBytes", value: String(memoryBytes) };
+      query.fail(failure("LIMIT_EXCEEDED", message, "not-applied", facts));
+    } else query.alone = true;
+    this.#stop(reader, "memory", "its query used too much memory");
+  }
+
+  exited(reader: ReaderClient, reason: string): void {
+    this.#processes -= 1;
+    if (this.#readers.delete(reader) && this.#state !== "closed") this.#crashed(reader, reason);
+    this.#notifyIfEmpty();
+  }
+
+  /** Moves the queries behind a long one to other readers. */
+  redistribute(reader: ReaderClient): void {
+    const queries = reader.takeBackWaiting();
+    if (!reader.isCertain) for (const query of queries) query.alone = true;
+    this.#waiting.putBack(queries);
+    this.#dispatch();
+  }
+
+  // --- queries ----------------------------------------------------------------------------------------------------
+
+  #refusal(user: string): Failure | null {
+    if (this.#state === "closed") return failure("CLOSED", "the node is closing");
+    if (this.#state === "new") {
+      return failure("UNAVAILABLE", "the database has not been opened yet; try again");
+    }
+    if (this.#failedStarts >= FAILED_STARTS_MAX) return this.#noReader();
+    const { waitingMax } = this.#options;
+    if (this.#waiting.sizeOf(user) < waitingMax) return null;
+    return overloaded("pendingReads", waitingMax);
+  }
+
+  #noReader(): Failure {
+    return failure("UNAVAILABLE", `no reader process can be started: ${this.#lastExit}`);
+  }
+
+  /** Sends waiting queries to readers, in order. */
+  #dispatch(): void {
+    if (this.#state !== "open") return;
+    let query = this.#waiting.first();
+    for (; query !== null; query = this.#waiting.first()) {
+      const reader = this.#leastBusy(query);
+      if (reader === null) break;
+      this.#waiting.shift();
+      reader.send(query);
+    }
+    if (query === null) this.#pressedSinceMs = performance.now();
+    else this.#grow(query.user);
+    this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS).unref();
+  }
+
+  /** Prefers the oldest readers, so that additional ones become idle and end. */
+  #leastBusy(query: PooledQuery): ReaderClient | null {
+    let best: ReaderClient | null = null;
+    for (const reader of this.#readers) {
+      if (!reader.accepts(query)) continue;
+      if (reader.isGathering) return reader;
+      if (best === null || reader.inFlight < best.inFlight) best = reader;
+    }
+    return best;
+  }
+
+  #tick(): void {
+    this.#tickTimer = null;
+    const nowMs = performance.now();
+    const busy = [...this.#readers].filter(({ inFlight }) => inFlight > 0);
+    for (const reader of busy) this.#check(reader, nowMs);
+    if (busy.length > 0 || this.#waiting.first() !== null) this.#dispatch();
+  }
+
+  #check(reader: ReaderClient, nowMs: number): void {
+    reader.pokeIfSilent(nowMs, TICK_MS);
+    const ranMs = reader.ranMs(nowMs);
+    if (ranMs > reader.deadlineMs) {
+      // If this thread was delayed, the answer may be unread: only the second check is reliable.
+      if (reader.isOverdue) this.#stopOverdue(reader, ranMs);
+      reader.isOverdue = true;
+      return;
+    }
+    if (ranMs > LONG_MS && !reader.isOccupied && reader.isCertain) {
+      reader.isStalled = true;
+      this.redistribute(reader);
+    }
+  }
+
+  #stopOverdue(reader: ReaderClient, ranMs: number): void {
+    const query = reader.running;
+    if (query === null) return this.#stop(reader, "deadline", "it did not stop a cancelled query");
+    const { deadlineMs } = query;
+    const ran = Math.round(ranMs);
+    const message =
+      `the read was stopped after it had run for ${ran} ms; its deadline is ${deadlineMs} ms, the lower of ` +
+      "the client's (deadlineMs, --deadline-ms) and the node's (readDeadlineMs, balsa serve --read-deadline-ms)";
+    const facts = { ranMs: String(ran), deadlineMs: String(deadlineMs) };
+    query.fail(failure("DEADLINE_EXCEEDED", message, "not-applied", facts));
+    this.#stop(reader, "deadline", "its query ran past the deadline");
+  }
+
+  #endStream(reader: ReaderClient, reason: Failure): void {
+    const query = reader.running;
+    if (query === null) return;
+    reader.cancel(query);
+    query.fail(reason);
+  }
+
+  // --- processes --------------------------------------------------------------------------------------------------
+
+  /** Kills a reader because of its running query. The other queries run again elsewhere. */
+  #stop(reader: ReaderClient, cause: "memory" | "deadline", why: string): void {
+    this.restarts.add(cause);
+    this.#options.supply.logger.warn({ pid: reader.pid, why }, "killing a reader process");
+    this.#remove(reader, why);
+    this.#startMissing();
+    this.#dispatch();
+  }
+
+  /** Kills a reader and returns its queries; those without rows wait for another one. */
+  #remove(reader: ReaderClient, why: string): PooledQuery[] {
+    this.#readers.delete(reader);
+    const queries = reader.takeBackAll();
+    this.#waiting.putBack(queries.filter((query) => !query.ended && !query.started));
+    reader.kill(why);
+    return queries;
+  }
+
+  #crashed(reader: ReaderClient, reason: string): void {
+    this.restarts.add("crash");
+    this.#options.supply.logger.warn({ pid: reader.pid, reason }, "a reader process died");
+    this.#lastExit = reason;
+    if (reader.isReady) this.#retryQueries(reader, reason);
+    else this.#failedStarts += 1;
+    if (this.#failedStarts >= FAILED_STARTS_MAX) {
+      for (const query of this.#waiting.drain()) query.fail(this.#noReader());
+    }
+    this.#startMissing();
+    this.#dispatch();
+  }
+
+  /**
+   * Retries the queries of a reader that crashed, except one that crashed it twice.
+   * If it is not certain which query was running, each is retried alone.
+   */
+  #retryQueries(reader: ReaderClient, reason: string): void {
+    const { isCertain, running } = reader;
+    const retried: PooledQuery[] = [];
+    for (const query of reader.takeBackAll()) {
+      query.attempts += 1;
+      const isCause = query === running && (isCertain || query.alone);
+      const isRepeated = isCause && query.attempts > 1;
+      if (isRepeated || query.started || query.attempts >= ATTEMPTS_MAX) {
+        const message = `the reader process died while it ran this query: ${reason}`;
+        query.fail(failure(isRepeated ? "PROCESS_CRASHED" : "UNAVAILABLE", message));
+      } else {
+        query.alone = isCause || !isCertain;
+        retried.push(query);
+      }
+    }
+    this.#waiting.putBack(retried);
+  }
+
+  /** Starts readers up to the minimum; with exponential backoff after a failed start. */
+  #startMissing(): void {
+    if (this.#state !== "open" || this.#restartTimer !== null) return;
+    if (this.#failedStarts === 0) {
+      while (this.#readers.size < this.#options.readersMin) this.#startReader();
+    } else if (this.#readers.size < this.#options.readersMin) {
+      const delayMs = Math.min(RESTART_MS_MAX, 50 * 2 ** this.#failedStarts);
+      this.#restartTimer = setTimeout(() => {
+        this.#restartTimer = null;
+        if (this.#state === "open") this.#startReader();
+      }, delayMs).unref();
+    }
+  }
+
+  /** Starts a reader if queries have waited for long enough; at the maximum, ends a paused stream. */
+  #grow(user: string): void {
+    const nowMs = performance.now();
+    if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
+    const readers = [...this.#readers];
+    if (readers.some((reader) => !reader.isReady)) return;
+    const { readersMax } = this.#options;
+    if (readers.length >= readersMax) {
+      this.#endPausedStream(nowMs);
+      this.#endOldStream(nowMs);
+      return this.#reclaimFor(user, nowMs);
+    }
+    // More readers than processors do not make short queries faster.
+    const isUseful = readers.length < availableParallelism();
+    if (isUseful || readers.every((reader) => reader.isOccupied)) this.#startReader();
+  }
+
+  /** Ends the stream that has waited for its client for the longest time, if that is too long. */
+  #endPausedStream(nowMs: number): void {
+    let longest: ReaderClient | null = null;
+    for (const reader of this.#readers) {
+      if (reader.pausedMs(nowMs) > (longest?.pausedMs(nowMs) ?? PAUSED_MS_MAX)) longest = reader;
+    }
+    if (longest === null) return;
+    this.#pressedSinceMs = nowMs;
+    const message =
+      `the stream was not read for more than ${PAUSED_MS_MAX} ms while other reads waited for a reader ` +
+      "(readersMax, --readers-max); read faster, in pages by key, or all at once";
+    this.#endStream(longest, failure("SNAPSHOT_TOO_OLD", message));
+  }
+
+  #endOldStream(nowMs: number): void {
+    const { snapshotMsMax } = this.#options;
+    const old = [...this.#readers].find((reader) => reader.snapshotMs(nowMs) > snapshotMsMax);
+    if (old === undefined || nowMs - this.#pressedSinceMs < GROW_MS) return;
+    this.#pressedSinceMs = nowMs;
+    const why = `the stream held it for over ${snapshotMsMax} ms (snapshotMsMax, --snapshot-ms-max) while other reads waited`;
+    this.#endStream(old, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
+  }
+
+  /** Ends a query of the user that occupies the most readers, if it has at least two more than the waiting `user`. */
+  #reclaimFor(user: string, nowMs: number): void {
+    const readers = [...this.#readers];
+    if (nowMs - this.#pressedSinceMs < RECLAIM_MS || !readers.every(({ isOccupied }) => isOccupied))
+      return;
+    const most = readers
+      .map(({ running }) => this.#occupiedBy(running?.user))
+      .reduce((a, b) => (b.length > a.length ? b : a), []);
+    const reader = most.at(-1);
+    if (reader === undefined || most.length < this.#occupiedBy(user).length + 2) return;
+    this.#pressedSinceMs = nowMs;
+    reader.running?.fail(overloaded("readersMax", this.#options.readersMax));
+    this.#stop(reader, "deadline", "another user needed a reader");
+  }
+
+  #occupiedBy(user: string | undefined): ReaderClient[] {
+    return [...this.#readers].filter(
+      ({ isOccupied, running }) => isOccupied && running?.user === user,
+    );
+  }
+
+  #startReader(): void {
+    const reader = new ReaderClient(this.#options.supply, this);
+    this.#readers.add(reader);
+    this.#processes += 1;
+    reader.start();
+  }
+
+  #shrink(): void {
+    const nowMs = performance.now();
+    for (const reader of this.#readers) {
+      if (this.#readers.size <= this.#options.readersMin) return;
+      if (!reader.isReady || reader.idleMs(nowMs) < IDLE_MS_MAX) continue;
+      this.#readers.delete(reader);
+      reader.close();
+    }
+  }
+
+  #notifyIfEmpty(): void {
+    if (this.#processes > 0) return;
+    const [suspended, closed] = [this.#onSuspended, this.#onClosed];
+    this.#onClosed = null;
+    this.#onSuspended = null;
+    suspended?.();
+    closed?.();
+  }
+}
+
+function tooOld(why: string, facts: { readonly [name: string]: string } = {}): Failure {
+  const message = `the snapshot was given up: ${why}; read faster, or in pages by key`;
+  return failure("SNAPSHOT_TOO_OLD", message, "not-applied", facts);
+}

@@ -1,0 +1,484 @@
+/**
+ * A node's snapshot files: copies for other nodes, and the snapshot that it fetches.
+ *
+ * Child processes copy and check whole files; this class reads and writes pieces of them.
+ */
+
+import type { FileHandle } from "node:fs/promises";
+import { open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
+import { BalsaError, toError } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
+import type { Logger } from "../../ports/environment.ts";
+import type {
+  Compactor,
+  Completion,
+  CopyCheck,
+  CopyChecker,
+  DigestEvents,
+  IncomingSnapshot,
+  OutgoingSnapshot,
+  RunningDigest,
+  SnapshotFiles,
+  SnapshotManifest,
+} from "../../ports/snapshot.ts";
+import type { EntryId, LogIndex } from "../../raft/entry.ts";
+import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
+import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
+import { startDigest } from "../content/digest-client.ts";
+import type { ChildProcess } from "../ipc/child-process.ts";
+import type { ChildSupply } from "../ipc/child-supply.ts";
+import { decodeJson, decodeText, FROM_SNAPSHOT, type SnapshotTask } from "../ipc/pipe-messages.ts";
+import type { SnapshotDirectory } from "./snapshot-directory.ts";
+
+export interface SnapshotFilesOptions {
+  readonly directory: SnapshotDirectory;
+  readonly supply: ChildSupply;
+  readonly logger: Logger;
+  /** Time that an unused copy is kept, so that a transfer can continue. */
+  readonly keepMs: number;
+  /** Time limit of a child process. */
+  readonly taskMsMax: number;
+}
+
+/** Each copy is as large as the database. */
+const COPIES_MAX = 2;
+/** Concurrent comparisons: each reads the whole database. */
+const DIGESTS_MAX = 2;
+/** Free space that must remain after a copy. */
+const RESERVE_BYTES = 64 * 1024 * 1024;
+/** A smaller database is not copied to save the transfer of equal pages. */
+const SEED_BYTES_MIN = 1024 * 1024;
+const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
+
+interface Copy {
+  readonly manifest: SnapshotManifest;
+  readonly path: string;
+  readonly hashesPath: string;
+  readonly file: FileHandle;
+  readonly hashes: FileHandle;
+  users: number;
+  /** The database was replaced since, perhaps because it had wrong values. */
+  isStale: boolean;
+  expiry: NodeJS.Timeout | null;
+}
+
+export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyChecker {
+  readonly #options: SnapshotFilesOptions;
+  readonly #copies = new Set<Copy>();
+  /** The copy that is being written; concurrent requests wait for it. */
+  #making: Promise<Copy> | null = null;
+  readonly #tasks = new Set<ChildProcess>();
+  #digests = 0;
+  #idle: (() => void)[] = [];
+  #incoming: IncomingFile | null = null;
+  #begun = "";
+  #copyNumber = 0;
+  /** Serialises calls of `receive`, because they use the same file. */
+  #receiving: Promise<unknown> = Promise.resolve();
+  #suspended = false;
+  #closed = false;
+
+  constructor(options: SnapshotFilesOptions) {
+    this.#options = options;
+  }
+
+  // --- copies for other nodes ---------------------------------------------------------------------------------
+
+  offer(atLeast: LogIndex, id: string, done: Completion<OutgoingSnapshot>): void {
+    notify(this.#offer(atLeast, id), done);
+  }
+
+  async #offer(atLeast: LogIndex, id: string): Promise<OutgoingSnapshot> {
+    const current = [...this.#copies].filter(({ isStale }) => !isStale);
+    for (const copy of current) {
+      // Prefer the copy of which the receiver already has a part.
+      if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
+    }
+    for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
+    const made = this.#making;
+    if (made !== null) {
+      const copy = await made;
+      if (copy.manifest.index >= atLeast) return this.#use(copy);
+    }
+    this.#making ??= this.#make().finally(() => {
+      this.#making = null;
+    });
+    return this.#use(await this.#making);
+  }
+
+  checkCopy(id: string, done: Completion<CopyCheck>): void {
+    notify(this.#checkCopy(id), done);
+  }
+
+  async #checkCopy(id: string): Promise<CopyCheck> {
+    const copy = [...this.#copies].find(({ manifest }) => manifest.id === id);
+    if (copy === undefined) throw new Error("the copy of the database was removed");
+    return (await this.#run({ kind: "checkCopy", path: copy.path })) as CopyCheck;
+  }
+
+  #use(copy: Copy): OutgoingSnapshot {
+    copy.users += 1;
+    if (copy.expiry !== null) clearTimeout(copy.expiry);
+    copy.expiry = null;
+    let released = false;
+    return {
+      manifest: copy.manifest,
+      read: (offset, bytes, done) => notify(readAt(copy.file, offset, bytes), done),
+      pageHashes: (chunk, done) => {
+        notify(readAt(copy.hashes, chunk * HASHES_IN_CHUNK_BYTES, HASHES_IN_CHUNK_BYTES), done);
+      },
+      release: () => {
+        if (released) return;
+        released = true;
+        copy.users -= 1;
+        if (copy.users > 0) return;
+        copy.expiry = setTimeout(() => void this.#drop(copy), this.#options.keepMs).unref();
+      },
+    };
+  }
+
+  async #make(): Promise<Copy> {
+    const { directory, logger } = this.#options;
+    for (const copy of [...this.#copies]) {
+      if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
+    }
+    if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
+    await directory.create();
+    await this.#checkSpace(await sizeOf(directory.database));
+    this.#copyNumber += 1;
+    const path = directory.outgoing(this.#copyNumber);
+    const hashesPath = `${path}.hashes`;
+    const startedAtMs = performance.now();
+    try {
+      const task: SnapshotTask = { kind: "copy", to: path, hashes: hashesPath };
+      const manifest = (await this.#run(task)) as SnapshotManifest;
+      const file = await open(path, "r");
+      const hashes = await open(hashesPath, "r");
+      const copy: Copy = {
+        manifest,
+        path,
+        hashesPath,
+        file,
+        hashes,
+        users: 0,
+        isStale: false,
+        expiry: null,
+      };
+      this.#copies.add(copy);
+      const tookMs = Math.round(performance.now() - startedAtMs);
+      const { index, bytes } = manifest;
+      logger.info({ index, bytes, tookMs }, "made a copy of the database for another node");
+      return copy;
+    } catch (error) {
+      await removeFiles(path, `${path}-journal`, hashesPath);
+      throw error;
+    }
+  }
+
+  async #drop(copy: Copy): Promise<void> {
+    if (copy.users > 0 || !this.#copies.delete(copy)) return;
+    if (copy.expiry !== null) clearTimeout(copy.expiry);
+    await Promise.all([copy.file.close(), copy.hashes.close()]);
+    await removeFiles(copy.path, copy.hashesPath);
+  }
+
+  // --- fetching a snapshot ------------------------------------------------------------------------------------
+
+  begun(): string {
+    return this.#begun;
+  }
+
+  /** Reads the manifest of a snapshot that was partly fetched before a restart. */
+  async load(): Promise<void> {
+    const { directory } = this.#options;
+    try {
+      const text = await readFile(directory.incomingManifest, "utf8");
+      this.#begun = (JSON.parse(text) as SnapshotManifest).id;
+    } catch {
+      // Missing or incomplete: the pages are still compared.
+      this.#begun = "";
+    }
+  }
+
+  receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void {
+    const receiving = this.#receiving.then(() => this.#receive(manifest));
+    this.#receiving = receiving.catch(() => undefined);
+    notify(receiving, done);
+  }
+
+  async #receive(manifest: SnapshotManifest): Promise<IncomingSnapshot> {
+    const { directory } = this.#options;
+    this.#incoming?.abandon();
+    await directory.create();
+    await directory.removeReady();
+    const began = await sizeOf(directory.incoming);
+    if (began === 0) {
+      await this.#checkSpace(manifest.bytes);
+      if ((await sizeOf(directory.database)) >= SEED_BYTES_MIN) await this.#seed();
+    }
+    await writeFile(directory.incomingManifest, JSON.stringify(manifest), { mode: PRIVATE_FILE });
+    this.#begun = manifest.id;
+    const file = await open(
+      directory.incoming,
+      (await exists(directory.incoming)) ? "r+" : "w+",
+      PRIVATE_FILE,
+    );
+    const incoming = new IncomingFile(file, manifest, {
+      check: () => this.#check(manifest),
+      ended: () => {
+        if (this.#incoming === incoming) this.#incoming = null;
+      },
+    });
+    this.#incoming = incoming;
+    return incoming;
+  }
+
+  async #checkSpace(bytes: number): Promise<void> {
+    const { bavail, bsize } = await statfs(this.#options.directory.path);
+    const needed = bytes + RESERVE_BYTES;
+    if (bavail * bsize >= needed) return;
+    throw new Error(`no space for a snapshot: ${bavail * bsize} bytes free, ${needed} needed`);
+  }
+
+  /** Starts with a copy of the own database, so that equal pages are not transferred. */
+  async #seed(): Promise<void> {
+    const { directory, logger } = this.#options;
+    try {
+      await this.#run({ kind: "seed", to: directory.incoming });
+    } catch (error) {
+      logger.warn(
+        { error: (error as Error).message },
+        "cannot copy the own database as a base for the snapshot",
+      );
+      await directory.removeIncoming();
+    }
+  }
+
+  async #check(manifest: SnapshotManifest): Promise<void> {
+    const { directory } = this.#options;
+    const { index, term, bytes, digest } = manifest;
+    const expected = { index, term, bytes, digest };
+    this.#begun = "";
+    try {
+      await this.#run({ kind: "check", path: directory.incoming, expected });
+      await directory.keep(manifest);
+    } catch (error) {
+      await directory.removeIncoming();
+      throw error;
+    }
+  }
+
+  /** Checks the database before the first writer starts. @returns its last applied entry @throws Error if it is damaged */
+  async inspect(): Promise<EntryId> {
+    return (await this.#run({ kind: "inspect" })) as EntryId;
+  }
+
+  compact(done: Completion<EntryId>): { cancel(): void } {
+    notify(this.#compact(), done);
+    return { cancel: () => this.#stopTasks(() => {}) };
+  }
+
+  async #compact(): Promise<EntryId> {
+    const { directory } = this.#options;
+    await directory.create();
+    try {
+      const mark = (await this.#run({ kind: "compact", to: directory.compact })) as EntryId;
+      await directory.keep(mark, directory.compact);
+      return mark;
+    } catch (error) {
+      await removeFiles(directory.compact, `${directory.compact}-journal`);
+      throw error;
+    }
+  }
+
+  // --- comparing ----------------------------------------------------------------------------------------------
+
+  /** The whole content is being read. */
+  get isDigesting(): boolean {
+    return this.#digests > 0;
+  }
+
+  digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest {
+    const refusal = this.#refuseDigest();
+    if (refusal !== null) {
+      setImmediate(() => events.ended(refusal, null));
+      return { open() {}, cancel() {} };
+    }
+    this.#digests += 1;
+    const { supply, directory } = this.#options;
+    return startDigest(
+      {
+        supply,
+        walPath: `${directory.database}-wal`,
+        started: (child) => this.#tasks.add(child),
+        ended: (child) => {
+          this.#digests -= 1;
+          this.#forget(child);
+        },
+      },
+      deep,
+      events,
+      walBytesMax,
+    );
+  }
+
+  #refuseDigest(): BalsaError | null {
+    if (this.#closed || this.#suspended) {
+      return new BalsaError(
+        "UNAVAILABLE",
+        "the node is closing, or its database is being replaced",
+      );
+    }
+    if (this.#digests < DIGESTS_MAX) return null;
+    return toError(overloaded("comparisons", DIGESTS_MAX)) as BalsaError;
+  }
+
+  // --- children -----------------------------------------------------------------------------------------------
+
+  #run(task: SnapshotTask): Promise<unknown> {
+    const { supply, taskMsMax } = this.#options;
+    return new Promise((resolve, reject) => {
+      if (this.#closed) return reject(new Error("the node is closing"));
+      if (this.#suspended) return reject(new Error("the database is being replaced"));
+      let answer: unknown = null;
+      let reason = "";
+      const child = supply.run(task, {
+        frame: (type, _id, payload) => {
+          if (type === FROM_SNAPSHOT.done) answer = decodeJson(payload);
+          else reason = decodeText(payload);
+        },
+        exited: (why) => {
+          clearTimeout(timer);
+          if (answer !== null) resolve(answer);
+          else reject(new Error(reason === "" ? why : reason));
+          this.#forget(child);
+        },
+      });
+      const timer = setTimeout(() => child.kill("it took too long"), taskMsMax).unref();
+      this.#tasks.add(child);
+    });
+  }
+
+  #forget(child: ChildProcess): void {
+    this.#tasks.delete(child);
+    if (this.#tasks.size > 0) return;
+    for (const idle of this.#idle.splice(0)) idle();
+  }
+
+  /** Ends all children and starts none, because the database will be replaced. */
+  suspend(done: () => void): void {
+    this.#suspended = true;
+    this.#stopTasks(done);
+  }
+
+  resume(): void {
+    for (const copy of this.#copies) copy.isStale = true;
+    this.#suspended = false;
+  }
+
+  #stopTasks(done: () => void): void {
+    if (this.#tasks.size === 0) return void setImmediate(done);
+    this.#idle.push(done);
+    for (const child of this.#tasks) child.kill("the database is being replaced or closed");
+  }
+
+  close(done: () => void): void {
+    this.#closed = true;
+    this.#incoming?.abandon();
+    this.#stopTasks(() => {
+      const copies = [...this.#copies];
+      for (const copy of copies) copy.users = 0;
+      Promise.all(copies.map((copy) => this.#drop(copy))).then(done, done);
+    });
+  }
+}
+
+class IncomingFile implements IncomingSnapshot {
+  readonly #file: FileHandle;
+  readonly #manifest: SnapshotManifest;
+  readonly #parts: { check(): Promise<void>; ended(): void };
+  #open = true;
+
+  constructor(
+    file: FileHandle,
+    manifest: SnapshotManifest,
+    parts: { check(): Promise<void>; ended(): void },
+  ) {
+    this.#file = file;
+    this.#manifest = manifest;
+    this.#parts = parts;
+  }
+
+  read(offset: number, bytes: number, done: Completion<Uint8Array>): void {
+    notify(readAt(this.#file, offset, bytes), done);
+  }
+
+  write(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void {
+    notify(writeFully(this.#file, bytes, offset), done);
+  }
+
+  finish(done: (error: Error | null) => void): void {
+    notify(this.#finish(), done);
+  }
+
+  abandon(): void {
+    this.#close().catch(() => undefined);
+  }
+
+  async #finish(): Promise<void> {
+    if (!this.#open) throw new Error("the transfer was abandoned");
+    await this.#file.truncate(this.#manifest.bytes);
+    await this.#close();
+    await this.#parts.check();
+  }
+
+  async #close(): Promise<void> {
+    if (!this.#open) return;
+    this.#open = false;
+    this.#parts.ended();
+    await this.#file.close();
+  }
+}
+
+async function readAt(file: FileHandle, offset: number, bytes: number): Promise<Uint8Array> {
+  const target = Buffer.allocUnsafe(bytes);
+  let filled = 0;
+  while (filled < bytes) {
+    const { bytesRead } = await file.read(target, filled, bytes - filled, offset + filled);
+    if (bytesRead === 0) break;
+    filled += bytesRead;
+  }
+  return target.subarray(0, filled);
+}
+
+/** Calls `done` with the result, always asynchronously. */
+function notify<T>(
+  promise: Promise<T>,
+  done: (error: Error | null, value: T | null) => void,
+): void {
+  promise.then(
+    (value) => setImmediate(() => done(null, value)),
+    (error: unknown) => {
+      const reason = error instanceof Error ? error : new Error(String(error));
+      setImmediate(() => done(reason, null));
+    },
+  );
+}
+
+async function sizeOf(path: string): Promise<number> {
+  return stat(path).then(
+    ({ size }) => size,
+    () => 0,
+  );
+}
+
+function exists(path: string): Promise<boolean> {
+  return stat(path).then(
+    () => true,
+    () => false,
+  );
+}
+
+async function removeFiles(...paths: readonly string[]): Promise<void> {
+  for (const path of paths) await rm(path, { force: true });
+}

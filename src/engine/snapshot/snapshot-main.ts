@@ -1,0 +1,276 @@
+/** Main function of a snapshot process: copies the database or checks a copy, then ends. */
+
+import { createHash } from "node:crypto";
+import { closeSync, openSync, readSync, rmSync, statfsSync, statSync, writeSync } from "node:fs";
+import { dirname } from "node:path";
+import { crc32 } from "node:zlib";
+import Database from "better-sqlite3";
+import type { Extension } from "../../model/extension.ts";
+import type { CopyCheck, SnapshotManifest } from "../../ports/snapshot.ts";
+import type { Configuration, EntryId } from "../../raft/entry.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { createPrivateFile, syncPathNow } from "../../std/files.ts";
+import { invariant, unreachable } from "../../std/invariant.ts";
+import { decodeConfiguration } from "../../wire/configuration-codec.ts";
+import {
+  PAGE_HASH_BYTES,
+  SNAPSHOT_CHUNK_BYTES,
+  SNAPSHOT_PAGE_BYTES,
+} from "../../wire/snapshot-sizes.ts";
+import { readContent } from "../content/content-digest.ts";
+import { runDigestTask } from "../content/digest-main.ts";
+import { findDamage } from "../content/find-damage.ts";
+import { vacuumInto } from "../content/whole-file.ts";
+import { isSqliteError } from "../engine-fault.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import { ChildChannel } from "../ipc/child-channel.ts";
+import {
+  type ChildArguments,
+  encodeJson,
+  FROM_SNAPSHOT,
+  type SnapshotFacts,
+} from "../ipc/pipe-messages.ts";
+import { decodeSettings } from "../state-machine/cluster-settings.ts";
+
+/** SQLite pages copied before the event loop turns. */
+const COPY_PAGES = 4_096;
+/** Free space that a compact copy must leave. It is small, because a full disk is the reason to make one. */
+const RESERVE_BYTES = 4 * 1024 * 1024;
+
+/** Executes the task and ends the process. @param path of the node's database */
+export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
+  if (given.task?.kind === "digest") return runDigestTask(given, path, given.task.deep);
+  const channel = new ChildChannel(() => undefined);
+  const done = (answer: object) => channel.end(FROM_SNAPSHOT.done, 0, encodeJson(answer));
+  try {
+    channel.startWatchdog();
+    const { task } = given;
+    invariant(task !== undefined, "a snapshot process has a task");
+    switch (task.kind) {
+      case "copy": {
+        const at = await copyDatabase(path, task.to);
+        markOrigin(task.to);
+        return done(describe(at, task.to, task.hashes));
+      }
+      case "seed":
+        await copyDatabase(path, task.to);
+        return done({});
+      case "compact":
+        return done(compactDatabase(path, task.to, given.extensions));
+      case "inspect":
+        return done(inspectDatabase(path, given.extensions));
+      case "checkCopy":
+        return done(checkCopy(task.path, given.extensions));
+      case "check":
+        checkSnapshot(task.path, task.expected, given.extensions);
+        return done({});
+      default:
+        return unreachable(task);
+    }
+  } catch (error) {
+    return channel.end(FROM_SNAPSHOT.fault, 0, Buffer.from(messageOf(error)));
+  }
+}
+
+/** Last applied entry, its log time, and the members. */
+interface CopiedState extends EntryId {
+  readonly configuration: Configuration | null;
+  readonly timeMs?: number;
+}
+
+/** Copies all pages of one snapshot while the writer continues. */
+export async function copyDatabase(path: string, to: string): Promise<CopiedState> {
+  createPrivateFile(to);
+  const database = new Database(path, { readonly: true });
+  try {
+    database.exec("BEGIN");
+    const at = readState(database);
+    // The backup uses the connection's transaction, so writes do not restart it.
+    await database.backup(to, { progress: () => COPY_PAGES });
+    return at;
+  } finally {
+    database.close();
+  }
+}
+
+/** Copies the database without free pages; rowids stay. @throws Error if it is damaged */
+export function compactDatabase(
+  path: string,
+  to: string,
+  extensions: readonly Extension[] = [],
+): EntryId {
+  const database = new Database(path, { readonly: true });
+  try {
+    loadExtensions(database, extensions);
+    checkSpace(database, dirname(to));
+    vacuumInto(database, to);
+  } finally {
+    database.close();
+  }
+  const at = inspectDatabase(to, extensions);
+  syncPathNow(to);
+  return at;
+}
+
+function checkSpace(database: Database.Database, dir: string): void {
+  const number = (pragma: string) => Number(database.pragma(pragma, { simple: true }));
+  const needed = (number("page_count") - number("freelist_count")) * number("page_size");
+  const { bavail, bsize } = statfsSync(dir);
+  if (bavail * bsize >= needed + RESERVE_BYTES) return;
+  throw new Error(`no space for a compact copy: ${bavail * bsize} bytes free, ${needed} needed`);
+}
+
+/** Marks the entries as not executed by the receiver, so that it does not vote about their digests. */
+function markOrigin(copy: string): void {
+  const database = new Database(copy);
+  try {
+    database.exec("UPDATE main.balsa_meta SET origin_index = applied_index");
+  } finally {
+    database.close();
+  }
+}
+
+/** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */
+export function describe(at: CopiedState, path: string, hashesPath: string): SnapshotManifest {
+  const chunks: number[] = [];
+  const digest = createHash("sha256");
+  const hashes = openSync(hashesPath, "w");
+  let bytes = 0;
+  try {
+    for (const chunk of chunksOf(path)) {
+      chunks.push(crc32(chunk));
+      digest.update(chunk);
+      writeSync(hashes, hashPages(chunk));
+      bytes += chunk.length;
+    }
+  } finally {
+    closeSync(hashes);
+  }
+  const facts = { ...at, bytes, chunks, digest: digest.digest("hex") };
+  const id = createHash("sha256").update(JSON.stringify(facts)).digest("hex");
+  return { id, ...facts };
+}
+
+/** Hashes each page with a truncated SHA-1. The digest of the whole file detects collisions. */
+function hashPages(chunk: Uint8Array): Buffer {
+  const count = Math.ceil(chunk.length / SNAPSHOT_PAGE_BYTES);
+  const hashes = Buffer.alloc(count * PAGE_HASH_BYTES);
+  for (let page = 0; page < count; page += 1) {
+    const from = page * SNAPSHOT_PAGE_BYTES;
+    const bytes = chunk.subarray(from, from + SNAPSHOT_PAGE_BYTES);
+    const hash = createHash("sha1").update(bytes).digest();
+    hash.copy(hashes, page * PAGE_HASH_BYTES, 0, PAGE_HASH_BYTES);
+  }
+  return hashes;
+}
+
+/** @throws Error if the file is not the expected snapshot */
+export function checkSnapshot(
+  path: string,
+  expected: SnapshotFacts,
+  extensions: readonly Extension[] = [],
+): void {
+  const { size } = statSync(path);
+  if (size !== expected.bytes) throw new Error(`${size} bytes instead of ${expected.bytes}`);
+  const digest = createHash("sha256");
+  for (const chunk of chunksOf(path)) digest.update(chunk);
+  if (digest.digest("hex") !== expected.digest) throw new Error("the digest differs");
+  checkDatabase(path, expected, extensions);
+  syncPathNow(path);
+}
+
+/** Checks a copy, also its indexes, and reads all of its values. */
+export function checkCopy(path: string, extensions: readonly Extension[] = []): CopyCheck {
+  const database = new Database(path, { readonly: true });
+  try {
+    loadExtensions(database, extensions);
+    const damage = firstDamage(database);
+    if (damage !== undefined) return { kind: "damaged", damage };
+    const settings = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
+    const { engineVersion } = decodeSettings(settings.pluck().get() ?? "{}");
+    return { kind: "intact", contentDigest: readContent(database).digest, engineVersion };
+  } finally {
+    database.close();
+    for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
+  }
+}
+
+function firstDamage(database: Database.Database): string | undefined {
+  try {
+    const [damage] = findDamage(database, "integrity_check");
+    return damage;
+  } catch (error) {
+    if (isSqliteError(error) && error.code.startsWith("SQLITE_CORRUPT")) return error.message;
+    throw error;
+  }
+}
+
+/** @returns the last applied entry @throws Error if the database is damaged */
+export function inspectDatabase(path: string, extensions: readonly Extension[] = []): EntryId {
+  const database = new Database(path, { fileMustExist: true });
+  try {
+    return checkIntegrity(database, extensions);
+  } finally {
+    database.close();
+  }
+}
+
+function checkIntegrity(database: Database.Database, extensions: readonly Extension[]): EntryId {
+  // Constraints and indexes may use functions of extensions.
+  loadExtensions(database, extensions);
+  const [damage] = findDamage(database, "quick_check");
+  if (damage !== undefined) throw new Error(`the database is damaged: ${damage}`);
+  database.prepare("SELECT count(*) FROM main.balsa_session").get();
+  const { index, term } = readState(database);
+  return { index, term };
+}
+
+function checkDatabase(path: string, expected: EntryId, extensions: readonly Extension[]): void {
+  const database = new Database(path);
+  try {
+    const { index, term } = checkIntegrity(database, extensions);
+    if (index !== expected.index || term !== expected.term) {
+      throw new Error(`it holds entry ${index} of term ${term}`);
+    }
+  } finally {
+    database.close();
+    for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
+  }
+}
+
+function readState(database: Database.Database): CopiedState {
+  const row = database
+    .prepare<unknown[], [number, number, string | null, number]>(
+      "SELECT applied_index, applied_term, configuration, time_ms FROM main.balsa_meta",
+    )
+    .raw(true)
+    .get();
+  if (row === undefined) throw new Error("balsa_meta is empty: not a database of Balsa's");
+  const [index, term, configuration, timeMs] = row;
+  return {
+    index,
+    term,
+    configuration: configuration === null ? null : decodeConfiguration(configuration),
+    timeMs,
+  };
+}
+
+function* chunksOf(path: string): Generator<Buffer> {
+  const file = openSync(path, "r");
+  try {
+    for (;;) {
+      const chunk = Buffer.allocUnsafe(SNAPSHOT_CHUNK_BYTES);
+      let filled = 0;
+      while (filled < chunk.length) {
+        const count = readSync(file, chunk, filled, chunk.length - filled, null);
+        if (count === 0) break;
+        filled += count;
+      }
+      if (filled === 0) return;
+      yield chunk.subarray(0, filled);
+      if (filled < chunk.length) return;
+    }
+  } finally {
+    closeSync(file);
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * Balsa's own row in the database file: the last applied log entry and the state that belongs to it.
+ *
+ * It is written in the same transaction as the data. It is not content: it may differ between nodes.
+ */
+
+import type { Database, Statement } from "better-sqlite3";
+import type { Verdict } from "../../ports/engine.ts";
+import type { EntryId } from "../../raft/entry.ts";
+import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
+import { SESSION_SCHEMA } from "./sessions.ts";
+
+/** Version of Balsa's own tables. A file with another one is refused. */
+const FORMAT_VERSION = 5;
+
+const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
+  id INTEGER PRIMARY KEY CHECK (id = 1),
+  format_version INTEGER NOT NULL,
+  applied_index INTEGER NOT NULL,
+  applied_term INTEGER NOT NULL,
+  time_ms INTEGER NOT NULL,
+  next_session INTEGER NOT NULL,
+  writer_epoch INTEGER NOT NULL,
+  configuration TEXT,
+  settings TEXT,
+  origin_index INTEGER NOT NULL DEFAULT 0,
+  settled TEXT
+)`;
+
+const WRITTEN = "another program wrote to it while the node had it open";
+const LOCKED = "another program has locked it for writing for too long";
+
+export interface MetaState {
+  readonly applied: EntryId;
+  readonly timeMs: number;
+  readonly nextSession: number;
+}
+
+export interface StoredMeta extends MetaState {
+  /** The argument of `configure`; null: none yet. */
+  readonly configuration: string | null;
+  /** Null: none were ever set. */
+  readonly settings: string | null;
+  readonly originIndex: number;
+  readonly settled: Verdict | null;
+}
+
+type MetaRow = [
+  format: bigint,
+  index: bigint,
+  term: bigint,
+  timeMs: bigint,
+  nextSession: bigint,
+  epoch: bigint,
+  configuration: string | null,
+  settings: string | null,
+  origin: bigint,
+  settled: string | null,
+];
+
+export class MetaTable {
+  readonly #select: Statement<unknown[], MetaRow>;
+  readonly #update: Statement;
+  readonly #begin: Statement;
+  readonly #commit: Statement;
+  readonly #rollback: Statement;
+  readonly #configure: Statement;
+  readonly #set: Statement;
+  readonly #setVerdict: Statement;
+  readonly #version: Statement<unknown[], bigint>;
+  /** SQLite's data version at the start. It changes only when another connection commits. */
+  #opened: bigint | undefined;
+  #epoch = 0n;
+  /** Stored with the next commit. */
+  #configuration: string | null = null;
+
+  /** The tables must exist: see `prepareFile`. */
+  constructor(database: Database) {
+    this.#select = database
+      .prepare<unknown[], MetaRow>(
+        `SELECT format_version, applied_index, applied_term, time_ms, next_session, writer_epoch,
+                configuration, settings, origin_index, settled
+         FROM main.balsa_meta`,
+      )
+      .raw(true);
+    this.#update = database.prepare(
+      `UPDATE main.balsa_meta
+       SET applied_index = ?, applied_term = ?, time_ms = ?, next_session = ?`,
+    );
+    this.#begin = database.prepare("BEGIN IMMEDIATE");
+    this.#commit = database.prepare("COMMIT");
+    this.#rollback = database.prepare("ROLLBACK");
+    this.#configure = database.prepare("UPDATE main.balsa_meta SET configuration = ?");
+    this.#set = database.prepare("UPDATE main.balsa_meta SET settings = ?");
+    this.#setVerdict = database.prepare("UPDATE main.balsa_meta SET settled = ?");
+    this.#version = database.prepare<unknown[], bigint>("PRAGMA main.data_version").pluck(true);
+    this.#opened = this.#version.get();
+  }
+
+  /**
+   * Takes the file over by raising the epoch: an earlier writer finds it changed, and stops. On a full disk the epoch stays: the
+   * node must still start, nothing can be written, and writer.lock keeps other writers out.
+   *
+   * Without RETURNING, because better-sqlite3 does not report a COMMIT that fails after the row. @throws SQLite's error
+   */
+  claim(database: Database): void {
+    try {
+      database.prepare("UPDATE main.balsa_meta SET writer_epoch = writer_epoch + 1").run();
+    } catch (error) {
+      if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
+      // SQLite may have discarded its cache, which changes the version.
+      this.#opened = this.#version.get();
+    }
+    this.#epoch = this.#select.get()?.[5] ?? 0n;
+  }
+
+  read(): StoredMeta {
+    const row = this.#select.get();
+    if (row === undefined)
+      throw new EngineFault("balsa_meta is empty: this is not a database of Balsa");
+    const [, index, term, timeMs, nextSession, , configuration, settings, origin, verdict] = row;
+    const applied = { index: Number(index), term: Number(term) };
+    const [time, session] = [Number(timeMs), Number(nextSession)];
+    const settled = verdict === null ? null : (JSON.parse(verdict) as Verdict);
+    const facts = { configuration, settings, originIndex: Number(origin), settled };
+    return { applied, timeMs: time, nextSession: session, ...facts };
+  }
+
+  /**
+   * BEGIN IMMEDIATE, which locks out other writers. @throws EngineFault if a later writer has taken the file over; FileChanged
+   * if another program has written to it since it was opened, or keeps it locked
+   */
+  begin(appliedIndex: number): void {
+    this.#lock();
+    const row = this.#select.get();
+    if (row?.[5] !== this.#epoch) {
+      this.#rollback.run();
+      throw new EngineFault(
+        `the file was changed by another writer: it has applied ${row?.[1]} in epoch ${row?.[5]}, ` +
+          `this one ${appliedIndex} in ${this.#epoch}`,
+      );
+    }
+    if (row[1] === BigInt(appliedIndex) && this.#version.get() === this.#opened) return;
+    this.#rollback.run();
+    throw new FileChanged(WRITTEN);
+  }
+
+  /** Waits up to the connection's busy timeout. No other process of the node holds this lock for long. */
+  #lock(): void {
+    try {
+      this.#begin.run();
+    } catch (error) {
+      if (isSqliteError(error) && error.code === "SQLITE_BUSY") throw new FileChanged(LOCKED);
+      throw error;
+    }
+  }
+
+  /** Call it outside a transaction. @throws FileChanged if another program has written to the file */
+  demandUnchanged(): void {
+    if (this.#version.get() !== this.#opened) throw new FileChanged(WRITTEN);
+  }
+
+  /** Stores the verdict in the open transaction. */
+  setVerdict(verdict: Verdict): void {
+    this.#setVerdict.run(JSON.stringify(verdict));
+  }
+
+  configure(configuration: string): void {
+    this.#configuration = configuration;
+  }
+
+  /** `settings`: null if unchanged. */
+  commit({ applied, timeMs, nextSession }: MetaState, settings: string | null): void {
+    this.#update.run(
+      BigInt(applied.index),
+      BigInt(applied.term),
+      BigInt(timeMs),
+      BigInt(nextSession),
+    );
+    if (this.#configuration !== null) this.#configure.run(this.#configuration);
+    if (settings !== null) this.#set.run(settings);
+    this.#commit.run();
+    this.#configuration = null;
+  }
+}
+
+/** @throws EngineFault if Balsa's tables have another format */
+function demandFormat(database: Database): void {
+  const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
+  if (format === undefined || Number(format) === FORMAT_VERSION) return;
+  throw new EngineFault(`the database has format ${format}; this program knows ${FORMAT_VERSION}`);
+}
+
+/** Adds Balsa's own tables where they are missing. `at`: the last entry that a new database has applied. */
+export function addOwnTables(database: Database, { index, term }: EntryId): void {
+  database.exec(`
+    BEGIN IMMEDIATE;
+    ${META_SCHEMA};
+    ${SESSION_SCHEMA};
+    INSERT OR IGNORE INTO balsa_meta
+    VALUES (1, ${FORMAT_VERSION}, ${index}, ${term}, 0, 1, 0, NULL, NULL, 0, NULL);
+    COMMIT;
+  `);
+}
+
+/**
+ * Prepares a database file for a writer.
+ *
+ * @throws EngineFault if the file has tables, but none of Balsa's: the other nodes would not have them; or if Balsa's tables
+ * have another format.
+ */
+export function prepareFile(database: Database): void {
+  const [own, all] = database
+    .prepare<unknown[], [own: bigint, all: bigint]>(
+      "SELECT count(*) FILTER (WHERE name = 'balsa_meta'), count(*) FROM main.sqlite_schema",
+    )
+    .raw(true)
+    .get() ?? [0n, 0n];
+  if (own === 0n && all > 0n) {
+    throw new EngineFault(
+      "the database was not created by Balsa; to start a cluster with it, use balsa import",
+    );
+  }
+  if (own > 0n) demandFormat(database);
+  addOwnTables(database, { index: 0, term: 0 });
+}

@@ -1,0 +1,480 @@
+/**
+ * Deduplicates writes: stores the answers of each session's writes until the client has acknowledged them.
+ *
+ * Sessions are part of the replicated state, so every decision depends only on the log.
+ *
+ * The answers of a session form blocks, in the order of the log. The open block is stored in the session's row. A full block gets
+ * a row of its own, which is written once, and deleted when all of its answers are acknowledged. So a COMMIT writes only new
+ * answers and at most one open block for each session, and the rows do not depend on when COMMITs happen.
+ */
+
+import type { Database, Statement } from "better-sqlite3";
+import { BalsaError, toError } from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
+import { invariant } from "../../std/invariant.ts";
+import type { WriteContext } from "../../wire/generated/messages.ts";
+import { STORED_ANSWERS } from "../../wire/generated/tags.ts";
+import { MessageReader } from "../../wire/message-reader.ts";
+import { MessageWriter } from "../../wire/message-writer.ts";
+import { limitExceeded } from "../statement/request-limits.ts";
+
+/** Limits of sessions. They must be the same on all nodes, because they affect the results of log entries. */
+export interface SessionLimits {
+  /** Log time after which an unused session expires. Milliseconds, default 1 hour. */
+  readonly ttlMs: number;
+  /** Number of sessions; another one ends the least recently used of the user with the most. Default 10,000. */
+  readonly sessions: number;
+  /** Unacknowledged answers of a session. Bytes, default 16 MiB. */
+  readonly rememberedBytes: number;
+  /** Number of unacknowledged writes of a session. Default 10,000. */
+  readonly remembered: number;
+  /**
+   * Unacknowledged answers of all sessions. Bytes, default 256 MiB. Above it, the user with the most loses its sessions with more
+   * than its average, the least recently used first.
+   */
+  readonly allRememberedBytes: number;
+}
+
+export const DEFAULT_SESSION_LIMITS: SessionLimits = {
+  ttlMs: 3_600_000,
+  sessions: 10_000,
+  rememberedBytes: 16 * 1024 * 1024,
+  remembered: 10_000,
+  allRememberedBytes: 256 * 1024 * 1024,
+};
+
+/** Answers of a session that are stored together, in the order of the log. */
+interface Block {
+  readonly session: Session;
+  /** The sequence of its first answer, which is its key in the table. */
+  readonly first: number;
+  /** The highest sequence. When it is acknowledged, all of its answers are. */
+  last: number;
+  bytes: number;
+  /** A log index that includes all of its answers; 0 while one of them is not in the log. Not stored. */
+  index: number;
+  /** Answers that are not encoded yet. */
+  sequences: number[];
+  results: Uint8Array[];
+  /** The answers before those; null: they are only in the file. */
+  encoded: Uint8Array | null;
+  /** The file may have a row for it. */
+  isStored: boolean;
+}
+
+interface Session {
+  readonly id: number;
+  /** The user that opened it; empty: its connection needed no credentials. */
+  readonly owner: string;
+  /** Log time of its last write. */
+  usedMs: number;
+  /** Answers up to this sequence are acknowledged. */
+  floor: number;
+  /** The block of each unacknowledged answer, by sequence. */
+  readonly answers: Map<number, Block>;
+  /** The block for the next answer; null: a new one. */
+  open: Block | null;
+  /** Size of its blocks. */
+  bytes: number;
+  isDirty: boolean;
+}
+
+type SessionRow = [id: bigint, usedMs: bigint, floor: bigint, answers: Uint8Array, owner: string];
+type BlockKey = [session: bigint, first: bigint];
+
+/** Approximate overhead of an answer in memory and on disk. */
+const ANSWER_BYTES = 64;
+/** An open block is closed at this size. */
+const BLOCK_BYTES = 16 * 1024;
+/** An answer of this size has a block of its own. */
+const LARGE_BYTES = 4 * 1024;
+/** Larger blocks are split into rows of this size: to compare a key, SQLite reads the whole row of a WITHOUT ROWID table. */
+const PART_BYTES = 32 * 1024;
+const NO_ANSWERS = Buffer.alloc(0);
+
+/** The row of sequence 0 is the session with its open block; the others are the parts of its closed blocks. */
+export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
+  id INTEGER NOT NULL,
+  first_sequence INTEGER NOT NULL,
+  part INTEGER NOT NULL,
+  used_ms INTEGER,
+  acknowledged_through INTEGER,
+  owner TEXT,
+  answers BLOB NOT NULL,
+  PRIMARY KEY (id, first_sequence, part)
+) WITHOUT ROWID`;
+
+export class Sessions {
+  readonly #limits: SessionLimits;
+  /** In the order of their last use. */
+  readonly #sessions = new Map<number, Session>();
+  /** Cache for the next lookup, which is often for the same session. */
+  #last: Session | null = null;
+  /** Size of all sessions. */
+  #bytes = 0;
+  /** Blocks with answers that are not in the log yet. */
+  #executed: Block[] = [];
+  // Changes since the last COMMIT.
+  #dirty: Session[] = [];
+  #closed: Block[] = [];
+  #acknowledged: Block[] = [];
+  readonly #removed = new Set<number>();
+  readonly #upsert: Statement;
+  readonly #delete: Statement;
+  readonly #select: Statement<unknown[], SessionRow>;
+  readonly #insertBlock: Statement;
+  readonly #deleteBlock: Statement;
+  readonly #selectBlock: Statement<unknown[], Uint8Array>;
+  readonly #selectBlocks: Statement<unknown[], BlockKey>;
+
+  constructor(database: Database, limits: SessionLimits) {
+    this.#limits = limits;
+    const insert = "INSERT OR REPLACE INTO balsa_session VALUES";
+    this.#upsert = database.prepare(`${insert} (?, 0, 0, ?, ?, ?, ?)`);
+    this.#insertBlock = database.prepare(`${insert} (?, ?, ?, NULL, NULL, NULL, ?)`);
+    this.#delete = database.prepare("DELETE FROM balsa_session WHERE id = ?");
+    const block = "FROM balsa_session WHERE id = ? AND first_sequence = ?";
+    this.#deleteBlock = database.prepare(`DELETE ${block}`);
+    this.#selectBlock = database
+      .prepare<unknown[], Uint8Array>(`SELECT answers ${block} ORDER BY part`)
+      .pluck(true);
+    this.#select = database
+      .prepare<unknown[], SessionRow>(
+        `SELECT id, used_ms, acknowledged_through, answers, owner FROM balsa_session
+         WHERE first_sequence = 0 ORDER BY used_ms, id`,
+      )
+      .raw(true);
+    this.#selectBlocks = database
+      .prepare<unknown[], BlockKey>(
+        "SELECT id, first_sequence FROM balsa_session WHERE first_sequence > 0 AND part = 0",
+      )
+      .raw(true);
+  }
+
+  /** Reads all sessions from the file. */
+  load(appliedIndex: number): void {
+    this.#sessions.clear();
+    this.#last = null;
+    this.#bytes = 0;
+    this.#executed = [];
+    this.committed();
+    for (const [id, usedMs, floor, answers, owner] of this.#select.iterate()) {
+      const session = newSession(Number(id), owner, Number(usedMs), Number(floor));
+      this.#sessions.set(session.id, session);
+      if (answers.length > 0) session.open = this.#restore(session, answers, appliedIndex);
+    }
+    for (const [id, first] of this.#selectBlocks.all()) {
+      const session = this.#sessions.get(Number(id));
+      invariant(session !== undefined, "stored answers belong to a session");
+      const block = this.#restore(session, this.#readBlock([id, first]), appliedIndex);
+      block.encoded = null;
+      block.isStored = true;
+    }
+  }
+
+  #readBlock(key: BlockKey): Uint8Array {
+    return Buffer.concat(this.#selectBlock.all(key));
+  }
+
+  #restore(session: Session, encoded: Uint8Array, index: number): Block {
+    let block: Block | null = null;
+    for (const [sequence, result] of decodeAnswers(encoded)) {
+      block ??= newBlock(session, sequence);
+      this.#count(block, sequence, result);
+    }
+    invariant(block !== null, "a block has answers");
+    return Object.assign(block, { encoded, index });
+  }
+
+  /**
+   * Looks for a duplicate before a write is executed. Returns the first answer, or null if the write must be executed.
+   *
+   * @throws BalsaError SESSION_EXPIRED, SEQUENCE_EXPIRED, LIMIT_EXCEEDED, OVERLOADED or INVALID_ARGUMENT.
+   */
+  admit(write: WriteContext): { result: Uint8Array; index: number } | null {
+    const { sequence, acknowledgedThrough } = write;
+    const session = this.#findUnexpired(write);
+    // With another user's session, one could use up its numbers, so that its writes would pass as duplicates.
+    // Without a user, the caller is an administrator or a node that does not check credentials.
+    if (session === undefined || (write.user !== "" && write.user !== session.owner)) {
+      const message = `the session ${write.session} does not exist, or was unused for too long`;
+      throw new BalsaError("SESSION_EXPIRED", message);
+    }
+    if (sequence < 1 || acknowledgedThrough >= sequence) {
+      const message = `sequence ${sequence} cannot follow an acknowledgement up to ${acknowledgedThrough}`;
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
+    const block = session.answers.get(sequence);
+    if (block !== undefined) return { result: this.#resultOf(block, sequence), index: block.index };
+    if (sequence <= session.floor) {
+      const message = `the answer to write ${sequence} was acknowledged before`;
+      // Only the client that acknowledged it knows whether it was applied.
+      throw new BalsaError("SEQUENCE_EXPIRED", message, { outcome: "unknown" });
+    }
+    this.#refuseFull(session, write);
+    return null;
+  }
+
+  #resultOf(block: Block, sequence: number): Uint8Array {
+    const found = block.results[block.sequences.indexOf(sequence)];
+    if (found !== undefined) return found;
+    const key: BlockKey = [BigInt(block.session.id), BigInt(block.first)];
+    const encoded = block.encoded ?? this.#readBlock(key);
+    for (const [each, result] of decodeAnswers(encoded)) if (each === sequence) return result;
+    return invariant(false, `the answer to write ${sequence} is stored`) as never;
+  }
+
+  /** Stores the answer of a write that took effect. `index`: 0 if it is not in the log yet. */
+  remember(write: WriteContext, result: Uint8Array, index: number): void {
+    const { timeMs } = write;
+    const session = this.#find(write.session);
+    invariant(session !== undefined, "the session of an executed write exists");
+    if (session.usedMs !== timeMs) {
+      session.usedMs = timeMs;
+      this.#sessions.delete(session.id);
+      this.#sessions.set(session.id, session);
+    }
+    if (write.acknowledgedThrough > session.floor)
+      this.#acknowledge(session, write.acknowledgedThrough);
+    this.#append(session, write.sequence, result, index);
+    this.#touch(session);
+    while (this.#bytes > this.#limits.allRememberedBytes && this.#bytes > session.bytes) {
+      const others = [...this.#sessions.values()].filter((each) => each !== session);
+      const { owner, average } = heaviestOwner(others, ({ bytes }) => bytes);
+      this.#removeOldest(
+        (each) => each !== session && each.owner === owner && each.bytes >= average,
+      );
+    }
+  }
+
+  #append(session: Session, sequence: number, result: Uint8Array, index: number): void {
+    const isLarge = result.length >= LARGE_BYTES;
+    const block = (isLarge ? null : session.open) ?? newBlock(session, sequence);
+    this.#count(block, sequence, result);
+    block.sequences.push(sequence);
+    block.results.push(result);
+    if (index === 0 && block.index !== 0) this.#executed.push(block);
+    block.index = index;
+    const isFull = isLarge || block.bytes >= BLOCK_BYTES;
+    if (isFull) this.#closed.push(block);
+    if (!isLarge) session.open = isFull ? null : block;
+  }
+
+  #count(block: Block, sequence: number, result: Uint8Array): void {
+    const { session } = block;
+    const bytes = result.length + ANSWER_BYTES;
+    block.bytes += bytes;
+    session.bytes += bytes;
+    this.#bytes += bytes;
+    if (sequence > block.last) block.last = sequence;
+    if (sequence > session.floor) session.answers.set(sequence, block);
+  }
+
+  /** Opens a session, and ends those that have expired or exceed the limit. */
+  open(id: number, timeMs: number, owner: string): void {
+    const { ttlMs, sessions } = this.#limits;
+    for (const session of this.#sessions.values()) {
+      if (timeMs - session.usedMs <= ttlMs) break;
+      this.#remove(session);
+    }
+    while (this.#sessions.size >= sessions) {
+      const heaviest = heaviestOwner(this.#sessions.values(), () => 1);
+      this.#removeOldest((each) => each.owner === heaviest.owner);
+    }
+    const session = newSession(id, owner, timeMs, 0);
+    this.#sessions.set(id, session);
+    this.#touch(session);
+  }
+
+  /** All executed writes are in the log now, up to `lastIndex`. */
+  logged(lastIndex: number): void {
+    for (const block of this.#executed) block.index = lastIndex;
+    this.#executed = [];
+  }
+
+  /** Writes the changes since the last COMMIT into the open transaction. Can be called more than once before the next. */
+  flush(): void {
+    for (const id of this.#removed) this.#delete.run(BigInt(id));
+    for (const { session, first } of this.#acknowledged) {
+      this.#deleteBlock.run(BigInt(session.id), BigInt(first));
+    }
+    for (const block of this.#closed) {
+      const { session, first, last } = block;
+      if (last <= session.floor || !this.#has(session)) continue;
+      const encoded = encodeAnswers(block);
+      for (let part = 0; part * PART_BYTES < encoded.length; part += 1) {
+        const bytes = encoded.subarray(part * PART_BYTES, (part + 1) * PART_BYTES);
+        this.#insertBlock.run(BigInt(session.id), BigInt(first), BigInt(part), bytes);
+      }
+      block.isStored = true;
+    }
+    for (const session of this.#dirty) {
+      if (!this.#has(session)) continue;
+      const { id, owner, usedMs, floor, open } = session;
+      const answers = open === null ? NO_ANSWERS : encodeAnswers(open);
+      this.#upsert.run(BigInt(id), BigInt(usedMs), BigInt(floor), owner, answers);
+    }
+  }
+
+  /** The flushed changes were committed. */
+  committed(): void {
+    for (const session of this.#dirty) session.isDirty = false;
+    for (const block of this.#closed) block.encoded = null;
+    this.#dirty = [];
+    this.#closed = [];
+    this.#acknowledged = [];
+    this.#removed.clear();
+  }
+
+  #find(id: number): Session | undefined {
+    if (this.#last?.id === id) return this.#last;
+    const session = this.#sessions.get(id);
+    this.#last = session ?? null;
+    return session;
+  }
+
+  #has(session: Session): boolean {
+    return this.#sessions.get(session.id) === session;
+  }
+
+  #findUnexpired({ session: id, timeMs }: WriteContext): Session | undefined {
+    const session = this.#find(id);
+    const isExpired = session !== undefined && timeMs - session.usedMs > this.#limits.ttlMs;
+    return isExpired ? undefined : session;
+  }
+
+  #refuseFull(session: Session, { sequence, acknowledgedThrough }: WriteContext): void {
+    const { remembered, rememberedBytes } = this.#limits;
+    const ahead = sequence - acknowledgedThrough;
+    if (ahead > remembered) {
+      const what = `write ${sequence} is ahead of the last acknowledged answer (${acknowledgedThrough}) by`;
+      throw limitExceeded("remembered", remembered, what, "wait for answers before sending more");
+    }
+    // The oldest write without an answer is always executed: until it has one, the client cannot acknowledge more.
+    if (session.bytes < rememberedBytes || ahead === 1) return;
+    let { bytes } = session;
+    for (const [each, block] of session.answers) {
+      if (each === block.last && each <= acknowledgedThrough) bytes -= block.bytes;
+    }
+    if (bytes < rememberedBytes) return;
+    throw toError(overloaded("rememberedBytes", rememberedBytes));
+  }
+
+  #acknowledge(session: Session, through: number): void {
+    const { floor, answers } = session;
+    session.floor = through;
+    // Usually by one or two; for a larger step it is faster to visit the answers.
+    if (through - floor <= answers.size) {
+      for (let sequence = floor + 1; sequence <= through; sequence += 1) {
+        this.#acknowledgeOne(session, sequence);
+      }
+      return;
+    }
+    for (const sequence of answers.keys()) {
+      if (sequence <= through) this.#acknowledgeOne(session, sequence);
+    }
+  }
+
+  #acknowledgeOne(session: Session, sequence: number): void {
+    const block = session.answers.get(sequence);
+    if (block === undefined) return;
+    session.answers.delete(sequence);
+    if (sequence !== block.last) return;
+    session.bytes -= block.bytes;
+    this.#bytes -= block.bytes;
+    if (session.open === block) session.open = null;
+    if (block.isStored) this.#acknowledged.push(block);
+  }
+
+  #touch(session: Session): void {
+    if (session.isDirty) return;
+    session.isDirty = true;
+    this.#dirty.push(session);
+  }
+
+  #remove(session: Session): void {
+    this.#sessions.delete(session.id);
+    if (this.#last === session) this.#last = null;
+    this.#bytes -= session.bytes;
+    this.#removed.add(session.id);
+  }
+
+  /** Removes the least recently used session of those for which `canRemove` is true. */
+  #removeOldest(canRemove: (session: Session) => boolean): void {
+    let oldest: Session | null = null;
+    for (const session of this.#sessions.values()) {
+      // Sessions with the same time are not in the same order on all nodes: take the lowest id.
+      if (oldest !== null && session.usedMs > oldest.usedMs) break;
+      if (canRemove(session) && (oldest === null || session.id < oldest.id)) oldest = session;
+    }
+    invariant(oldest !== null, "a session can be removed");
+    this.#remove(oldest);
+  }
+}
+
+/** The user whose sessions weigh most, and their average weight. Names break ties, so that all nodes choose the same user. */
+function heaviestOwner(
+  sessions: Iterable<Session>,
+  weigh: (session: Session) => number,
+): { owner: string; average: number } {
+  const totals = new Map<string, { weight: number; count: number }>();
+  for (const session of sessions) {
+    const total = totals.get(session.owner) ?? { weight: 0, count: 0 };
+    if (total.count === 0) totals.set(session.owner, total);
+    total.weight += weigh(session);
+    total.count += 1;
+  }
+  let heaviest = { owner: "", weight: -1, average: 0 };
+  for (const [owner, { weight, count }] of totals) {
+    const isHeavier =
+      weight > heaviest.weight || (weight === heaviest.weight && owner < heaviest.owner);
+    if (isHeavier) heaviest = { owner, weight, average: weight / count };
+  }
+  return heaviest;
+}
+
+function newSession(id: number, owner: string, usedMs: number, floor: number): Session {
+  return { id, owner, usedMs, floor, answers: new Map(), open: null, bytes: 0, isDirty: false };
+}
+
+function newBlock(session: Session, first: number): Block {
+  return {
+    session,
+    first,
+    last: first,
+    bytes: 0,
+    index: -1,
+    sequences: [],
+    results: [],
+    encoded: null,
+    isStored: false,
+  };
+}
+
+// Answers are encoded as balsa.v1.StoredAnswers, by hand because its two fields alternate.
+const writer = new MessageWriter();
+
+/** Encodes new answers after those that are encoded already. */
+function encodeAnswers(block: Block): Uint8Array {
+  const { sequences, results, encoded } = block;
+  if (encoded !== null && sequences.length === 0) return encoded;
+  writer.start().encoded(encoded ?? NO_ANSWERS);
+  for (const [at, sequence] of sequences.entries()) {
+    writer.uint32(STORED_ANSWERS.sequences).uint64(sequence);
+    writer.uint32(STORED_ANSWERS.results).bytes(results[at] as Uint8Array);
+  }
+  block.encoded = writer.finish();
+  block.sequences = [];
+  block.results = [];
+  return block.encoded;
+}
+
+function* decodeAnswers(encoded: Uint8Array): Generator<[sequence: number, result: Uint8Array]> {
+  const reader = new MessageReader(encoded);
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    invariant(tag === STORED_ANSWERS.sequences, `stored answers begin with a field ${tag}`);
+    const sequence = reader.uint64();
+    invariant(reader.tag() === STORED_ANSWERS.results, "a sequence is followed by its result");
+    yield [sequence, reader.bytes()];
+  }
+}

@@ -1,0 +1,144 @@
+/**
+ * Refuses a write that adds more data than the disks can hold, before it enters the log (docs/decisions/full-disks.md).
+ * It counts the database's used pages, so free pages inside the file are usable, and deletions pass unless they add pages.
+ */
+
+import { statSync } from "node:fs";
+import { dirname } from "node:path";
+import type { Database, Statement } from "better-sqlite3";
+import { BalsaError } from "../../model/errors.ts";
+import { runbookOf } from "../../model/problems.ts";
+import type { SpaceLimit } from "../../ports/engine.ts";
+import type { DiskUsage } from "../../ports/environment.ts";
+import { DiskReserve } from "../data-dir/disk-reserve.ts";
+
+const MIB = 1024 * 1024;
+/** A measurement is valid for this time per `AMPLE_BYTES` that are left. Far less can be written in that time. */
+const VALID_MS = 20;
+const VALID_MS_MAX = 250;
+const AMPLE_BYTES = 64 * MIB;
+/** On a tight disk, a larger WAL file is truncated. */
+const TIGHT_WAL_BYTES = 4 * MIB;
+const SMALL_COMMIT_BYTES = 256 * 1024;
+const DELETE_FIX = "DELETE and DROP still work, and make space";
+const DROP_FIX =
+  "This deletion adds more data than it removes, as triggers and full-text indexes can: " +
+  "first make space in another table, or DROP a table or a trigger that you do not need";
+
+export interface SpaceGuardOptions {
+  readonly path: string;
+  readonly minFreeBytes: number;
+  /** The limit that the node has set; null while entries are applied, which are never refused. */
+  limit(): SpaceLimit | null;
+}
+
+export class SpaceGuard {
+  readonly #database: Database;
+  readonly #options: SpaceGuardOptions;
+  readonly #reserve: DiskReserve;
+  readonly #pages: Statement<unknown[], bigint>;
+  readonly #freePages: Statement<unknown[], bigint>;
+  readonly #pageBytes: number;
+  /** These three are from the last measurement. */
+  #disk: DiskUsage | null = null;
+  #usedBytes = 0;
+  #validUntilMs = Number.NEGATIVE_INFINITY;
+
+  constructor(database: Database, options: SpaceGuardOptions) {
+    this.#database = database;
+    this.#options = options;
+    this.#reserve = new DiskReserve(dirname(options.path), options.minFreeBytes);
+    const pragma = (name: string) =>
+      database.prepare<unknown[], bigint>(`PRAGMA main.${name}`).pluck(true);
+    this.#pages = pragma("page_count");
+    this.#freePages = pragma("freelist_count");
+    this.#pageBytes = Number(pragma("page_size").get());
+  }
+
+  /** Bytes of the pages that hold data, with those of the open transaction. */
+  usedBytes(): number {
+    return Number((this.#pages.get() ?? 0n) - (this.#freePages.get() ?? 0n)) * this.#pageBytes;
+  }
+
+  /** Whether a refusal is so unlikely that a write may run without a savepoint. */
+  isAmple(): boolean {
+    if (this.#isStale()) this.#measure();
+    return this.#wasAmple();
+  }
+
+  /** Called before a write that runs in a savepoint. @throws BalsaError NO_SPACE if only deletions are possible */
+  begin(onlyDeletes: boolean): void {
+    if (this.isAmple()) return;
+    this.#measure();
+    if (!onlyDeletes) this.#demandSpace(this.#usedBytes, DELETE_FIX);
+    else if (this.#disk !== null && this.#reserve.isNeeded(this.#disk)) this.#reserve.releaseHalf();
+  }
+
+  /** Sessions and empty transactions need a few pages of WAL, also if the disk has no byte left. */
+  beforeCommit(): void {
+    if (this.isAmple() || this.#disk?.capacityBytes !== 0) return;
+    if (this.#walBytes() < SMALL_COMMIT_BYTES && this.#disk.freeBytes < SMALL_COMMIT_BYTES) {
+      this.#reserve.releaseSome(SMALL_COMMIT_BYTES);
+    }
+  }
+
+  /** Called after each write. @throws BalsaError NO_SPACE; the caller undoes the write */
+  check(onlyDeletes: boolean): void {
+    if (this.#options.limit() === null || (this.#wasAmple() && !this.#isStale())) return;
+    const before = this.#usedBytes;
+    this.#measure();
+    if (!onlyDeletes) this.#demandSpace(before, DELETE_FIX);
+    else if (this.#usedBytes > before) this.#demandSpace(before, DROP_FIX);
+  }
+
+  #demandSpace(before: number, fix: string): void {
+    const limit = this.#options.limit();
+    if (limit === null) return;
+    const used = this.#usedBytes;
+    const exceeds = (capacity: number, needed: number) =>
+      capacity === 0 || (used > before && needed > capacity);
+    if (this.#disk !== null && exceeds(this.#disk.capacityBytes, used)) {
+      throw noSpace("the leader's disk is full", fix);
+    }
+    // Other nodes need the space twice, in their WAL and in the file. Here, the measurement includes the WAL.
+    if (exceeds(limit.bytes, used + (used - before))) throw noSpace(limit.reason, fix);
+  }
+
+  /** Whether the WAL should be checkpointed and truncated now, to return its space. */
+  isWalTooLarge(): boolean {
+    if (this.#database.inTransaction) return false;
+    if (this.#isStale()) this.#measure();
+    return this.#disk?.isTight === true && this.#walBytes() > TIGHT_WAL_BYTES;
+  }
+
+  #walBytes(): number {
+    return statSync(`${this.#options.path}-wal`, { throwIfNoEntry: false })?.size ?? 0;
+  }
+
+  #isStale(): boolean {
+    return performance.now() > this.#validUntilMs;
+  }
+
+  #wasAmple(): boolean {
+    const needed = this.#usedBytes + AMPLE_BYTES;
+    const disk = this.#disk;
+    if (disk !== null && (disk.capacityBytes < needed || this.#reserve.isNeeded(disk)))
+      return false;
+    return (this.#options.limit()?.bytes ?? needed) >= needed;
+  }
+
+  #measure(): void {
+    this.#disk = this.#reserve.measure();
+    this.#usedBytes = this.usedBytes();
+    const limit = this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY;
+    const leftBytes = Math.min(limit, this.#disk?.capacityBytes ?? limit) - this.#usedBytes;
+    const validMs = VALID_MS * Math.max(1, leftBytes / AMPLE_BYTES);
+    this.#validUntilMs = performance.now() + Math.min(validMs, VALID_MS_MAX);
+  }
+}
+
+/** The message has no byte counts: a transaction that is executed again must get the same error. */
+function noSpace(reason: string, fix: string): BalsaError {
+  const message = `no space for this write: ${reason}. ${fix} (${runbookOf("DISK_FULL")})`;
+  return new BalsaError("NO_SPACE", message);
+}

@@ -1,0 +1,697 @@
+/**
+ * The replicated state machine on one SQLite connection.
+ *
+ * A leader executes requests in an open transaction before they are in the log: `execute`, then `commit`. A follower executes the
+ * entries of the log: `apply`. Both lead to the same content. The caller decides when to commit.
+ */
+
+import { BalsaError, type Failure, failure } from "../../model/errors.ts";
+import type { KnownExtension } from "../../model/extension.ts";
+import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
+import { type AutoVacuum, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
+import { includesRole, permissionDenied, roleOf, userOfToken } from "../../model/users.ts";
+import { withoutForeignKeys } from "../../model/write-action.ts";
+import type {
+  DigestMismatch,
+  EngineState,
+  ExecuteJob,
+  ExecuteOutcome,
+  Verdict,
+} from "../../ports/engine.ts";
+import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import { invariant, unreachable } from "../../std/invariant.ts";
+import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
+import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
+import type {
+  Command,
+  FailedStatement,
+  Replay,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import {
+  commitTimeOf,
+  decodeCommand,
+  encodeCommand,
+  type LoggedAction,
+} from "../../wire/log-codec.ts";
+import { decodeReplay } from "../../wire/replay-codec.ts";
+import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
+import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
+import { EngineFault, orCorruption, toStatementFailure } from "../engine-fault.ts";
+import { NO_SEED } from "../execution/deterministic-functions.ts";
+import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
+import type { StepOutcome } from "../execution/transaction-executor.ts";
+import type { EngineSpace } from "../ipc/process-engines.ts";
+import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
+import { digestOfSetting } from "./cluster-settings.ts";
+import { compare, VerdictState } from "./majority-verdict.ts";
+import { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./sessions.ts";
+import { type Checkpoint, NO_WAL, type WalSize } from "./wal-state.ts";
+import { WriterConnection } from "./writer-connection.ts";
+
+export interface StateMachineOptions {
+  /** The database file, created if missing; `:memory:` for tests. */
+  readonly path: string;
+  readonly limits?: Limits;
+  readonly sessionLimits?: SessionLimits;
+  /** This program's engine version: it does not execute for a cluster with another one. Default empty: for any cluster. */
+  readonly engineVersion?: string;
+  /** Describes this program for restores. It is logged with the first SQL of each leadership. Default empty: never. */
+  readonly engine?: string;
+  /** Mode of a new file. Default none. May differ between nodes. */
+  readonly autoVacuum?: AutoVacuum;
+  /** Free disk space that new data must leave. Default 0: the disk is not checked. May differ between nodes. */
+  readonly minFreeBytes?: number;
+  /** Number of statements kept prepared. Default 500. May differ between nodes. */
+  readonly preparedStatements?: number;
+  /** Loaded into the connection. Default none. */
+  readonly extensions?: readonly KnownExtension[];
+}
+
+export interface Applied {
+  /** The last committed entry. */
+  readonly last: EntryId;
+  readonly mismatch: DigestMismatch | null;
+}
+
+/** An entry had other effects than on the leader. */
+interface Difference {
+  readonly mismatch: DigestMismatch;
+  /** Remembers the entry's result. Null if its effects are not complete, so that they must be undone. */
+  readonly keep: (() => void) | null;
+}
+
+/** Actions that change the state. */
+type EffectiveAction = Exclude<LoggedAction, { readonly kind: "verdict" | "content" }>;
+
+/** What an entry did here. */
+type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
+
+/** Length bound of a mismatch's `detail`, which nodes compare. */
+const DETAIL_MAX = 500;
+const NO_DELAY = (): number => 0;
+const NONE_FAILED: readonly FailedStatement[] = [];
+/** Answer to the begin of a transaction whose sequence is already known. */
+const ALREADY_ENDED: ExecuteOutcome = {
+  kind: "failure",
+  failure: failure(
+    "SEQUENCE_EXPIRED",
+    "a late duplicate: the transaction with this sequence has ended",
+    "unknown",
+  ),
+};
+
+/** Throws EngineFault if the file or the machine fails. It must not be used after that. */
+export class StateMachine {
+  readonly #options: StateMachineOptions;
+  readonly #limits: Limits;
+  readonly #sessionLimits: SessionLimits;
+  #on: WriterConnection;
+  readonly #verdicts = new VerdictState();
+  #originIndex = 0;
+  #applied: EntryId = { index: 0, term: 0 };
+  #timeMs = 0;
+  /** Of the job that is being executed: see `execute`. */
+  #jobMs = 0;
+  #delayMs = NO_DELAY;
+  #nextSession = 1;
+  /** In the file, or stored with the next commit. */
+  #configuration: Configuration | null = null;
+  /** The open transaction contains requests that are not in the log yet. */
+  #leading = false;
+  /** The last SQL in the log is this writer's, so the log names its engine. */
+  #isEngineLogged = false;
+  /** Why the open transaction was lost; empty if it was not. */
+  #broken = "";
+  #spaceLimit = NO_SPACE_LIMIT;
+
+  readonly space: EngineSpace = {
+    setLimit: (limit) => {
+      this.#spaceLimit = limit;
+    },
+    usedBytes: () => this.#on.space.usedBytes(),
+    isWalTooLarge: () => this.#on.space.isWalTooLarge(),
+  };
+
+  /** Opens the file and takes it over from an earlier writer. */
+  constructor(options: StateMachineOptions) {
+    this.#options = options;
+    this.#limits = options.limits ?? DEFAULT_LIMITS;
+    this.#sessionLimits = options.sessionLimits ?? DEFAULT_SESSION_LIMITS;
+    this.#on = this.#connect();
+    this.#load();
+  }
+
+  get state(): EngineState {
+    const { index, term } = this.#applied;
+    return {
+      appliedIndex: index,
+      appliedTerm: term,
+      timeMs: this.#timeMs,
+      configuration: this.#configuration,
+      settings: this.#on.settings.stored,
+      originIndex: this.#originIndex,
+      settled: this.#verdicts.applied,
+    };
+  }
+
+  /**
+   * Leader: executes a job in the open transaction, and begins one if none is open.
+   * @param delayMs returns the time that has passed since the job's log time. It is added to the commit time of its entry
+   */
+  execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
+    this.#jobMs = job.timeMs;
+    this.#delayMs = delayMs;
+    // Log time never runs back.
+    const context = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
+    const { action } = job;
+    const denial = this.#denial(job);
+    if (denial !== null) return { kind: "failure", failure: denial };
+    if (action.kind === "setting") return this.#set(context, action.setting);
+    const refusal = this.#on.settings.otherEngine(this.#options.engineVersion ?? "");
+    if (refusal !== null) return { kind: "failure", failure: refusal };
+    const isFirst = action.kind === "batch" || action.kind === "begin";
+    if (isFirst && job.writeOptions?.foreignKeys === false) this.#on.settings.suspendKeys();
+    if (isFirst) this.#on.requests.keys.user = job.user;
+    const isEarly = this.#leading;
+    this.#begin();
+    this.#leading = true;
+    switch (action.kind) {
+      case "batch":
+        return this.#deduplicate(context) ?? this.#executeBatch(context, action.batch);
+      case "openSession":
+        return this.#proposeSession(context);
+      case "begin":
+        return this.#beginTransaction(context, action.batch, isEarly);
+      case "resolveTransaction":
+        return this.#deduplicate(context) ?? this.#resolveTransaction(context);
+      default:
+        return this.#finishStep(this.#on.transactions.continue(action, context.timeMs));
+    }
+  }
+
+  /** The user may have lost its role or token while the request waited. Neither changes during an open transaction. */
+  #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
+    if (user === "" || this.#on.transactions.isOpen) return null;
+    const needed = action.kind === "setting" ? "admin" : "write";
+    const { users } = this.#on.settings.current;
+    const role = roleOf(users, user);
+    if (role !== null && token !== undefined && userOfToken(users, token, timeMs) !== user) {
+      return failure(
+        "UNAUTHENTICATED",
+        "the token was removed or expired while the request waited",
+      );
+    }
+    return role !== null && includesRole(role, needed) ? null : permissionDenied(user, needed);
+  }
+
+  #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+    let replay: Replay | null;
+    try {
+      replay = decodeReplay(batch);
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+    if (replay !== null) return this.#finishStep(this.#on.transactions.repeat(context, replay));
+    const outcome = this.#runBatch(context, batch, this.#limits, null);
+    if (outcome.kind === "broken") {
+      this.#broken = outcome.failure.message;
+      return { kind: "broken", failure: outcome.failure };
+    }
+    if (outcome.kind === "failure") {
+      if (outcome.needsOwnTransaction) return { kind: "needsOwnTransaction" };
+      return { kind: "failure", failure: outcome.failure };
+    }
+    const { result, digest, wrote, failed = NONE_FAILED, libsqlKeys } = outcome;
+    if (libsqlKeys !== undefined) {
+      return this.#set(context, { name: LIBSQL_KEYS + context.user, value: libsqlKeys });
+    }
+    if (!wrote) return { kind: "answer", result, index: 0 };
+    const action: LoggedAction = { kind: "batch", batch, failed };
+    return this.#propose(this.#executedCommand(context, digest, action), result);
+  }
+
+  /** The log entry for SQL that was just executed. */
+  #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
+    const seed = this.#on.functions.logRequest(context.timeMs);
+    const endMs = Math.max(this.#jobMs + this.#delayMs(), lastNowOf(context.timeMs, action));
+    const commitMs = endMs > context.timeMs ? endMs : undefined;
+    // The entry must record that foreign keys were off even if an earlier request turned them off.
+    const logged = this.#on.settings.areKeysSuspended
+      ? { ...context, writeOptions: withoutForeignKeys(context.writeOptions) }
+      : context;
+    const command = commandOf(logged, digest, action, seed, commitMs);
+    if (this.#isEngineLogged) return command;
+    this.#isEngineLogged = true;
+    const { engine = "" } = this.#options;
+    return engine === "" ? command : { ...command, engine };
+  }
+
+  /** Changes a setting. A switch changes between transactions, and the next one begins with it. */
+  #set(context: WriteContext, setting: Setting): ExecuteOutcome {
+    if (this.#on.settings.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
+    const problem = this.#on.settings.set(setting);
+    if (problem !== null) return { kind: "failure", failure: failure("REFUSED", problem) };
+    this.#begin();
+    this.#leading = true;
+    const command = commandOf(context, digestOfSetting(setting), { kind: "setting", setting });
+    return this.#propose(command, SETTING_DONE);
+  }
+
+  #propose(command: Command, result: Uint8Array): ExecuteOutcome {
+    this.#timeMs = commitTimeOf(command);
+    const nowMs = lastNowOf(command.timeMs, command.action);
+    if (nowMs > command.timeMs) this.#on.functions.latestNowMs = nowMs;
+    if (command.session !== 0) this.#on.sessions.remember(command, result, 0);
+    const payload = encodeCommand(command);
+    const warning = this.#on.requests.dropped.takeWarning();
+    if (warning === null) return { kind: "proposal", payload, result };
+    return { kind: "proposal", payload, result, warning };
+  }
+
+  /** The answer to a duplicate, or to a write that its session does not allow; null if the write must be executed. */
+  #deduplicate(context: WriteContext): ExecuteOutcome | null {
+    invariant(!this.#on.transactions.isOpen, "an open transaction excludes other writes");
+    if (context.session === 0) return null;
+    try {
+      const known = this.#on.sessions.admit(context);
+      return known && { kind: "answer", result: known.result, index: known.index };
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+  }
+
+  /**
+   * Leader: commits in SQLite what was executed. The log contains all of it, up to `last`. `committed` is called before an
+   * interactive transaction goes on: only then a checkpoint is possible.
+   */
+  commit(last: EntryId, committed = (): void => {}): void {
+    invariant(last.index >= this.#applied.index, "commit goes forward");
+    const interrupted = this.#on.transactions.interrupt();
+    this.#begin();
+    this.#on.sessions.logged(last.index);
+    this.#commit(last);
+    committed();
+    if (interrupted === null) return;
+    this.#begin();
+    this.#leading = true;
+    this.#on.transactions.resume(interrupted);
+  }
+
+  /** Stores the cluster's members in the file, because the log may drop the entries that contain them. */
+  configure(configuration: Configuration): void {
+    this.#configuration = configuration;
+    this.#on.meta.configure(encodeConfiguration(configuration));
+  }
+
+  /** Applies the entries that this verdict is about under it (majority-verdict.ts). */
+  settle(verdict: Verdict): void {
+    this.#verdicts.begin(verdict);
+  }
+
+  /** Follower: executes entries and commits them as one transaction; those under a verdict one by one. */
+  apply(entries: readonly Entry[]): Applied {
+    invariant(!this.#leading, "no leader's transaction is open");
+    this.#on.requests.keys.user = null;
+    // Each leadership begins with an entry that is applied.
+    this.#isEngineLogged = false;
+    const { from, to } = this.#verdicts.rangeIn(entries);
+    let applied: Applied = { last: this.#applied, mismatch: null };
+    if (from > 0) applied = this.#applyTogether(entries.slice(0, from));
+    for (let at = from; at < to && applied.mismatch === null; at += 1) {
+      applied = this.#applyUnderVerdict(entries[at] as Entry);
+    }
+    if (to < entries.length && applied.mismatch === null) {
+      applied = this.#applyTogether(entries.slice(to));
+    }
+    return applied;
+  }
+
+  /**
+   * Keeps the entry's effects whatever its digest, except for the verdict's first entry, whose effects must be the verdict's. An
+   * entry that fails here changes only the log time, and the connection is replaced.
+   */
+  #applyUnderVerdict(entry: Entry): Applied {
+    const { index, term } = entry;
+    const verdict = this.#verdicts.at(index);
+    const problem = this.#verdicts.problem(index);
+    if (problem !== null) return { last: this.#applied, mismatch: problem };
+    const difference = entry.kind === "command" ? this.#applyEntry(entry, this.#applied) : null;
+    const found = difference?.mismatch ?? null;
+    if (found?.isUnknown === true) return { last: this.#applied, mismatch: found };
+    const isFirst = index === verdict.index;
+    const mismatch = isFirst ? compare(verdict, found) : null;
+    if (mismatch !== null || difference?.keep === null) {
+      this.#rollback();
+      this.#reopen();
+      if (mismatch !== null) return { last: this.#applied, mismatch };
+      this.#timeMs = Math.max(this.#timeMs, commitTimeOf(decodeCommand(entry.payload)));
+    } else difference?.keep();
+    this.#begin();
+    if (isFirst) this.#on.meta.setVerdict(verdict);
+    this.#commit({ index, term });
+    if (isFirst) this.#verdicts.applied = verdict;
+    return { last: this.#applied, mismatch: null };
+  }
+
+  #applyTogether(entries: readonly Entry[]): Applied {
+    let last = this.#applied;
+    for (const entry of entries) {
+      if (entry.index !== last.index + 1) {
+        throw new EngineFault(`entry ${entry.index} does not follow ${last.index}`);
+      }
+      const difference = entry.kind === "command" ? this.#applyEntry(entry, last) : null;
+      if (difference !== null) return this.#applyBefore(entries, entry, difference.mismatch);
+      last = { index: entry.index, term: entry.term };
+    }
+    this.#begin();
+    this.#commit(last);
+    return { last, mismatch: null };
+  }
+
+  /** `before`: the last entry that was executed. Null if the entry had the same effects as on the leader. */
+  #applyEntry(entry: Entry, before: EntryId): Difference | null {
+    let command: Command;
+    try {
+      command = decodeCommand(entry.payload);
+    } catch (error) {
+      return unknownEntry(entry, 0, error instanceof Error ? error.message : String(error));
+    }
+    const { action } = command;
+    const foreignKeys = command.writeOptions?.foreignKeys ?? true;
+    // SQLite changes these pragmas only between transactions.
+    const isApart = !foreignKeys || action.kind === "setting";
+    if (isApart && this.#on.database.inTransaction) this.#commit(before);
+    if (!foreignKeys) this.#on.settings.suspendKeys();
+    const problem = action.kind === "setting" ? this.#on.settings.set(action.setting) : null;
+    if (problem !== null) {
+      const advice = "start this node with the newer program that the others run";
+      return unknownEntry(
+        entry,
+        command.digest,
+        `a setting that is unknown here (${problem}): ${advice}`,
+      );
+    }
+    this.#begin();
+    const difference = this.#applyCommand(entry, command);
+    if (!foreignKeys && difference === null) this.#commit({ index: entry.index, term: entry.term });
+    return difference;
+  }
+
+  /** Returns 0 while a transaction is open. */
+  walSize(): WalSize {
+    return this.#on.database.inTransaction ? NO_WAL : this.#on.wal.size();
+  }
+
+  /** Copies the WAL into the database file as far as readers allow, and syncs. Null while a transaction is open. */
+  checkpoint(): Checkpoint | null {
+    const { database, wal, space } = this.#on;
+    if (database.inTransaction) return null;
+    const isTooLarge = space.isWalTooLarge();
+    if (isTooLarge) {
+      wal.demandSameFiles();
+      wal.trim();
+    }
+    const checkpoint = wal.checkpoint();
+    if (checkpoint.complete && isTooLarge) wal.truncateUnlessRead();
+    return checkpoint;
+  }
+
+  /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
+  detectChange(): void {
+    // After a full disk SQLite discards its cache, which changes the data version as another program's write does.
+    if (this.#on.database.inTransaction || this.#broken !== "") return;
+    this.#on.wal.demandSameFiles();
+    this.#on.meta.demandUnchanged();
+  }
+
+  /** Rolls back an open transaction, and copies all of the WAL into the file. False: a reader was in the way. */
+  emptyWal(): boolean {
+    this.#rollback();
+    return this.#on.wal.empty();
+  }
+
+  /** Rolls back an open transaction, checkpoints, and closes the file. */
+  close(): void {
+    if (!this.#on.database.open) return;
+    this.#rollback();
+    this.#on.database.close();
+  }
+
+  // --- the transaction ----------------------------------------------------------------------------------------
+
+  #begin(): void {
+    if (this.#broken !== "") throw new EngineFault(`the transaction was lost: ${this.#broken}`);
+    if (this.#on.requests.isOpen || this.#on.database.inTransaction) return;
+    // If SQLite had ended the transaction, the state in memory would be wrong.
+    invariant(!this.#leading, "a leader's transaction ends by commit");
+    this.#on.meta.begin(this.#applied.index);
+  }
+
+  #rollback(): void {
+    this.#on.requests.transactionEnded();
+    if (this.#on.database.inTransaction) this.#on.database.exec("ROLLBACK");
+    this.#on.settings.resumeKeys();
+  }
+
+  #commit(last: EntryId): void {
+    this.#on.requests.transactionEnded();
+    this.#on.space.beforeCommit();
+    this.#on.sessions.flush();
+    const state = { applied: last, timeMs: this.#timeMs, nextSession: this.#nextSession };
+    this.#on.meta.commit(state, this.#on.settings.unsaved());
+    this.#on.settings.committed();
+    this.#on.sessions.committed();
+    this.#on.settings.resumeKeys();
+    this.#applied = last;
+    this.#leading = false;
+  }
+
+  #load(): void {
+    const { applied, timeMs, nextSession, configuration, settings, ...rest } = this.#on.meta.read();
+    this.#originIndex = rest.originIndex;
+    this.#verdicts.applied = rest.settled;
+    this.#on.settings.load(settings);
+    this.#configuration = configuration === null ? null : decodeConfiguration(configuration);
+    this.#on.meta.claim(this.#on.database);
+    this.#applied = applied;
+    this.#timeMs = timeMs;
+    this.#on.functions.latestNowMs = timeMs;
+    this.#nextSession = nextSession;
+    this.#on.sessions.load(applied.index);
+  }
+
+  // --- requests -----------------------------------------------------------------------------------------------
+
+  /** `expected`: on a follower, the statements that failed on the leader; null on the leader itself. */
+  #runBatch(
+    context: WriteContext,
+    encoded: Uint8Array,
+    limits: Limits,
+    expected: readonly FailedStatement[] | null,
+  ): RequestOutcome {
+    this.#on.functions.beginRequest(context.timeMs, context.seed);
+    const resultBytesMax = this.#resultBytesMax(context.session, limits);
+    const fast = this.#on.requests.runFast(encoded, limits, resultBytesMax);
+    if (fast !== null) return fast;
+    const bounds = { limits, resultBytesMax };
+    const { length } = encoded;
+    let batch: BoundBatch;
+    try {
+      batch = decodeBatch(encoded);
+      if (batch.onError === "continue") checkRequest(batch, length, limits);
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0), guarded: false };
+    }
+    if (batch.onError === "stop") return this.#on.requests.run(batch, length, bounds);
+    return this.#on.transactions.runBatch(batch, length, bounds, expected);
+  }
+
+  #resultBytesMax(session: number, { resultBytes }: Limits): number {
+    const { rememberedBytes } = this.#sessionLimits;
+    return session === 0 ? resultBytes : Math.min(resultBytes, rememberedBytes);
+  }
+
+  #beginTransaction(context: WriteContext, batch: Uint8Array, isEarly: boolean): ExecuteOutcome {
+    const known = this.#deduplicate(context);
+    if (known?.kind === "answer") return ALREADY_ENDED;
+    return known ?? this.#finishStep(this.#on.transactions.begin(context, batch, isEarly));
+  }
+
+  /** The transaction was not committed, or its result would be known. The entry makes every node refuse a late commit. */
+  #resolveTransaction(context: WriteContext): ExecuteOutcome {
+    if (context.session === 0) {
+      const message = "only the outcome of a write with a session can be requested";
+      const failure = toStatementFailure(new BalsaError("INVALID_ARGUMENT", message), 0);
+      return { kind: "failure", failure };
+    }
+    return this.#propose(commandOf(context, 0, { kind: "resolveTransaction" }), NOT_APPLIED);
+  }
+
+  #finishStep(outcome: StepOutcome): ExecuteOutcome {
+    if (outcome.kind === "broken") this.#broken = outcome.failure.message;
+    if (outcome.kind !== "committed") return outcome;
+    const { context, digest, transaction } = outcome;
+    const action: LoggedAction = { kind: "transaction", ...transaction };
+    return this.#propose(this.#executedCommand(context, digest, action), transaction.result);
+  }
+
+  #proposeSession(context: WriteContext): ExecuteOutcome {
+    const seed = this.#nextSession === 1 ? context.seed : NO_SEED;
+    const { result, digest } = this.#openSession(context);
+    const payload = encodeCommand(commandOf(context, digest, { kind: "openSession" }, seed));
+    return { kind: "proposal", payload, result };
+  }
+
+  #openSession(context: WriteContext): { readonly result: Buffer; readonly digest: number } {
+    const { timeMs, seed, user } = context;
+    // The first one is random: clients of an earlier cluster at these addresses may still use its ids.
+    const id =
+      this.#nextSession === 1
+        ? 1 + (Buffer.concat([seed], 4).readUInt32LE() >>> 2)
+        : this.#nextSession;
+    this.#nextSession = id + 1;
+    this.#timeMs = timeMs;
+    this.#on.sessions.open(id, timeMs, user);
+    // The node fills in the index, which is not known yet.
+    return { result: OpenSessionResponseCodec.encode({ session: id, index: 0 }), digest: id >>> 0 };
+  }
+
+  #applyCommand(entry: Entry, command: Command): Difference | null {
+    const { index } = entry;
+    const { session, timeMs, digest, action } = command;
+    const differs = (found: number, words: string, result?: Uint8Array): Difference => ({
+      mismatch: { index, expected: digest, found, detail: words.slice(0, DETAIL_MAX) },
+      keep: result === undefined ? null : () => this.#keep(index, command, result),
+    });
+    if (action.kind === "verdict") {
+      const mismatch = this.#verdicts.check(action.verdict, index);
+      return mismatch && { mismatch, keep: null };
+    }
+    if (action.kind === "content") return null;
+    if (timeMs < this.#timeMs) return differs(0, `log time runs back from ${this.#timeMs}`);
+    if (session !== 0) {
+      const detail = this.#admissionProblem(command);
+      if (detail !== null) return differs(0, detail);
+    }
+    const effect = orCorruption(() => this.#effectOf(command, action));
+    if (typeof effect === "string") return differs(0, effect);
+    const { digest: found, result, wrote } = effect;
+    if (!wrote) return differs(found, "it wrote nothing", result);
+    if (found !== digest) return differs(found, "other effects", result);
+    this.#keep(index, command, result);
+    return null;
+  }
+
+  #keep(index: number, command: Command, result: Uint8Array): void {
+    this.#timeMs = commitTimeOf(command);
+    this.#on.functions.latestNowMs = this.#timeMs;
+    if (command.session !== 0) this.#on.sessions.remember(command, result, index);
+  }
+
+  /** Executes the action. A string describes why it failed. */
+  #effectOf(command: Command, action: EffectiveAction): Effect | string {
+    switch (action.kind) {
+      case "batch": {
+        const outcome = this.#runBatch(command, action.batch, UNBOUNDED, action.failed);
+        if (outcome.kind === "broken" && outcome.exhausted) {
+          const { code, message } = outcome.failure;
+          throw new EngineFault(message, { code });
+        }
+        return outcome.kind === "done" ? outcome : describe(outcome.failure);
+      }
+      case "transaction": {
+        const outcome = this.#on.transactions.replay(command, action, UNBOUNDED);
+        if ("difference" in outcome) return outcome.difference;
+        return { digest: outcome.digest, result: action.result, wrote: true };
+      }
+      case "openSession":
+        return { ...this.#openSession(command), wrote: true };
+      case "resolveTransaction":
+        return { digest: 0, result: NOT_APPLIED, wrote: true };
+      case "setting":
+        return { digest: digestOfSetting(action.setting), result: SETTING_DONE, wrote: true };
+      default:
+        return unreachable(action);
+    }
+  }
+
+  /** Why this node would not have admitted the write, which the leader did: then their states differ. */
+  #admissionProblem(command: Command): string | null {
+    try {
+      const known = this.#on.sessions.admit(command);
+      return known === null ? null : "it was applied before";
+    } catch (error) {
+      return describe(toStatementFailure(error, 0));
+    }
+  }
+
+  /**
+   * Undoes an entry whose effects differ. They cannot be undone alone, so the whole transaction is rolled back, the connection is
+   * replaced, and the entries before are applied again.
+   */
+  #applyBefore(entries: readonly Entry[], differing: Entry, mismatch: DigestMismatch): Applied {
+    this.#rollback();
+    this.#reopen();
+    // Some may be committed already, as those before a setting are.
+    const { index: from } = this.#applied;
+    const before = entries.filter(({ index }) => index > from && index < differing.index);
+    if (before.length === 0) return { last: this.#applied, mismatch };
+    const { last, mismatch: again } = this.#applyTogether(before);
+    return { last, mismatch: again ?? mismatch };
+  }
+
+  // --- the connection -----------------------------------------------------------------------------------------
+
+  #reopen(): void {
+    this.detectChange();
+    // It may not be stored yet, and is not sent again.
+    const configuration = this.#configuration;
+    // A database in memory ends with its connection.
+    if (this.#options.path !== ":memory:") {
+      this.#on.database.close();
+      this.#on = this.#connect();
+    }
+    this.#load();
+    if (configuration !== null) this.configure(configuration);
+  }
+
+  #connect(): WriterConnection {
+    const given = { limits: this.#limits, sessionLimits: this.#sessionLimits };
+    const spaceLimit = () => (this.#leading ? this.#spaceLimit : null);
+    return new WriterConnection({ ...this.#options, ...given, spaceLimit });
+  }
+}
+
+/** Field by field: spreads are slow in V8, and took a sixth of the writer's time. */
+function commandOf(
+  context: WriteContext,
+  digest: number,
+  action: LoggedAction,
+  seed = NO_SEED,
+  commitMs?: number,
+): Command {
+  return {
+    timeMs: context.timeMs,
+    commitMs,
+    seed,
+    session: context.session,
+    sequence: context.sequence,
+    acknowledgedThrough: context.acknowledgedThrough,
+    user: context.user,
+    writeOptions: context.writeOptions,
+    digest,
+    action,
+  };
+}
+
+/** For an entry that this program cannot decode. */
+function unknownEntry({ index }: Entry, expected: number, detail: string): Difference {
+  return { mismatch: { index, expected, found: 0, detail, isUnknown: true }, keep: null };
+}
+
+/** The latest value of 'now' in an entry. A transaction has the log time of its beginning, and its steps may be later. */
+function lastNowOf(timeMs: number, action: LoggedAction): number {
+  if (action.kind !== "transaction") return timeMs;
+  return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);
+}

@@ -1,0 +1,112 @@
+/** The write-ahead log (WAL) of the writer's connection: its size, checkpoints, and whether its files were replaced. */
+
+import { statSync, truncateSync } from "node:fs";
+import type { Database, Statement } from "better-sqlite3";
+import { FileChanged } from "../engine-fault.ts";
+
+export interface Checkpoint {
+  /** Everything is in the database file, and synced: the log may be compacted up to the applied index. */
+  readonly complete: boolean;
+  /** Pages in the WAL, and how many of them are in the database file. */
+  readonly walPages: number;
+  readonly copiedPages: number;
+}
+
+/** In bytes. */
+export interface WalSize {
+  /** Written since SQLite last restarted the WAL. */
+  readonly all: number;
+  /** The part of it that is not in the database file yet. */
+  readonly uncopied: number;
+}
+
+export const NO_WAL: WalSize = { all: 0, uncopied: 0 };
+
+const WAL_HEADER_BYTES = 32;
+const FRAME_HEADER_BYTES = 24;
+/** A frame of the WAL is a page and its header. */
+export const WAL_FRAME_BYTES = 4096 + FRAME_HEADER_BYTES;
+/** Suffixes of the WAL and its index. */
+const SUFFIXES = ["-wal", "-shm"];
+const SHORT_READ_MS = 10;
+
+type CheckpointRow = [busy: bigint, log: bigint, checkpointed: bigint];
+
+/** Use it only while no transaction is open. */
+export class WalState {
+  readonly #database: Database;
+  readonly #path: string;
+  readonly #size: Statement<unknown[], CheckpointRow>;
+  readonly #passive: Statement<unknown[], CheckpointRow>;
+  readonly #truncate: Statement<unknown[], CheckpointRow>;
+  /** Inodes of the files that the connection has open, in the order of `SUFFIXES`. */
+  readonly #inodes: readonly (bigint | undefined)[];
+
+  /** The connection must have read the database already, which opens the WAL. */
+  constructor(database: Database, path: string) {
+    const prepare = (mode: string) =>
+      database.prepare<unknown[], CheckpointRow>(`PRAGMA main.wal_checkpoint(${mode})`).raw(true);
+    this.#database = database;
+    this.#path = path;
+    this.#size = prepare("NOOP");
+    this.#passive = prepare("PASSIVE");
+    this.#truncate = prepare("TRUNCATE");
+    this.#inodes = SUFFIXES.map((suffix) => this.#inode(suffix));
+  }
+
+  size(): WalSize {
+    const [, log, checkpointed] = this.#size.get() ?? [0n, 0n, 0n];
+    const uncopied = Math.max(0, Number(log - checkpointed)) * WAL_FRAME_BYTES;
+    return { all: Math.max(0, Number(log)) * WAL_FRAME_BYTES, uncopied };
+  }
+
+  /** Copies the WAL into the database file as far as readers allow, without waiting for them. */
+  checkpoint(): Checkpoint {
+    const [busy, log, copied] = this.#passive.get() ?? [1n, 0n, 0n];
+    const complete = busy === 0n && log === copied;
+    return { complete, walPages: Number(log), copiedPages: Number(copied) };
+  }
+
+  /** Copies all of the WAL and truncates it. Waits for readers up to the busy timeout. False: a reader was in the way. */
+  empty(): boolean {
+    const [busy] = this.#truncate.get() ?? [1n, 0n, 0n];
+    return busy === 0n;
+  }
+
+  /** Cuts off the frames of rolled-back writes. SQLite does so only after a checkpoint, which needs space. */
+  trim(): void {
+    const [busy, frames] = this.#size.get() ?? [1n, 0n, 0n];
+    if (busy !== 0n || frames < 0n) return;
+    const pageBytes = Number(this.#database.pragma("main.page_size", { simple: true }));
+    const bytes = WAL_HEADER_BYTES + Number(frames) * (pageBytes + FRAME_HEADER_BYTES);
+    const path = `${this.#path}-wal`;
+    if (statSync(path).size > bytes) truncateSync(path, bytes);
+  }
+
+  /** As `empty`, but waits only for short reads. */
+  truncateUnlessRead(): void {
+    const usualMs = this.#database.pragma("busy_timeout", { simple: true });
+    this.#database.pragma(`busy_timeout = ${SHORT_READ_MS}`);
+    try {
+      this.empty();
+    } finally {
+      this.#database.pragma(`busy_timeout = ${usualMs}`);
+    }
+  }
+
+  /**
+   * Other programs find the WAL by its name, or create a new one and read old data.
+   *
+   * @throws FileChanged if another program has removed or replaced a file
+   */
+  demandSameFiles(): void {
+    for (const [at, suffix] of SUFFIXES.entries()) {
+      if (this.#inode(suffix) === this.#inodes[at]) continue;
+      throw new FileChanged(`${this.#path}${suffix} was removed while the node had it open`);
+    }
+  }
+
+  #inode(suffix: string): bigint | undefined {
+    return statSync(this.#path + suffix, { bigint: true, throwIfNoEntry: false })?.ino;
+  }
+}

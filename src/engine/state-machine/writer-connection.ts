@@ -1,0 +1,124 @@
+/**
+ * The writer's connection to the database file, and the objects that use it. After a failure that may have changed its state, the
+ * whole connection is replaced. Readers use another one: see read-executor.ts.
+ */
+
+import Database from "better-sqlite3";
+import type { KnownExtension } from "../../model/extension.ts";
+import type { Limits } from "../../model/limits.ts";
+import type { AutoVacuum } from "../../model/settings.ts";
+import type { SpaceLimit } from "../../ports/engine.ts";
+import { EngineFault } from "../engine-fault.ts";
+import { DeterministicFunctions } from "../execution/deterministic-functions.ts";
+import { RequestExecutor } from "../execution/request-executor.ts";
+import { TransactionExecutor } from "../execution/transaction-executor.ts";
+import { loadExtensions } from "../extension/extension-files.ts";
+import { demandDeclared, undeclaredNames } from "../statement/nondeterministic-names.ts";
+import { ActiveSettings } from "./cluster-settings.ts";
+import { MetaTable, prepareFile } from "./meta-table.ts";
+import { type SessionLimits, Sessions } from "./sessions.ts";
+import { SpaceGuard } from "./space-guard.ts";
+import { WalState } from "./wal-state.ts";
+
+/** Only another writer that is closing holds the lock for long. */
+const BUSY_TIMEOUT_MS = 1000;
+const PREPARED_STATEMENTS = 500;
+
+const PRAGMAS = [
+  "journal_mode = WAL",
+  "synchronous = NORMAL",
+  "wal_autocheckpoint = 0",
+  // A reader with an old snapshot makes the WAL grow: when SQLite restarts it, it is cut to this, twice its usual size.
+  "journal_size_limit = 134217728",
+  "foreign_keys = ON",
+  "trusted_schema = ON",
+  // Large sorts and savepoints use files in the data directory, so that memory stays bounded.
+  "temp_store = FILE",
+];
+
+export interface ConnectionOptions {
+  readonly path: string;
+  readonly limits: Limits;
+  readonly sessionLimits: SessionLimits;
+  readonly preparedStatements?: number;
+  readonly extensions?: readonly KnownExtension[];
+  readonly autoVacuum?: AutoVacuum;
+  readonly minFreeBytes?: number;
+  /** Null while entries are applied. */
+  spaceLimit(): SpaceLimit | null;
+}
+
+export class WriterConnection {
+  readonly database: Database.Database;
+  readonly meta: MetaTable;
+  readonly settings: ActiveSettings;
+  readonly sessions: Sessions;
+  readonly functions: DeterministicFunctions;
+  readonly requests: RequestExecutor;
+  readonly transactions: TransactionExecutor;
+  readonly wal: WalState;
+  readonly space: SpaceGuard;
+
+  /** @throws EngineFault if the file cannot be opened, or is not a database. */
+  constructor(options: ConnectionOptions) {
+    this.database = openWriterConnection(options.path, options);
+    this.meta = new MetaTable(this.database);
+    this.settings = new ActiveSettings(this.database);
+    this.sessions = new Sessions(this.database, options.sessionLimits);
+    this.functions = new DeterministicFunctions();
+    this.functions.register(this.database);
+    const { path, minFreeBytes = 0, spaceLimit: limit } = options;
+    this.space = new SpaceGuard(this.database, { path, minFreeBytes, limit });
+    const flush = () => this.sessions.flush();
+    this.requests = new RequestExecutor(this.database, {
+      functions: this.functions,
+      flush,
+      settings: this.settings,
+      space: this.space,
+      preparedStatements: options.preparedStatements ?? PREPARED_STATEMENTS,
+      undeclared: undeclaredNames(options.extensions ?? []),
+    });
+    const { requests, functions } = this;
+    const { limits } = options;
+    this.transactions = new TransactionExecutor(this.database, {
+      requests,
+      functions,
+      limits,
+      flush,
+    });
+    this.wal = new WalState(this.database, options.path);
+  }
+}
+
+/**
+ * `autoVacuum` applies only to a new file.
+ *
+ * @throws EngineFault if the file cannot be opened, or is not a database.
+ */
+export function openWriterConnection(
+  path: string,
+  options: {
+    readonly autoVacuum?: AutoVacuum | undefined;
+    readonly extensions?: readonly KnownExtension[] | undefined;
+  } = {},
+): Database.Database {
+  const { autoVacuum = "none", extensions = [] } = options;
+  try {
+    const database = new Database(path, { timeout: BUSY_TIMEOUT_MS });
+    loadExtensions(database, extensions);
+    const undeclared = undeclaredNames(extensions);
+    if (undeclared !== null) demandDeclared(database, undeclared);
+    database.defaultSafeIntegers(true);
+    // Must come first: the first page that is written fixes it.
+    const isNew = database.pragma("page_count", { simple: true }) === 0n;
+    if (isNew) database.pragma(`auto_vacuum = ${autoVacuum}`);
+    for (const pragma of PRAGMAS) database.pragma(pragma);
+    prepareFile(database);
+    return database;
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error);
+    // The node recognizes a full disk by the code.
+    const code = error instanceof Database.SqliteError ? ` (${error.code})` : "";
+    throw new EngineFault(`cannot open ${path}: ${reason}${code}`, { cause: error });
+  }
+}

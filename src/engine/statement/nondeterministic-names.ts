@@ -1,0 +1,102 @@
+/**
+ * Refuses writes that use functions, collations or virtual tables of extensions that are not declared deterministic.
+ *
+ * A writer also checks the whole schema when it starts, because that may be older than the declaration.
+ */
+
+import type { Database } from "better-sqlite3";
+import { BalsaError } from "../../model/errors.ts";
+import type { KnownExtension } from "../../model/extension.ts";
+import { splitStatements } from "../../model/tokenizer.ts";
+import { EngineFault } from "../engine-fault.ts";
+import { type StatementShape, shapeOf } from "./statement-shape.ts";
+
+/** By lower-case name, the extension that contains it. */
+export interface UndeclaredNames {
+  readonly functions: ReadonlyMap<string, string>;
+  readonly collations: ReadonlyMap<string, string>;
+  readonly modules: ReadonlyMap<string, string>;
+}
+
+/** Functions that SQLite calls for an operator of this name. */
+const OPERATORS = ["like", "glob", "regexp", "match"];
+
+/** Null if all extensions are declared deterministic. */
+export function undeclaredNames(extensions: readonly KnownExtension[]): UndeclaredNames | null {
+  const undeclared = extensions.filter(({ deterministic }) => !deterministic);
+  if (undeclared.length === 0) return null;
+  const namesOf = (kind: "functions" | "collations" | "modules") =>
+    new Map(
+      undeclared.flatMap(({ name, [kind]: names }) => names.map((one) => [one, name] as const)),
+    );
+  return {
+    functions: namesOf("functions"),
+    collations: namesOf("collations"),
+    modules: namesOf("modules"),
+  };
+}
+
+/** @throws BalsaError REFUSED, with an alternative */
+export function refuseUndeclared(shape: StatementShape, undeclared: UndeclaredNames): void {
+  const found = findUndeclared(shape, undeclared);
+  if (found === null) return;
+  throw new BalsaError(
+    "REFUSED",
+    `${found} is not allowed in a write: the extension is not declared deterministic, so it may differ ` +
+      "between nodes; read it first and pass what you need as parameters, or start all nodes with " +
+      "--extension PATH#deterministic if its results are the same everywhere",
+  );
+}
+
+/** Checks the schema when a writer starts. @throws EngineFault that names the object */
+export function demandDeclared(database: Database, undeclared: UndeclaredNames): void {
+  const objects = database
+    .prepare<unknown[], { type: string; name: string; sql: string }>(
+      "SELECT type, name, sql FROM main.sqlite_schema WHERE sql IS NOT NULL",
+    )
+    .all();
+  for (const { type, name, sql } of objects) {
+    for (const statement of splitStatements(sql)) {
+      const found = findUndeclared(shapeOf(statement), undeclared);
+      if (found === null) continue;
+      throw new EngineFault(
+        `${type} ${name} uses ${found}, which is not declared deterministic; start all nodes with ` +
+          "--extension PATH#deterministic as before, and drop it first",
+      );
+    }
+  }
+}
+
+function findUndeclared(shape: StatementShape, undeclared: UndeclaredNames): string | null {
+  for (const [name, extension] of undeclared.functions) {
+    const isOperator = OPERATORS.includes(name) && shape.names.has(name);
+    if (isOperator || shape.functions.has(name)) return `${name}() of the extension ${extension}`;
+  }
+  for (const [name, extension] of undeclared.collations) {
+    if (shape.collations.has(name)) return `the collation ${name} of the extension ${extension}`;
+  }
+  for (const [name, extension] of undeclared.modules) {
+    // SQLite also accepts a string as the name of a table.
+    if (!shape.names.has(name) && !shape.strings.has(name)) continue;
+    return `the virtual table ${name} of the extension ${extension}`;
+  }
+  const tokenizer = foreignTokenizer(shape);
+  if (tokenizer === null) return null;
+  return `a tokenizer that is not SQLite's own (${tokenizer}), so perhaps that of an extension,`;
+}
+
+/** SQLite's own tokenizers. It does not list those of extensions. */
+const TOKENIZERS = new Set(["ascii", "porter", "simple", "trigram", "unicode61"]);
+const TOKENIZE = /\btokenize\s*=\s*["'`[]*(\w+)(?:\s+(\w+))?/gi;
+
+function foreignTokenizer({ verb, names, text }: StatementShape): string | null {
+  if (verb !== "create" || !names.has("virtual") || !names.has("tokenize")) return null;
+  const found = [...text.matchAll(TOKENIZE)];
+  if (found.length === 0) return "tokenize";
+  for (const [, first = "", second] of found) {
+    // Porter stems the words of the tokenizer that follows.
+    const named = first.toLowerCase() === "porter" && second !== undefined ? second : first;
+    if (!TOKENIZERS.has(named.toLowerCase())) return named;
+  }
+  return null;
+}

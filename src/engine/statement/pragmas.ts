@@ -1,0 +1,190 @@
+/**
+ * Looks pragmas up in allow-lists, and generates their text.
+ *
+ * SQLite executes many pragmas while it compiles them, even if a syntax error follows. So it never sees a client's text of one.
+ */
+
+import Database from "better-sqlite3";
+import { BalsaError } from "../../model/errors.ts";
+import { type Pragma, switchValueOf } from "../../model/pragma.ts";
+import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../model/settings.ts";
+import { foldCase } from "../../model/tokenizer.ts";
+
+/** See StatementClass in statement-policy.ts. */
+export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
+
+/** Pragmas that return the same on all nodes, from the schema or the file. */
+const SHARED_PRAGMAS = new Set(
+  `application_id foreign_key_list foreign_keys index_info index_list index_xinfo recursive_triggers table_info table_xinfo
+  user_version`.split(/\s+/),
+);
+
+/** Pragmas that describe one node, or return rows in an order that depends on the connection. */
+const NODE_PRAGMAS = new Set(
+  `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill case_sensitive_like cell_size_check
+  checkpoint_fullfsync collation_list compile_options data_version database_list defer_foreign_keys encoding foreign_key_check
+  freelist_count fullfsync function_list hard_heap_limit ignore_check_constraints integrity_check journal_mode journal_size_limit
+  legacy_alter_table locking_mode max_page_count mmap_size module_list page_count page_size pragma_list query_only quick_check
+  read_uncommitted reverse_unordered_selects schema_version secure_delete soft_heap_limit synchronous table_list temp_store
+  threads trusted_schema wal_autocheckpoint writable_schema`.split(/\s+/),
+);
+
+/** Pragmas that read also with an argument. The others would change something. */
+const PRAGMAS_WITH_ARGUMENT = new Set(
+  `foreign_key_check foreign_key_list index_info index_list index_xinfo integrity_check quick_check table_info table_list
+  table_xinfo`.split(/\s+/),
+);
+
+/** Pragmas that write in the transaction: two fields of the file's header, and moved pages. */
+const REPLICATED_PRAGMAS = new Set(["application_id", "incremental_vacuum", "user_version"]);
+
+/**
+ * Pragmas that applications set when they open a file, with the values that are accepted and ignored: those that are in force
+ * anyway, or do not affect results. Null: any value.
+ */
+const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = {
+  ...accepting(
+    null,
+    `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill cell_size_check checkpoint_fullfsync fullfsync
+    journal_mode journal_size_limit mmap_size optimize page_size read_uncommitted shrink_memory soft_heap_limit synchronous
+    temp_store threads wal_autocheckpoint wal_checkpoint`,
+  ),
+  ...accepting(
+    ["off", "0", "false", "no"],
+    `case_sensitive_like count_changes full_column_names ignore_check_constraints legacy_alter_table query_only
+    reverse_unordered_selects secure_delete writable_schema`,
+  ),
+  ...accepting(["on", "1", "true", "yes"], "short_column_names trusted_schema"),
+  locking_mode: ["normal"],
+  encoding: ["utf-8", "utf8"],
+};
+
+function accepting(values: readonly string[] | null, names: string) {
+  return Object.fromEntries(names.split(/\s+/).map((name) => [name, values]));
+}
+
+/** `PRAGMA libsql_foreign_keys('user')` reads the last `PRAGMA foreign_keys` that this user has sent through libSQL. */
+const LIBSQL_PRAGMA = "libsql_foreign_keys";
+
+const OTHER_PRAGMAS = "docs/SQL.md lists the pragmas that read, and those that are replicated";
+
+const PRAGMA_ADVICE: { readonly [name: string]: string } = {
+  case_sensitive_like:
+    "indexes and CHECKs that use LIKE would no longer match their rows; use GLOB, or COLLATE in the schema",
+  encoding: "it is fixed when a file is created: create one with it, and start with balsa import",
+  query_only: "reads are always read-only",
+  locking_mode: "reads and writes do not block each other",
+  ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
+  writable_schema: "change the schema with ALTER TABLE, or create a new table and copy the rows",
+  legacy_alter_table: "ALTER TABLE works as in current SQLite",
+};
+
+/** @throws BalsaError REFUSED, with an alternative, unless an allow-list has the pragma */
+export function classifyPragma(pragma: Pragma): PragmaClass {
+  const { schema, name, value } = pragma;
+  // The schema `temp` belongs to one connection.
+  const isMain = schema === null || schema === "main";
+  if ((isSwitch(name) || name === "defer_foreign_keys") && value !== null) {
+    settingOf(pragma);
+    return "switch";
+  }
+  if (name === LIBSQL_PRAGMA) return "inspection";
+  if (isReadable(name) && (value === null || PRAGMAS_WITH_ARGUMENT.has(name))) {
+    return isMain && SHARED_PRAGMAS.has(name) ? "readonly" : "inspection";
+  }
+  if (isMain && REPLICATED_PRAGMAS.has(name)) return "replicated";
+  if (isIgnored(pragma)) return "ignored";
+  const advice = Object.hasOwn(PRAGMA_ADVICE, name) ? PRAGMA_ADVICE[name] : OTHER_PRAGMAS;
+  const why = "it would change one node only, or one of its connections";
+  throw new BalsaError("REFUSED", `PRAGMA ${name} is not allowed: ${why}; ${advice}`);
+}
+
+function isReadable(name: string): boolean {
+  return SHARED_PRAGMAS.has(name) || NODE_PRAGMAS.has(name);
+}
+
+function isIgnored({ name, value }: Pragma): boolean {
+  if (!Object.hasOwn(ACCEPTED_PRAGMAS, name)) return false;
+  const values = ACCEPTED_PRAGMAS[name];
+  return values === null || values?.includes(foldCase(value ?? "")) === true;
+}
+
+/**
+ * The text that SQLite compiles for a pragma. It has a value only where that selects what is read, or is replicated.
+ *
+ * @throws BalsaError REFUSED as `classifyPragma`
+ */
+export function pragmaText(pragma: Pragma): string {
+  const { schema, name, value, isNumber } = pragma;
+  const found = classifyPragma(pragma);
+  // Otherwise it writes statistics if SQLite thinks that they are too old.
+  if (name === "optimize") return "PRAGMA optimize(0)";
+  if (name === "table_list" && value === null) {
+    return schema === null ? SHOWN_TABLE_LIST : `${SHOWN_TABLE_LIST} AND schema = '${schema}'`;
+  }
+  // Checkpoints are automatic.
+  if (name === "wal_checkpoint") return "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed";
+  const target = `PRAGMA ${schema === null ? "" : `${schema}.`}${name}`;
+  if (value === null || found === "ignored" || found === "switch") return target;
+  return `${target}(${isNumber ? value : `'${value.replaceAll("'", "''")}'`})`;
+}
+
+/** As `pragmaText`, but the cluster's settings are read from the file, because a reader's connection does not have them. */
+export function readerPragmaText(pragma: Pragma): string {
+  const { name, value } = pragma;
+  if (name === LIBSQL_PRAGMA) {
+    const user = `'${(value ?? "").replaceAll("'", "''")}'`;
+    return `SELECT ${user} NOT IN (SELECT value FROM json_each(settings, '$.libsqlKeysOff')) AS ${name} FROM main.balsa_meta`;
+  }
+  if (!isSwitch(name)) return pragmaText(pragma);
+  const field = SWITCHES[name];
+  const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
+  const own = name === "foreign_keys" ? " AND NOT balsa_keys_off()" : "";
+  return `SELECT coalesce(settings ->> '${field}', ${otherwise})${own} AS ${name} FROM main.balsa_meta`;
+}
+
+/** The tables and views without Balsa's own. */
+export const SHOWN_TABLE_LIST =
+  "SELECT * FROM main.pragma_table_list WHERE name NOT GLOB 'balsa_*'";
+
+const TABLE_PREFIX = "pragma_";
+let sqlitePragmas: ReadonlySet<string> | null = null;
+
+/** Any other name after the prefix is an ordinary identifier. */
+function isKnownToSqlite(pragma: string): boolean {
+  if (sqlitePragmas === null) {
+    const database = new Database(":memory:");
+    sqlitePragmas = new Set(database.prepare<[], string>("PRAGMA pragma_list").pluck().all());
+    database.close();
+  }
+  return sqlitePragmas.has(pragma);
+}
+
+/** A table such as `pragma_table_info` executes its pragma. @throws BalsaError REFUSED unless that pragma only reads */
+export function checkPragmaTable(name: string): void {
+  if (!name.startsWith(TABLE_PREFIX)) return;
+  const pragma = name.slice(TABLE_PREFIX.length);
+  if (isSwitch(pragma)) {
+    const advice = `use PRAGMA ${pragma} for that of the cluster`;
+    throw new BalsaError("REFUSED", `${name} would show the setting of one connection; ${advice}`);
+  }
+  if (!isReadable(pragma) && isKnownToSqlite(pragma))
+    throw new BalsaError("REFUSED", `${name} is not allowed: ${OTHER_PRAGMAS}`);
+}
+
+/** Whether a name is that of a table such as `pragma_database_list`, whose rows may differ between nodes. */
+export function isNodePragmaTable(name: string): boolean {
+  if (!name.startsWith(TABLE_PREFIX)) return false;
+  const pragma = name.slice(TABLE_PREFIX.length);
+  const isShared = SHARED_PRAGMAS.has(pragma) && PRAGMAS_WITH_ARGUMENT.has(pragma);
+  return !isShared && isKnownToSqlite(pragma);
+}
+
+/** The setting of a pragma of class `switch`. @throws BalsaError REFUSED unless its value is ON or OFF */
+export function settingOf(pragma: Pragma): Setting {
+  const { name } = pragma;
+  const value = switchValueOf(pragma);
+  if (value !== undefined) return { name, value };
+  const message = `PRAGMA ${name} accepts only ON and OFF: SQLite would treat any other word as OFF`;
+  throw new BalsaError("REFUSED", message);
+}

@@ -1,0 +1,85 @@
+/** Checks and rewrites the text of a read, for a node's readers and for an app that reads its node's file. */
+
+import { anyName, isOperator, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { ROWID_NAMES } from "../content/table-reader.ts";
+import { pragmaText, readerPragmaText, SHOWN_TABLE_LIST } from "./pragmas.ts";
+import { classify, SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.ts";
+import { type StatementShape, shapeOf } from "./statement-shape.ts";
+
+export interface ReadingText {
+  /** The text to prepare. */
+  readonly text: string;
+  /** An EXPLAIN, or a pragma that reads: it changes nothing, even if SQLite's `readonly` is false. */
+  readonly onlyTells: boolean;
+}
+
+/** @throws BalsaError REFUSED with an alternative; INVALID_ARGUMENT unless it is one statement */
+export function readingText(sql: string): ReadingText {
+  const shape = shapeOf(onlyStatement(sql));
+  const found = classify(shape, "read");
+  const onlyTells = found === "inspection" || found === "readonly";
+  return { text: readerText(shape), onlyTells };
+}
+
+/** The text that a reader prepares for an allowed statement. */
+export function readerText(shape: StatementShape): string {
+  return shape.pragma === null ? schemaText(shape) : readerPragmaText(shape.pragma);
+}
+
+/** The text that the writer prepares for an allowed statement. */
+export function writerText(shape: StatementShape): string {
+  return shape.pragma === null ? schemaText(shape) : pragmaText(shape.pragma);
+}
+
+const SCHEMA_COLUMNS = "type, name, tbl_name, rootpage, sql";
+
+/** A view of the schema without Balsa's own objects, for every connection that executes clients' statements. */
+export const SHOWN_SCHEMA = `
+  CREATE TEMP VIEW balsa_schema AS SELECT ${SCHEMA_COLUMNS}, rowid AS id
+  FROM main.sqlite_schema WHERE tbl_name NOT IN ('balsa_meta', 'balsa_session')`;
+
+const TABLE_LIST = "pragma_table_list";
+const LISTS = [...SCHEMA_TABLES, ...TEMP_SCHEMA_TABLES, TABLE_LIST];
+
+/** A common table expression has no rowid, so it gets columns of that name, unless a `*` would return them. */
+function shownRows(name: string, { allColumns, names }: StatementShape): string {
+  if (name === TABLE_LIST) return SHOWN_TABLE_LIST;
+  const rowids = allColumns ? [] : ROWID_NAMES.filter((rowid) => names.has(rowid));
+  const columns = [SCHEMA_COLUMNS, ...rowids.map((rowid) => `id AS ${rowid}`)].join();
+  return `SELECT ${columns} FROM balsa_schema WHERE ${SCHEMA_TABLES.includes(name) ? 1 : 0}`;
+}
+
+/**
+ * Hides Balsa's own objects, because migration tools drop tables that they do not know. A common table expression takes the
+ * place of each table that lists them, so the names of result columns stay.
+ */
+function schemaText(shape: StatementShape): string {
+  const { text, verb, names, strings } = shape;
+  if (verb !== "select" && verb !== "with") return text;
+  if (!LISTS.some((name) => names.has(name) || strings.has(name))) return text;
+  const tokens = tokenize(text);
+  const shadowed = new Set<string>();
+  const head =
+    verb === "with" ? tokens[wordOf(text, tokens[1]) === "recursive" ? 1 : 0] : undefined;
+  let rest = "";
+  let end = head?.end ?? 0;
+  for (const [at, token] of tokens.entries()) {
+    const name = anyName(text, token);
+    if (!LISTS.includes(name)) continue;
+    const schema = isOperator(text, tokens[at - 1], ".") ? tokens[at - 2] : undefined;
+    const isCall = name === TABLE_LIST && isOperator(text, tokens[at + 1], "(");
+    const last = isCall ? tokens[at + 2] : token;
+    // With an argument, the list has only the table of that name.
+    if (isCall ? !isOperator(text, last, ")") : name === TABLE_LIST && names.has("arg")) continue;
+    const isTemp = anyName(text, schema) === "temp" && SCHEMA_TABLES.includes(name);
+    const shown = isTemp ? "sqlite_temp_schema" : name;
+    shadowed.add(shown);
+    if (schema === undefined && !isCall) continue;
+    rest += `${text.slice(end, (schema ?? token).start)} ${shown} `;
+    end = (last ?? token).end;
+  }
+  if (shadowed.size === 0) return text;
+  const tables = [...shadowed].map((name) => `${name} AS (${shownRows(name, shape)})`).join();
+  const start = head === undefined ? `WITH ${tables} ` : `${text.slice(0, head.end)} ${tables},`;
+  return start + rest + text.slice(end);
+}

@@ -1,0 +1,472 @@
+/**
+ * Facts about the schema that decide how a write is executed.
+ *
+ * They are derived from the text of the schema alone, so they are the same on all nodes. In doubt they demand more care than
+ * needed.
+ */
+
+import type { Database, Statement } from "better-sqlite3";
+import {
+  anyName,
+  foldCase,
+  isOperator,
+  nameAt,
+  quoteName,
+  type Token,
+  tokenize,
+  wordOf,
+} from "../../model/tokenizer.ts";
+import { rowidName } from "../content/table-reader.ts";
+import { insertTriggerTable, rowByRowTargets } from "./row-by-row.ts";
+import { sendsFtsCommand } from "./statement-shape.ts";
+import {
+  type StoredDates,
+  type StoredExpressions,
+  storedExpressions,
+} from "./stored-expressions.ts";
+
+/** Names are in lower case. */
+export interface SchemaFacts extends Fts5IndexFacts {
+  /**
+   * The schema has a virtual table. It buffers changes until a savepoint or COMMIT, so its shadow tables are the same on all
+   * nodes only if every request, also a read, runs in a savepoint.
+   */
+  readonly needsSavepoint: boolean;
+  /** Some foreign key may be violated until COMMIT. */
+  readonly deferrable: boolean;
+  /** A trigger, view or default uses last_insert_rowid() or changes(). */
+  readonly usesConnectionState: boolean;
+  /** A constraint or trigger may resolve a conflict by FAIL. */
+  readonly mayFail: boolean;
+  /** Ordinary tables with a rowid. */
+  readonly rowidTables: ReadonlyMap<string, RowidColumns>;
+  /** Columns that are an alias of the rowid in some table. */
+  readonly rowidAliases: ReadonlySet<string>;
+  /** Tables whose rows a statement may change without naming the table: see max-rowid.ts. */
+  readonly guardedTables: ReadonlyMap<string, RowidColumns>;
+  /** Such tables in which only deletions can be guarded. */
+  readonly deleteGuardedTables: ReadonlyMap<string, RowidColumns>;
+  /** Such tables that a trigger fills row by row, so that they cannot get an INSERT trigger: see row-by-row.ts. */
+  readonly rowByRowTables: ReadonlyMap<string, RowidColumns>;
+  /** By the name of a trigger, those of them that it changes. */
+  readonly rowByRowWriters: ReadonlyMap<string, readonly string[]>;
+  /** Tables with an INSERT trigger in the schema. */
+  readonly insertTriggerTables: ReadonlySet<string>;
+  /** Some table or trigger resolves conflicts by REPLACE. */
+  readonly replaces: boolean;
+  /** Tables in which virtual tables store their rows. */
+  readonly shadowTables: ReadonlySet<string>;
+  /**
+   * A table that SQLite takes for a shadow table by its name, as `t_content` beside the FTS5 table `t` with external content.
+   * Most programs could not open the file if it had triggers.
+   */
+  readonly mistakenTable: string | null;
+  /** An index, trigger or foreign key on a table in which a virtual table stores its rows. */
+  readonly overShadowTable: string | null;
+  /** There are no triggers, foreign keys, virtual tables or stored dates: a statement affects only the table that it names. */
+  readonly plain: boolean;
+  /** Some trigger sends a full-text command whose effect may stay in the connection. */
+  readonly sendsFtsCommand: boolean;
+  /** Tables with a date function in an index, a generated column or a CHECK: see stored-dates.ts. */
+  readonly storedDates: ReadonlyMap<string, DatedTable>;
+  /** See StoredExpressions. */
+  readonly currentTimeIn: string | null;
+}
+
+export interface DatedTable {
+  /** SQL names of the columns that identify a row. */
+  readonly key: readonly string[];
+  readonly dates: readonly StoredDates[];
+}
+
+/** FTS5's internal index tables, which differ between nodes: see fts5-index.ts. */
+export interface Fts5IndexFacts {
+  /** These tables, and the views that show them. */
+  readonly fts5Indexes: ReadonlySet<string>;
+  /** Some trigger names one of them. */
+  readonly fts5IndexInTriggers: boolean;
+  /** A virtual table whose text names one of them. */
+  readonly overFts5Index: string | null;
+}
+
+/** Names of a table's rowid. */
+export interface RowidColumns {
+  /** An SQL name; undefined if other columns have taken all of its names. */
+  readonly rowid: string | undefined;
+  /** Columns that may be an alias of it, as written in the schema. */
+  readonly aliases: readonly string[];
+}
+
+export type SchemaRow = [type: string, name: string, sql: string];
+
+interface Known {
+  readonly sql: string;
+  readonly object: SchemaObject;
+  /** Null if it has no rowids. */
+  readonly columns: RowidColumns | null;
+}
+
+type StoredRow = [rowid: bigint, ...SchemaRow];
+
+export class SchemaReader {
+  readonly #rows: Statement<unknown[], StoredRow>;
+  readonly #columns: Statement<unknown[], { name: string; type: string; pk: bigint | number }>;
+  /** By rowid of sqlite_schema. */
+  #known = new Map<bigint, Known>();
+  #last = 0n;
+  #facts: SchemaFacts | null = null;
+  #latest: SchemaFacts | null = null;
+
+  constructor(database: Database) {
+    this.#rows = database
+      .prepare<unknown[], StoredRow>(
+        "SELECT rowid, type, name, sql FROM main.sqlite_schema WHERE rowid > ? AND sql IS NOT NULL ORDER BY rowid",
+      )
+      .raw(true);
+    this.#columns = database.prepare("SELECT name, type, pk FROM pragma_table_xinfo(?, 'main')");
+  }
+
+  /** The schema may have changed. `onlyMore`: only by new objects. */
+  invalidate(onlyMore = false): void {
+    this.#facts = null;
+    if (!onlyMore) this.#last = 0n;
+  }
+
+  /** The facts, if they were read since the schema last changed. */
+  get known(): SchemaFacts | null {
+    return this.#facts;
+  }
+
+  get facts(): SchemaFacts {
+    this.#facts ??= this.#read();
+    this.#latest = this.#facts;
+    return this.#facts;
+  }
+
+  /** The facts read last, for a statement that does not depend on later changes. */
+  get latest(): SchemaFacts {
+    return this.#latest ?? this.facts;
+  }
+
+  #read(): SchemaFacts {
+    const before = this.#known;
+    if (this.#last === 0n) this.#known = new Map();
+    for (const [rowid, ...row] of this.#rows.all(this.#last)) {
+      const known = before.get(rowid);
+      this.#known.set(rowid, known?.sql === row[2] ? known : this.#describe(row));
+      this.#last = rowid;
+    }
+    return summarize(this.#known.values(), (table) => this.#primaryKeyOf(table));
+  }
+
+  #primaryKeyOf(table: string): string[] {
+    return this.#columns.all(table).flatMap(({ name, pk }) => (pk > 0 ? [quoteName(name)] : []));
+  }
+
+  #describe(row: SchemaRow): Known {
+    const object = schemaObject(row);
+    return { sql: row[2], object, columns: object.hasRowids ? this.#columnsOf(row[1]) : null };
+  }
+
+  #columnsOf(table: string): RowidColumns {
+    const columns = this.#columns.all(table);
+    const aliases = columns.filter(
+      ({ type, pk }) => Number(pk) === 1 && foldCase(type) === "integer",
+    );
+    return { rowid: rowidName(columns), aliases: aliases.map(({ name }) => name) };
+  }
+}
+
+/** In one pass, because a script may change the schema a thousand times. */
+function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => string[]): SchemaFacts {
+  const rowidTables = new Map<string, RowidColumns>();
+  const rowidAliases = new Set<string>();
+  const unnamed = new Set<string>();
+  const objects: SchemaObject[] = [];
+  const found = {
+    needsSavepoint: false,
+    deferrable: false,
+    usesConnectionState: false,
+    mayFail: false,
+    plain: true,
+    sendsFtsCommand: false,
+  };
+  for (const { object, columns } of known) {
+    objects.push(object);
+    const isTrigger = object.type === "trigger";
+    if (columns !== null) rowidTables.set(object.name, columns);
+    for (const alias of columns?.aliases ?? []) rowidAliases.add(foldCase(alias));
+    // SQLite allows no guards on its own tables.
+    if (isTrigger) {
+      for (const table of object.changedTables)
+        if (!table.startsWith("sqlite_")) unnamed.add(table);
+    }
+    if (object.changesItself) unnamed.add(object.name);
+    found.needsSavepoint ||= object.module !== null;
+    found.deferrable ||= object.deferrable;
+    found.usesConnectionState ||= object.usesConnectionState;
+    found.mayFail ||= object.mayFail;
+    found.sendsFtsCommand ||= object.sendsFtsCommand;
+    if (isTrigger || object.references || object.module !== null) found.plain = false;
+  }
+  const mistaken = new Set(
+    objects.flatMap(({ hasOwnContent, name }) => (hasOwnContent ? [] : [`${name}_content`])),
+  );
+  const shadows = shadowTables(objects);
+  for (const name of shadows) if (/_(docsize|rowid)$/.test(name)) unnamed.add(name);
+  const rowByRow = findRowByRow(objects, rowidTables);
+  for (const table of rowByRow.rowByRowTables.keys()) unnamed.delete(table);
+  const storedDates = new Map<string, DatedTable>();
+  for (const { table, stored } of objects) {
+    if (stored.dates.length === 0) continue;
+    const columns = rowidTables.get(table);
+    const key = columns === undefined ? primaryKeyOf(table) : columns.rowid ? [columns.rowid] : [];
+    storedDates.set(table, {
+      key,
+      dates: [...(storedDates.get(table)?.dates ?? []), ...stored.dates],
+    });
+  }
+  return {
+    ...found,
+    ...rowByRow,
+    plain: found.plain && storedDates.size === 0,
+    storedDates,
+    currentTimeIn: objects.find(({ stored }) => stored.currentTimeIn)?.stored.currentTimeIn ?? null,
+    rowidTables,
+    rowidAliases,
+    guardedTables: pick(rowidTables, unnamed),
+    deleteGuardedTables: pick(rowidTables, contentsWithoutSizes(shadows)),
+    shadowTables: new Set(shadows),
+    mistakenTable: shadows.find((name) => mistaken.has(name)) ?? null,
+    overShadowTable: findOverShadowTable(objects),
+    ...findFts5Indexes(objects),
+  };
+}
+
+function findRowByRow(
+  objects: readonly SchemaObject[],
+  rowidTables: SchemaFacts["rowidTables"],
+): Pick<SchemaFacts, "rowByRowTables" | "rowByRowWriters" | "insertTriggerTables" | "replaces"> {
+  const triggers = objects.filter(({ type }) => type === "trigger");
+  const insertTriggerTables = new Set(triggers.flatMap(({ firesOnInsert }) => firesOnInsert ?? []));
+  const filled = triggers.flatMap(({ fillsRowByRow }) => fillsRowByRow);
+  const rowByRowTables = pick(
+    rowidTables,
+    filled.filter((table) => !insertTriggerTables.has(table)),
+  );
+  const tables = [...rowByRowTables.keys()];
+  const rowByRowWriters = new Map(
+    triggers.map(({ name, changedTables }) => [
+      name,
+      tables.filter((table) => changedTables.has(table)),
+    ]),
+  );
+  const replaces = objects.some((object) => object.replaces);
+  return { rowByRowTables, rowByRowWriters, insertTriggerTables, replaces };
+}
+
+/** SQLite recognizes a shadow table by the name of its virtual table before the last underscore. */
+function shadowTables(objects: readonly SchemaObject[]): string[] {
+  const virtual = new Set(objects.flatMap(({ module, name }) => (module === null ? [] : [name])));
+  if (virtual.size === 0) return [];
+  const isShadow = ({ type, name }: SchemaObject) =>
+    type === "table" && virtual.has(name.slice(0, Math.max(name.lastIndexOf("_"), 0)));
+  return objects.filter(isShadow).map(({ name }) => name);
+}
+
+/** Endings of the names of the tables in which a module stores its rows. */
+const SHADOWS: { readonly [module: string]: readonly string[] } = {
+  fts5: ["data", "idx", "content", "docsize", "config"],
+  rtree: ["node", "parent", "rowid"],
+  rtree_i32: ["node", "parent", "rowid"],
+  geopoly: ["node", "parent", "rowid"],
+};
+
+/** An index, trigger or foreign key on a table in which a virtual table stores its rows; null if there is none. */
+function findOverShadowTable(objects: readonly SchemaObject[]): string | null {
+  const shadows = new Set(
+    objects.flatMap(({ module, name }) =>
+      (SHADOWS[module ?? ""] ?? []).map((ending) => `${name}_${ending}`),
+    ),
+  );
+  if (shadows.size === 0) return null;
+  return objects.find(({ changedTables }) => meets(changedTables, shadows))?.name ?? null;
+}
+
+function pick<T>(all: ReadonlyMap<string, T>, names: Iterable<string>): ReadonlyMap<string, T> {
+  const picked = new Map<string, T>();
+  for (const name of names) {
+    const found = all.get(name);
+    if (found !== undefined) picked.set(name, found);
+  }
+  return picked;
+}
+
+/**
+ * The `_content` tables of full-text tables without a `_docsize` table, in which others store a row for each row. A trigger on
+ * INSERT would change when SQLite writes the changes that the full-text table buffers.
+ */
+function contentsWithoutSizes(shadows: readonly string[]): readonly string[] {
+  const all = new Set(shadows);
+  const contents = shadows.filter((name) => name.endsWith("_content"));
+  return contents.filter((name) => !all.has(name.replace(/content$/, "docsize")));
+}
+
+const NO_FTS5_INDEXES: Fts5IndexFacts = {
+  fts5Indexes: new Set(),
+  fts5IndexInTriggers: false,
+  overFts5Index: null,
+};
+
+export function findFts5Indexes(objects: readonly SchemaObject[]): Fts5IndexFacts {
+  const found = new Set(
+    objects.flatMap(({ module, name }) => (module === "fts5" ? [`${name}_data`] : [])),
+  );
+  if (found.size === 0) return NO_FTS5_INDEXES;
+  const views = viewsByMention(objects);
+  // The loop also visits the views that it adds, and so finds views over views.
+  for (const name of found) for (const view of views.get(name) ?? []) found.add(view);
+  const over = objects.find(({ module, mentions }) => module !== null && meets(mentions, found));
+  return {
+    fts5Indexes: found,
+    fts5IndexInTriggers: objects.some(
+      ({ type, mentions }) => type === "trigger" && meets(mentions, found),
+    ),
+    overFts5Index: over?.name ?? null,
+  };
+}
+
+/** The views that contain each name. */
+function viewsByMention(objects: readonly SchemaObject[]): ReadonlyMap<string, readonly string[]> {
+  const views = new Map<string, string[]>();
+  for (const { type, name, mentions } of objects) {
+    if (type !== "view") continue;
+    for (const mention of mentions) {
+      const known = views.get(mention);
+      if (known === undefined) views.set(mention, [name]);
+      else known.push(name);
+    }
+  }
+  return views;
+}
+
+/** Whether the sets have a name in common. */
+export function meets(some: ReadonlySet<string>, others: ReadonlySet<string>): boolean {
+  const [fewer, more] = some.size < others.size ? [some, others] : [others, some];
+  for (const name of fewer) if (more.has(name)) return true;
+  return false;
+}
+
+/** What the text of one table, index, view or trigger contains. */
+export interface SchemaObject {
+  readonly type: string;
+  /** In lower case, as all names here. */
+  readonly name: string;
+  /** The table of an index; for other objects their name. */
+  readonly table: string;
+  readonly stored: StoredExpressions;
+  /** All words, quoted names and strings of a trigger, view or virtual table. Empty for other objects. */
+  readonly mentions: ReadonlySet<string>;
+  /** Tables that a trigger changes, or that a trigger, index or foreign key belongs to. */
+  readonly changedTables: ReadonlySet<string>;
+  /** The module of a virtual table; null for other objects. */
+  readonly module: string | null;
+  /** False for a full-text table with the option `content`. */
+  readonly hasOwnContent: boolean;
+  /** An ordinary table that has rowids. */
+  readonly hasRowids: boolean;
+  /** Has a foreign key. */
+  readonly references: boolean;
+  /** SQLite changes rows that no statement names: by ON UPDATE CASCADE, SET DEFAULT or ON CONFLICT REPLACE. */
+  readonly changesItself: boolean;
+  readonly replaces: boolean;
+  /** The table of an INSERT trigger; else null. */
+  readonly firesOnInsert: string | null;
+  /** Of a trigger: see rowByRowTargets. */
+  readonly fillsRowByRow: readonly string[];
+  readonly deferrable: boolean;
+  readonly usesConnectionState: boolean;
+  readonly mayFail: boolean;
+  /** A trigger that sends a full-text command whose effect may stay in the connection. */
+  readonly sendsFtsCommand: boolean;
+}
+
+const NO_NAMES: ReadonlySet<string> = new Set();
+const NOT_STORED: StoredExpressions = { dates: [], currentTimeIn: null };
+
+export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
+  const tokens = tokenize(sql);
+  const words = tokens.map((token) => anyName(sql, token));
+  const names = new Set(words);
+  const has = (...some: readonly string[]) => some.some((each) => names.has(each));
+  const follows = (first: string, second: string) =>
+    words.some((word, at) => word === first && words[at + 1] === second);
+  const isVirtual = type === "table" && words[1] === "virtual";
+  const isPlainTable = type === "table" && !isVirtual;
+  const isIndex = type === "index";
+  const on = tokens.findIndex((token) => isIndex && wordOf(sql, token) === "on");
+  return {
+    type,
+    name: foldCase(name),
+    table: isIndex ? anyName(sql, tokens[on + 1]) : foldCase(name),
+    stored:
+      isIndex || isPlainTable
+        ? storedExpressions(isIndex ? "index" : "table", sql, tokens)
+        : NOT_STORED,
+    mentions: isPlainTable || isIndex ? NO_NAMES : names,
+    changedTables: isVirtual || type === "view" ? NO_NAMES : changedTables(type, sql, tokens),
+    module: isVirtual ? moduleOf(tokens, words) : null,
+    hasOwnContent: !isVirtual || !hasOption(sql, tokens, "content"),
+    hasRowids: isPlainTable && !optionsOf(sql, tokens, words).includes("without"),
+    references: has("references"),
+    changesItself:
+      isPlainTable &&
+      (follows("update", "cascade") || follows("set", "default") || follows("conflict", "replace")),
+    replaces:
+      follows("conflict", "replace") || follows("replace", "into") || follows("or", "replace"),
+    firesOnInsert: type === "trigger" ? insertTriggerTable(sql, tokens) : null,
+    fillsRowByRow:
+      type === "trigger" && has("last_insert_rowid") ? rowByRowTargets(sql, tokens) : [],
+    deferrable: has("deferrable", "deferred"),
+    usesConnectionState: has("last_insert_rowid", "changes"),
+    mayFail: has("fail"),
+    sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
+  };
+}
+
+/** Also contains some words that are no tables, such as SET. */
+function changedTables(type: string, sql: string, tokens: readonly Token[]): ReadonlySet<string> {
+  const names = new Set<string>();
+  const before = type === "table" ? ["references"] : ["on", "into", "update", "delete"];
+  for (const [at, token] of tokens.entries()) {
+    if (!before.includes(wordOf(sql, token))) continue;
+    const next = wordOf(sql, tokens[at + 1]);
+    // UPDATE OR IGNORE t, DELETE FROM t
+    const skipped = next === "or" ? 3 : next === "from" ? 2 : 1;
+    const name = nameAt(sql, tokens[at + skipped]);
+    if (name !== null) names.add(name);
+  }
+  return names;
+}
+
+function hasOption(sql: string, tokens: readonly Token[], name: string): boolean {
+  return tokens.some((token, at) => {
+    return anyName(sql, token) === name && isOperator(sql, tokens[at + 1], "=");
+  });
+}
+
+/** The word after USING, which may also be a quoted name elsewhere. */
+function moduleOf(tokens: readonly Token[], words: readonly string[]): string {
+  const using = words.findIndex((word, at) => word === "using" && tokens[at]?.kind === "word");
+  return words[using + 1] ?? "";
+}
+
+/** The words after a table's columns. */
+function optionsOf(
+  sql: string,
+  tokens: readonly Token[],
+  words: readonly string[],
+): readonly string[] {
+  const end = tokens.findLastIndex((token) => isOperator(sql, token, ")"));
+  return words.slice(end + 1);
+}

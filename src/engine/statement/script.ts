@@ -1,0 +1,110 @@
+/** Rewrites the statements of a script: its BEGIN and COMMIT, and its temporary tables and views. */
+
+import { BalsaError } from "../../model/errors.ts";
+import {
+  isOperator,
+  nameOf,
+  type SplitStatement,
+  splitStatements,
+  wordOf,
+} from "../../model/tokenizer.ts";
+
+const BEGIN = /^begin( (deferred|immediate|exclusive))?( transaction)?$/;
+const COMMIT = /^(commit|end)( transaction)?$/;
+
+/**
+ * Positions of the script's BEGIN and COMMIT, which are ignored, because a script is a transaction anyway. Dumps contain them,
+ * and some migrations begin with COMMIT and end with BEGIN. Empty if they do not alternate: the statement policy then refuses
+ * them.
+ * @throws BalsaError REFUSED if the last BEGIN has no COMMIT
+ */
+export function transactionMarks(statements: readonly SplitStatement[]): ReadonlySet<number> {
+  const marks = new Set<number>();
+  let last: "begin" | "commit" | null = null;
+  for (const [at, { text, tokens }] of statements.entries()) {
+    if (tokens.length > 3) continue;
+    const words = tokens.map((token) => wordOf(text, token)).join(" ");
+    const mark = BEGIN.test(words) ? "begin" : COMMIT.test(words) ? "commit" : null;
+    if (mark === null) continue;
+    if (mark === last) return new Set();
+    marks.add(at);
+    last = mark;
+  }
+  if (marks.size % 2 === 0) return marks;
+  if (last === "begin" && statements.length > 1) {
+    const message =
+      "COMMIT is missing: BEGIN is not allowed without it. Add COMMIT, or remove BEGIN: a script is a transaction anyway";
+    throw new BalsaError("REFUSED", message, { statementIndex: [...marks].at(-1) ?? 0 });
+  }
+  return new Set();
+}
+
+/** A script in which ordinary tables and views replace the temporary ones. */
+export interface PermanentScript {
+  readonly statements: readonly SplitStatement[];
+  /** Executed at the end: they drop these tables and views. */
+  readonly drops: readonly SplitStatement[];
+}
+
+/**
+ * Replaces temporary tables and views by ordinary ones.
+ *
+ * A temporary table belongs to one connection, so the checks that make a write the same on every node would not cover it.
+ */
+export function withoutTemporary(script: readonly SplitStatement[]): PermanentScript {
+  const unchanged = { statements: script, drops: [] };
+  // A statement that is alone would create a table that nothing can use.
+  if (script.length === 1) return unchanged;
+  /** By kind and name, the statement that drops the object. */
+  const open = new Map<string, string>();
+  const statements: SplitStatement[] = [];
+  for (const statement of script) {
+    const { verb, kind, isTemporary, name, rest, isRename } = definitionOf(statement);
+    const object = `${kind} ${name?.name}`;
+    let ordinary: SplitStatement | undefined = statement;
+    if (verb === "create" && isTemporary && name !== null && !open.has(object)) {
+      open.set(object, `DROP ${kind} ${name.text}`);
+      // Without IF NOT EXISTS, which would use an existing ordinary table, and drop it at the end.
+      [ordinary] = splitStatements(`CREATE ${kind} ${name.text} ${rest}`);
+    } else if (verb === "create" && open.has(object)) {
+      // SQLite would have two objects with this name: the statement policy refuses the temporary one.
+      return unchanged;
+    } else if (verb === "drop") open.delete(object);
+    else if (isRename && open.has(object)) return unchanged;
+    statements.push(ordinary ?? statement);
+  }
+  const drops = [...open.values()].reverse().flatMap((text) => splitStatements(text));
+  return { statements, drops };
+}
+
+interface Definition {
+  readonly verb: string;
+  readonly kind: string;
+  readonly isTemporary: boolean;
+  /** Name of a table or view; null for other objects, and for a temporary one with a schema before its name. */
+  readonly name: { readonly name: string; readonly text: string } | null;
+  /** The text after the name. */
+  readonly rest: string;
+  /** ALTER … RENAME TO */
+  readonly isRename: boolean;
+}
+
+/** CREATE [TEMP] TABLE [IF NOT EXISTS] [schema.]name …, DROP TABLE [IF EXISTS] name, ALTER TABLE name … */
+function definitionOf({ text, tokens }: SplitStatement): Definition {
+  const wordAt = (at: number) => wordOf(text, tokens[at]);
+  const verb = wordAt(0);
+  const isTemporary = verb === "create" && /^temp(orary)?$/.test(wordAt(1));
+  const kind = wordAt(isTemporary ? 2 : 1);
+  let at = isTemporary ? 3 : 2;
+  if (wordAt(at) === "if") at += wordAt(at + 1) === "not" ? 3 : 2;
+  const isQualified = isOperator(text, tokens[at + 1], ".");
+  if (isQualified) at += 2;
+  const found = tokens[at];
+  const isObject = (kind === "table" || kind === "view") && !(isTemporary && isQualified);
+  if (found === undefined || !isObject) {
+    return { verb, kind, isTemporary, name: null, rest: "", isRename: false };
+  }
+  const name = { name: nameOf(text, found), text: text.slice(found.start, found.end) };
+  const isRename = verb === "alter" && wordAt(at + 1) === "rename" && wordAt(at + 2) === "to";
+  return { verb, kind, isTemporary, name, rest: text.slice(found.end).trimStart(), isRename };
+}

@@ -1,0 +1,244 @@
+/**
+ * Decides which statements are allowed, and refuses others with an alternative.
+ *
+ * It uses the words of the statement, because SQLite's `readonly` is true for ATTACH, COMMIT and many PRAGMAs.
+ */
+
+import { BalsaError } from "../../model/errors.ts";
+import { ROWID_NAMES } from "../content/table-reader.ts";
+import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names.ts";
+import { checkPragmaTable, classifyPragma, isNodePragmaTable } from "./pragmas.ts";
+import type { StatementShape } from "./statement-shape.ts";
+
+/** `read`: executed on one node. `write`: on all nodes, so nothing in it may differ between them. */
+export type PolicyMode = "read" | "write";
+
+/**
+ * - `replicated`: belongs into the log if it succeeds.
+ * - `readonly`: changes nothing, and returns the same rows on all nodes.
+ * - `inspection`: changes nothing, but its rows may differ between nodes, so a request with it must not write.
+ * - `switch`: a pragma that changes the connection (foreign-keys.ts). SQLite would apply it when it compiles it.
+ * - `ignored`: accepted in a write, and not executed.
+ * - `sqlite`: replicated or readonly, as SQLite's `readonly` says.
+ */
+export type StatementClass =
+  | ("replicated" | "readonly" | "inspection")
+  | ("switch" | "ignored" | "sqlite");
+
+const TRANSACTION =
+  "use the transactions of your client, such as db.transaction(), which commits when its function returns; " +
+  "outside of one, each batch or script is a transaction";
+const ELSEWHERE = "a replicated database is one file on every node";
+
+/** Messages for statements that are never allowed, by their first word. */
+const REFUSED_VERBS: { readonly [verb: string]: string } = {
+  begin: `BEGIN is not allowed: ${TRANSACTION}`,
+  commit: `COMMIT is not allowed: ${TRANSACTION}`,
+  end: `END is not allowed: ${TRANSACTION}`,
+  rollback: `ROLLBACK is not allowed: ${TRANSACTION}; a failing statement undoes them all`,
+  savepoint: `SAVEPOINT is not allowed: ${TRANSACTION}`,
+  release: `RELEASE is not allowed: ${TRANSACTION}`,
+  attach: `ATTACH is not allowed: ${ELSEWHERE}; create the tables in this database`,
+  detach: `DETACH is not allowed: ${ELSEWHERE}; nothing is ever attached`,
+  vacuum:
+    "VACUUM is not allowed: it renumbers rows on one node only; SQLite reuses free pages, " +
+    "and balsa vacuum returns them to the disk",
+};
+
+/** First words of statements that write. For an unknown word, SQLite raises the error. */
+const WRITING_VERBS = new Set([
+  ...["alter", "analyze", "create", "delete", "drop"],
+  ...["insert", "reindex", "replace", "update"],
+]);
+
+/** Functions that return facts about one node or connection, with the reason or an alternative. */
+const NODE_FUNCTIONS: { readonly [name: string]: string } = {
+  total_changes: "it counts changes of one connection; use changes() or RETURNING",
+  load_extension: "the operator loads extensions, the same on all nodes",
+  fts3_tokenizer: "the operator loads tokenizers, the same on all nodes",
+  sqlite_version: "nodes may run different versions; pass the value as a parameter",
+  sqlite_source_id: "nodes may run different versions; pass the value as a parameter",
+  sqlite_compileoption_get: "nodes may be built differently; pass the value as a parameter",
+  sqlite_compileoption_used: "nodes may be built differently; pass the value as a parameter",
+  sqlite_offset: "the position of a row differs between nodes",
+  fts5_locale:
+    "its result begins with random bytes of the connection; FTS5's own tokenizers do not use locales",
+  fts5_source_id: "nodes may run different versions; pass the value as a parameter",
+  optimize:
+    "it writes, although it is called in a SELECT; use INSERT INTO f(f) VALUES ('optimize')",
+};
+
+/** Refused also in a query: the first would count the changes of all clients, and the second writes. */
+const NEVER_ON_WRITER = ["total_changes", "optimize"];
+
+export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
+
+/** Tables that describe one node, its file or its connection. */
+const NODE_TABLES = new Set(["dbstat", "sqlite_dbpage", ...TEMP_SCHEMA_TABLES]);
+
+const STATISTICS = /^sqlite_stat[0-9]$/;
+/** Balsa's tables, also the temporary ones of the writer's connection. */
+const OWN_TABLE = /^balsa_(meta|session|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
+
+function refused(message: string): BalsaError {
+  return new BalsaError("REFUSED", message);
+}
+
+export const SEND_AS_WRITE = "send it as a write; with Balsa's client use run(), batch() or exec()";
+
+/** A statement writes where only reads are allowed. */
+export class DoesNotRead extends BalsaError {
+  constructor(what: string) {
+    super("REFUSED", `${what} does not read: ${SEND_AS_WRITE}`);
+  }
+}
+
+/** `undeclared`: names of extensions that a write must not use. @throws BalsaError REFUSED, with an alternative */
+export function classify(
+  shape: StatementShape,
+  mode: PolicyMode,
+  undeclared: UndeclaredNames | null = null,
+): StatementClass {
+  if (Object.hasOwn(REFUSED_VERBS, shape.verb)) throw refused(`${REFUSED_VERBS[shape.verb]}`);
+  refuseReservedNames(shape);
+  refuseOldFullText(shape);
+  if (mode === "read" && WRITING_VERBS.has(shape.verb) && !shape.explain) {
+    throw new DoesNotRead(shape.verb.toUpperCase());
+  }
+  if (shape.temporary && mode === "write" && !onlySelects(shape)) {
+    throw refused(
+      "a temporary table exists on one connection of one node: create and use it within one script, " +
+        "without temp. before its name, or use an ordinary table",
+    );
+  }
+  if (shape.pragma !== null) {
+    // SQLite executes many pragmas while it compiles them.
+    if (shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
+    const found = classifyPragma(shape.pragma);
+    if (mode === "write" || found === "readonly" || found === "inspection") return found;
+    if (found === "ignored") return "inspection";
+    throw new DoesNotRead(
+      `PRAGMA ${shape.pragma.name}${shape.pragma.value === null ? "" : " = …"}`,
+    );
+  }
+  if (shape.explain) return "inspection";
+  for (const name of [...shape.names, ...shape.strings]) checkPragmaTable(name);
+  if (mode === "write") refuseNodeNames(shape);
+  if (mode === "write" && undeclared !== null) refuseUndeclared(shape, undeclared);
+  if (mode === "write" && onlySelects(shape)) {
+    if (describesNode(shape)) return "inspection";
+  } else if (mode === "write" && readsRootpage(shape)) {
+    throw refused(
+      "rootpage of sqlite_schema differs between nodes; " +
+        "name the columns that you need: type, name, tbl_name, sql",
+    );
+  }
+  if (shape.verb === "reindex") return "replicated";
+  return "sqlite";
+}
+
+const OLD_FULL_TEXT = ["fts3", "fts4"];
+
+function refuseOldFullText({ verb, names, strings }: StatementShape): void {
+  if (verb !== "create" || !names.has("virtual")) return;
+  const module = OLD_FULL_TEXT.find((name) => names.has(name) || strings.has(name));
+  if (module === undefined) return;
+  throw refused(
+    `${module.toUpperCase()} tables are not allowed: they write during COMMIT, where an error would stop every node; ` +
+      "use FTS5",
+  );
+}
+
+/** First words of statements that define or remove an object. */
+const DEFINING_VERBS = new Set(["alter", "create", "drop"]);
+
+function refuseReservedNames({ verb, names, functions, strings }: StatementShape): void {
+  // SQLite accepts names in single quotes too.
+  for (const name of DEFINING_VERBS.has(verb) ? [...names, ...strings] : names) {
+    const isReserved = name.startsWith("balsa_") || (name === "balsa" && names.has("virtual"));
+    if (isReserved) {
+      throw refused(`${name}: names that begin with balsa_ are reserved; choose another`);
+    }
+  }
+  for (const name of ["load_extension", "fts3_tokenizer"]) {
+    if (functions.has(name)) throw refused(`${name}() is not allowed: ${NODE_FUNCTIONS[name]}`);
+  }
+  for (const own of strings) {
+    if (OWN_TABLE.test(own)) {
+      throw refused(`'${own}' is Balsa's own table; if a value is meant, pass it as a parameter`);
+    }
+  }
+}
+
+function isNodeTable(name: string): boolean {
+  return NODE_TABLES.has(name) || isNodePragmaTable(name);
+}
+
+/** The rows of this query may differ between nodes. */
+function describesNode(shape: StatementShape): boolean {
+  const { temporary, names, strings, functions } = shape;
+  if (temporary || readsRootpage(shape) || [...names, ...strings].some(isNodeTable)) return true;
+  return [...functions].some((name) => Object.hasOwn(NODE_FUNCTIONS, name));
+}
+
+function refuseNodeNames(shape: StatementShape): void {
+  const { names, functions, strings } = shape;
+  refuseRowidOfSequence(shape);
+  const isQuery = onlySelects(shape);
+  for (const name of functions) {
+    if (!Object.hasOwn(NODE_FUNCTIONS, name)) continue;
+    if (isQuery && !NEVER_ON_WRITER.includes(name)) continue;
+    throw refused(`${name}() is not allowed in a write: ${NODE_FUNCTIONS[name]}`);
+  }
+  if (isQuery) return;
+  for (const name of names) {
+    if (isNodeTable(name)) {
+      throw refused(
+        `${name} is not allowed in a write: it may differ between nodes; ` +
+          "read it first and pass what you need as parameters",
+      );
+    }
+    if (STATISTICS.test(name)) throw refused(statisticsAdvice(name));
+  }
+  for (const text of strings) {
+    if (isNodeTable(text)) {
+      throw refused(
+        `'${text}' may be the name of a table that differs between nodes; ` +
+          "if a value is meant, pass it as a parameter",
+      );
+    }
+    if (STATISTICS.test(text)) throw refused(statisticsAdvice(text));
+  }
+}
+
+/** SQLite allows no trigger on this table that could check for the largest rowid (max-rowid.ts). */
+function refuseRowidOfSequence({ names, strings, verb }: StatementShape): void {
+  const has = (name: string) => names.has(name) || strings.has(name);
+  if (verb === "select" || !has("sqlite_sequence") || !ROWID_NAMES.some(has)) return;
+  throw refused(
+    "the rowid of a row of sqlite_sequence cannot be written or compared in a write; use its column name",
+  );
+}
+
+export const SCHEMA_TABLES = ["sqlite_schema", "sqlite_master"];
+
+/** `rootpage` of the schema differs between nodes, because it depends on when transactions were committed. */
+function readsRootpage(shape: StatementShape): boolean {
+  const { verb, names, strings, allColumns, wholeTables } = shape;
+  if (!SCHEMA_TABLES.some((name) => names.has(name) || strings.has(name))) return false;
+  if (SCHEMA_TABLES.some((name) => wholeTables.has(name))) return true;
+  // A full-text table over the schema reads all of its columns.
+  if (verb === "create" && names.has("virtual")) return true;
+  return allColumns || names.has("rootpage") || names.has("natural");
+}
+
+const WRITING_WORDS = ["insert", "replace", "update", "delete", "create"];
+
+function onlySelects({ verb, names }: StatementShape): boolean {
+  if (verb === "select" || verb === "values") return true;
+  return verb === "with" && !WRITING_WORDS.some((word) => names.has(word));
+}
+
+function statisticsAdvice(name: string): string {
+  return `${name} cannot be written: SQLite would use the new statistics at a different time on each node; use ANALYZE`;
+}

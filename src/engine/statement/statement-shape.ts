@@ -1,0 +1,241 @@
+/** Parses a statement's text as far as Balsa needs: its verb, parameters, names and targets. */
+
+import { SqlError } from "../../model/errors.ts";
+import { type Pragma, parsePragma } from "../../model/pragma.ts";
+import {
+  anyName,
+  isOperator,
+  nameAt,
+  nameOf,
+  type SplitStatement,
+  type Token,
+  wordOf,
+} from "../../model/tokenizer.ts";
+
+/** A statement's parameters as SQLite numbers them. */
+export interface ParameterList {
+  /** The highest index, which is the number of values to bind. */
+  readonly count: number;
+  /** By index − 1: the name without its prefix, or null for a plain `?` and for a gap. */
+  readonly names: readonly (string | null)[];
+  /** Only `?`: the values can be bound unchanged. */
+  readonly plain: boolean;
+}
+
+/** Names are in lower case. */
+export interface StatementShape {
+  readonly text: string;
+  /** The first word; for EXPLAIN that of the explained statement. */
+  readonly verb: string;
+  readonly explain: boolean;
+  readonly pragma: Pragma | null;
+  readonly parameters: ParameterList;
+  /** All words, keywords included, and quoted identifiers. */
+  readonly names: ReadonlySet<string>;
+  /** Names that are followed by a parenthesis. */
+  readonly functions: ReadonlySet<string>;
+  /** Names after COLLATE. */
+  readonly collations: ReadonlySet<string>;
+  /** String literals, which SQLite also accepts as names. */
+  readonly strings: ReadonlySet<string>;
+  /** It uses the temp schema. */
+  readonly temporary: boolean;
+  readonly createsIndex: boolean;
+  /** The table of an INSERT or REPLACE, also after WITH; null for other statements. */
+  readonly insertTarget: string | null;
+  /** The table of an INSERT, REPLACE or UPDATE; null for other statements. */
+  readonly target: string | null;
+  /** Columns that a SET assigns, and other names in it. */
+  readonly assigned: ReadonlySet<string>;
+  /** Tables in `x IN name`, which reads all columns. */
+  readonly wholeTables: ReadonlySet<string>;
+  /** It has a `*` that means all columns. */
+  readonly allColumns: boolean;
+  /** A full-text command whose effect may stay in the connection: INSERT INTO f(f), INSERT INTO f(f, rank). */
+  readonly sendsFtsCommand: boolean;
+}
+
+/** @throws SqlError for an illegal token or a malformed pragma: SQLite must not see what this code cannot read */
+export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
+  const names = new Set<string>();
+  const functions = new Set<string>();
+  const strings = new Set<string>();
+  const collations = new Set<string>();
+  tokens.forEach((token, index) => {
+    if (token.kind === "word" || token.kind === "quoted") {
+      const name = nameOf(text, token);
+      names.add(name);
+      if (isOperator(text, tokens[index + 1], "(")) functions.add(name);
+      if (name === "collate") collations.add(anyName(text, tokens[index + 1]));
+    } else if (token.kind === "string") strings.add(nameOf(text, token));
+    else if (token.kind === "illegal") {
+      const found = text.slice(token.start, token.end);
+      throw new SqlError("SQLITE_ERROR", `unrecognized token: "${found}"`);
+    }
+  });
+  let at = 0;
+  const wordAt = (index: number) => wordOf(text, tokens[index]);
+  const explain = wordAt(0) === "explain";
+  if (explain) at = wordAt(1) === "query" ? 3 : 1;
+  const verb = wordAt(at);
+  const insertTarget = insertTargetOf(text, tokens, at);
+  return {
+    text,
+    verb,
+    explain,
+    pragma: verb === "pragma" ? parsePragma(text, tokens.slice(at + 1)) : null,
+    parameters: parametersOf(text, tokens),
+    names,
+    functions,
+    collations,
+    strings,
+    temporary: isTemporary(text, tokens, at),
+    createsIndex: verb === "create" && ["index", "unique"].includes(wordAt(at + 1)),
+    insertTarget,
+    target: insertTarget ?? updateTargetOf(text, tokens, at),
+    assigned: assignedIn(text, tokens),
+    wholeTables: wholeTables(text, tokens),
+    allColumns: tokens.some((_, index) => isColumnsStar(text, tokens, index)),
+    sendsFtsCommand: sendsFtsCommand(text, tokens),
+  };
+}
+
+/** Words that the name of a table, view, index or trigger follows. */
+const BEFORE_OBJECT = /^(analyze|exists|from|index|into|join|reindex|table|trigger|update|view)$/;
+
+/** CREATE TEMP …, ANALYZE temp, or an object whose name begins with `temp.`; not a column of a table or alias named temp. */
+function isTemporary(text: string, tokens: readonly Token[], at: number): boolean {
+  const verb = wordOf(text, tokens[at]);
+  if (verb === "create") {
+    const second = wordOf(text, tokens[at + 1]);
+    if (second === "temp" || second === "temporary") return true;
+  }
+  if (verb === "analyze" && anyName(text, tokens[at + 1]) === "temp") return true;
+  return tokens.some((token, index) => {
+    if (anyName(text, token) !== "temp" || !isOperator(text, tokens[index + 1], ".")) return false;
+    if (anyName(text, tokens[index + 2]).startsWith("sqlite_")) return true;
+    const isComparison = wordOf(text, tokens[index - 2]) === "distinct";
+    return !isComparison && BEFORE_OBJECT.test(wordOf(text, tokens[index - 1]));
+  });
+}
+
+function insertTargetOf(text: string, tokens: readonly Token[], at: number): string | null {
+  let position = at;
+  if (wordOf(text, tokens[at]) === "with") {
+    // The keyword INTO, not a quoted name.
+    const into = tokens.findIndex((token) => wordOf(text, token) === "into");
+    position = into - (wordOf(text, tokens[into - 2]) === "or" ? 3 : 1);
+  }
+  const verb = wordOf(text, tokens[position]);
+  if (verb !== "insert" && verb !== "replace") return null;
+  position++;
+  if (wordOf(text, tokens[position]) === "or") position += 2;
+  if (wordOf(text, tokens[position]) !== "into") return null;
+  position++;
+  if (isOperator(text, tokens[position + 1], ".")) position += 2;
+  return nameAt(text, tokens[position]);
+}
+
+function updateTargetOf(text: string, tokens: readonly Token[], at: number): string | null {
+  let position = at;
+  if (wordOf(text, tokens[at]) === "with") {
+    position = tokens.findIndex((token) => wordOf(text, token) === "update");
+  }
+  if (wordOf(text, tokens[position]) !== "update") return null;
+  position++;
+  if (wordOf(text, tokens[position]) === "or") position += 2;
+  if (isOperator(text, tokens[position + 1], ".")) position += 2;
+  return nameAt(text, tokens[position]);
+}
+
+const AFTER_SET = new Set(["where", "from", "returning", "order", "limit", "on"]);
+
+/** Ignores names in parentheses, which belong to values. An upsert may have several SETs. */
+function assignedIn(text: string, tokens: readonly Token[]): ReadonlySet<string> {
+  const names = new Set<string>();
+  let depth = 0;
+  let isInSet = false;
+  for (const token of tokens) {
+    const word = depth === 0 ? wordOf(text, token) : "";
+    if (isOperator(text, token, "(")) depth += 1;
+    else if (isOperator(text, token, ")")) depth -= 1;
+    else if (word === "set") isInSet = true;
+    else if (AFTER_SET.has(word)) isInSet = false;
+    else if (isInSet) names.add(anyName(text, token));
+  }
+  names.delete("");
+  return names;
+}
+
+/** `x IN name`, `x IN schema.name`. */
+function wholeTables(text: string, tokens: readonly Token[]): ReadonlySet<string> {
+  const names = new Set<string>();
+  tokens.forEach((token, index) => {
+    if (wordOf(text, token) !== "in") return;
+    const at = isOperator(text, tokens[index + 2], ".") ? index + 3 : index + 1;
+    names.add(anyName(text, tokens[at]));
+  });
+  return names;
+}
+
+/**
+ * Whether the text, also of a trigger, contains such a full-text command: an INSERT into the column that has the table's name.
+ * The command 'delete', as in triggers of external content, is not one: it has no effect on the connection.
+ */
+export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean {
+  return tokens.some((token, index) => {
+    if (wordOf(text, token) !== "into") return false;
+    const table = isOperator(text, tokens[index + 2], ".") ? index + 3 : index + 1;
+    const own = anyName(text, tokens[table]);
+    // INTO t AS name (…)
+    const at = wordOf(text, tokens[table + 1]) === "as" ? table + 2 : table;
+    if (!isOperator(text, tokens[at + 1], "(")) return false;
+    // Stops at anything but a list of names: else a text with many open parentheses would take quadratic time.
+    const names: string[] = [];
+    for (let next = at + 2; anyName(text, tokens[next]) !== ""; next += 2) {
+      names.push(anyName(text, tokens[next]));
+      if (!isOperator(text, tokens[next + 1], ",")) break;
+    }
+    if (!names.includes(own)) return false;
+    // Behind the list and VALUES ( or SELECT.
+    const values = at + 2 * names.length + 3;
+    const isDelete = [values, values + 1].some((one) => anyName(text, tokens[one]) === "delete");
+    return names[0] !== own || !isDelete;
+  });
+}
+
+const BEFORE_STAR = new Set(["select", "all", "distinct", "returning"]);
+
+function isColumnsStar(text: string, tokens: readonly Token[], index: number): boolean {
+  if (!isOperator(text, tokens[index], "*")) return false;
+  const before = tokens[index - 1];
+  if (isOperator(text, before, ".") || isOperator(text, before, ",")) return true;
+  return BEFORE_STAR.has(wordOf(text, before));
+}
+
+/** Numbers the parameters as SQLite does in sqlite3ExprAssignVarNumber. */
+function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
+  const names: (string | null)[] = [];
+  const indexes = new Map<string, number>();
+  let plain = true;
+  for (const token of tokens) {
+    if (token.kind !== "parameter") continue;
+    const name = text.slice(token.start, token.end);
+    if (name === "?") {
+      names.push(null);
+    } else if (name.startsWith("?")) {
+      plain = false;
+      const index = Number(name.slice(1));
+      // SQLite refuses it when it compiles the statement.
+      if (index < 1 || index > 32_766) continue;
+      while (names.length < index) names.push(null);
+      names[index - 1] ??= name.slice(1);
+    } else {
+      plain = false;
+      if (indexes.has(name)) continue;
+      names.push(name.slice(1));
+      indexes.set(name, names.length);
+    }
+  }
+  return { count: names.length, names, plain };
+}

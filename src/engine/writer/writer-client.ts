@@ -1,0 +1,316 @@
+/**
+ * The node's side of the writer process.
+ *
+ * Sends calls as frames, and returns the answers as events, in order.
+ * Requests a checkpoint when the writer is idle. The node decides about deadlines and restarts.
+ */
+
+import type {
+  EngineState,
+  ExecuteJob,
+  SpaceLimit,
+  Verdict,
+  Writer,
+  WriterEvents,
+} from "../../ports/engine.ts";
+import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import { invariant } from "../../std/invariant.ts";
+import { encodeConfiguration } from "../../wire/configuration-codec.ts";
+import type { ChildProcess } from "../ipc/child-process.ts";
+import type { ChildSupply } from "../ipc/child-supply.ts";
+import { POKED } from "../ipc/frames.ts";
+import {
+  decodeApplied,
+  decodeEntryId,
+  decodeJson,
+  decodeOutcome,
+  decodeSettings,
+  decodeState,
+  decodeText,
+  encodeEntries,
+  encodeEntryId,
+  encodeJob,
+  encodeJson,
+  FROM_WRITER,
+  TO_WRITER,
+} from "../ipc/pipe-messages.ts";
+
+/** After this silence a busy writer is requested to write the answers that it holds back. */
+const POKE_MS = 5;
+/** The memory of a busy writer is requested every so many silent intervals. */
+const MEMORY_POKES = 5;
+/** Idle time after a commit before a checkpoint. */
+const IDLE_MS = 100;
+const CLOSE_MS_MAX = 5_000;
+/** Delay of the next checkpoint if readers pin a part of the WAL. */
+const RETRY_MS = 500;
+/** Delay of the next checkpoint while the WAL is copied in the background. */
+const COPYING_MS = 50;
+/** Interval of the checks whether another program changed the file. Each transaction checks as well. */
+const CHECK_MS = 1_000;
+/** Id of a requested checkpoint; the writer's own have id 0. */
+const REQUESTED = 1;
+
+export interface WriterClientEvents extends WriterEvents {
+  /** Readers kept a checkpoint from copying this part of the WAL. */
+  pinned(bytes: number): void;
+  /** The background checkpointer failed: the writer copies the WAL itself. Called once. */
+  copierFailed(why: string): void;
+  /** It was closed cleanly, but the file has no seal. */
+  unsealed(why: string): void;
+}
+
+type State = "open" | "changed" | "closing" | "killed" | "exited";
+
+export class WriterClient implements Writer {
+  readonly #supply: ChildSupply;
+  #child: ChildProcess | null = null;
+  readonly #events: WriterClientEvents;
+  #state: State = "open";
+  /** Ids of the jobs without an answer, in order; frames contain their lower 32 bits. */
+  #executing: number[] = [];
+  #answered = 0;
+  /** Calls without an answer. */
+  #awaited = 0;
+  /** Intervals in a row without a frame. */
+  #silentIntervals = 0;
+  /** The last frame answered a poke: the writer holds back no answers. */
+  #isFlushed = false;
+  #pokeTimer: NodeJS.Timeout | null = null;
+  #idleTimer: NodeJS.Timeout | null = null;
+  #closeTimer: NodeJS.Timeout | null = null;
+  #checkTimer: NodeJS.Timeout | null = null;
+  /** There were commits since the last checkpoint. */
+  #dirty = false;
+
+  constructor(supply: ChildSupply, events: WriterClientEvents) {
+    this.#supply = supply;
+    this.#events = events;
+  }
+
+  /** 0 if it never started. */
+  get pid(): number {
+    return this.#child?.pid ?? 0;
+  }
+
+  start(): void {
+    this.#child = this.#supply.take("writer", {
+      frame: (type, id, payload) => this.#frame(type, id, payload),
+      exited: (reason) => this.#exited(reason),
+    });
+  }
+
+  execute(job: ExecuteJob): void {
+    if (this.#state !== "open") return;
+    this.#executing.push(job.id);
+    const [head, body] = encodeJob(job);
+    this.#child?.send(TO_WRITER.execute, job.id >>> 0, head, body);
+    this.#await();
+  }
+
+  apply(entries: readonly Entry[]): void {
+    if (this.#state !== "open") return;
+    invariant(entries.length > 0, "apply of no entries");
+    this.#child?.send(TO_WRITER.apply, 0, encodeEntries(entries));
+    this.#await();
+  }
+
+  commit(last: EntryId): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.commit, 0, encodeEntryId(last));
+    this.#await();
+  }
+
+  configure(configuration: Configuration): void {
+    if (this.#state !== "open") return;
+    const text = encodeConfiguration(configuration);
+    this.#child?.send(TO_WRITER.configure, 0, Buffer.from(text));
+  }
+
+  settle(verdict: Verdict): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.settle, 0, encodeJson(verdict));
+  }
+
+  limitSpace(limit: SpaceLimit): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.limitSpace, 0, encodeJson(limit));
+  }
+
+  /** Requests a checkpoint; `checkpointed` or `pinned` follows. */
+  checkpoint(): void {
+    if (this.#state !== "open") return;
+    this.#dirty = false;
+    this.#child?.send(TO_WRITER.checkpoint, REQUESTED);
+    this.#await();
+  }
+
+  /** Afterwards only `exited` is called. */
+  kill(): void {
+    if (this.#state === "exited") return;
+    this.#state = "killed";
+    this.#stopTimers();
+    this.#child?.kill("killed by its node");
+  }
+
+  close(): void {
+    if (this.#state !== "open" && this.#state !== "changed") return;
+    this.#stopTimers();
+    this.#state = "closing";
+    this.#child?.send(TO_WRITER.close, 0);
+    this.#closeTimer = setTimeout(() => {
+      this.#child?.kill(`did not close within ${CLOSE_MS_MAX} ms`);
+    }, CLOSE_MS_MAX);
+  }
+
+  #frame(type: number, id: number, payload: Uint8Array): void {
+    if (this.#state === "killed") return;
+    this.#isFlushed = type === POKED;
+    if (type === POKED) {
+      if (this.#isExecuting) this.#events.memoryUsed(id * 1024);
+      return;
+    }
+    this.#silentIntervals = 0;
+    switch (type) {
+      case FROM_WRITER.ready:
+        // The WAL may contain pages of an earlier writer.
+        this.#dirty = true;
+        this.#armIdle(IDLE_MS);
+        return this.#ready(decodeState(payload));
+      case FROM_WRITER.executed: {
+        const job = this.#nextJob();
+        // The message is built only if needed: this path is hot.
+        if (job >>> 0 !== id) invariant(false, `answer to job ${id}, expected ${job}`);
+        this.#countAnswer();
+        return this.#events.executed(job, decodeOutcome(payload));
+      }
+      case FROM_WRITER.applied: {
+        const { last, mismatch } = decodeApplied(payload);
+        this.#dirty = true;
+        this.#countAnswer();
+        return this.#events.applied(last, mismatch);
+      }
+      case FROM_WRITER.committed:
+        this.#dirty = true;
+        this.#countAnswer();
+        return this.#events.committed(decodeEntryId(payload));
+      case FROM_WRITER.settings:
+        return this.#events.settings(decodeSettings(payload));
+      case FROM_WRITER.checkpointed:
+        return this.#checkpointed(id === REQUESTED, payload);
+      case FROM_WRITER.pinned:
+        return this.#pinned(id === REQUESTED, payload);
+      case FROM_WRITER.copying:
+        return this.#retryCheckpoint(id === REQUESTED, COPYING_MS);
+      case FROM_WRITER.copierFailed:
+        return this.#events.copierFailed(decodeText(payload));
+      case FROM_WRITER.spaceUsed:
+        return this.#events.spaceUsed(decodeJson(payload) as number);
+      case FROM_WRITER.changed:
+        this.#changed();
+        return this.#events.changed(decodeText(payload));
+      case FROM_WRITER.fault:
+        return this.#child?.expectExit(decodeText(payload));
+      case FROM_WRITER.closed:
+        if (payload.length > 0) this.#events.unsealed(decodeText(payload));
+        return this.#child?.expectExit("closed");
+      default:
+        invariant(false, `a frame of unknown type ${type} from the writer`);
+    }
+  }
+
+  #ready(state: EngineState): void {
+    if (state.changed !== undefined) this.#changed();
+    else if (this.#state === "open") {
+      this.#checkTimer = setInterval(
+        () => this.#child?.send(TO_WRITER.checkFile, 0),
+        CHECK_MS,
+      ).unref();
+    }
+    this.#events.ready(state);
+  }
+
+  /** The file was changed by another program: the writer answers only `close`. */
+  #changed(): void {
+    this.#stopTimers();
+    if (this.#state === "open") this.#state = "changed";
+  }
+
+  get #isExecuting(): boolean {
+    return this.#answered < this.#executing.length;
+  }
+
+  #nextJob(): number {
+    const job = this.#executing[this.#answered];
+    invariant(job !== undefined, "an answer from the writer to no job");
+    this.#answered += 1;
+    if (this.#answered > 1_024 || this.#answered === this.#executing.length) {
+      this.#executing = this.#executing.slice(this.#answered);
+      this.#answered = 0;
+    }
+    return job;
+  }
+
+  #await(): void {
+    this.#awaited += 1;
+    this.#pokeTimer ??= setTimeout(() => this.#onSilence(), POKE_MS).unref();
+  }
+
+  #onSilence(): void {
+    if (this.#awaited === 0 || this.#state !== "open") {
+      this.#pokeTimer = null;
+      return;
+    }
+    this.#silentIntervals += 1;
+    const needsMemory = this.#isExecuting && this.#silentIntervals % MEMORY_POKES === 0;
+    if (this.#isFlushed ? needsMemory : this.#silentIntervals > 1) this.#child?.poke();
+    this.#pokeTimer?.refresh();
+  }
+
+  #countAnswer(): void {
+    this.#awaited -= 1;
+    if (this.#awaited === 0 && this.#dirty) this.#armIdle(IDLE_MS);
+  }
+
+  #armIdle(delayMs: number): void {
+    if (this.#idleTimer !== null) clearTimeout(this.#idleTimer);
+    this.#idleTimer = setTimeout(() => this.#onIdle(), delayMs).unref();
+  }
+
+  #checkpointed(wasRequested: boolean, payload: Uint8Array): void {
+    if (wasRequested) this.#awaited -= 1;
+    const { index } = decodeEntryId(payload);
+    if (this.#awaited === 0 && this.#dirty) this.#armIdle(IDLE_MS);
+    this.#events.checkpointed(index);
+  }
+
+  #pinned(wasRequested: boolean, payload: Uint8Array): void {
+    this.#retryCheckpoint(wasRequested, RETRY_MS);
+    const { bytes } = decodeJson(payload) as { readonly bytes: number };
+    this.#events.pinned(bytes);
+  }
+
+  #retryCheckpoint(wasRequested: boolean, delayMs: number): void {
+    if (wasRequested) this.#awaited -= 1;
+    this.#dirty = true;
+    if (this.#awaited === 0) this.#armIdle(delayMs);
+  }
+
+  #onIdle(): void {
+    if (this.#awaited === 0 && this.#dirty) this.checkpoint();
+  }
+
+  #exited(reason: string): void {
+    if (this.#state === "exited") return;
+    this.#state = "exited";
+    this.#stopTimers();
+    this.#events.exited(reason);
+  }
+
+  #stopTimers(): void {
+    for (const timer of [this.#pokeTimer, this.#idleTimer, this.#closeTimer, this.#checkTimer]) {
+      if (timer !== null) clearTimeout(timer);
+    }
+    this.#checkTimer = null;
+  }
+}

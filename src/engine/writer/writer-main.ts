@@ -1,0 +1,250 @@
+/**
+ * Main loop of the writer process.
+ *
+ * Executes all calls that have arrived, in order, writes their answers at once, and checkpoints between transactions.
+ * Any fault ends the process, after its reason was sent.
+ */
+
+import { performance } from "node:perf_hooks";
+import type { ClusterSettings } from "../../model/settings.ts";
+import type {
+  ExecuteJob,
+  ExecuteOutcome,
+  FileCheck,
+  SpaceLimit,
+  Verdict,
+} from "../../ports/engine.ts";
+import { invariant } from "../../std/invariant.ts";
+import { decodeConfiguration } from "../../wire/configuration-codec.ts";
+import type { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
+import { FileChanged } from "../engine-fault.ts";
+import { ChildChannel } from "../ipc/child-channel.ts";
+import {
+  type ChildArguments,
+  decodeEntries,
+  decodeEntryId,
+  decodeJob,
+  decodeJson,
+  decodeText,
+  encodeApplied,
+  encodeEntryId,
+  encodeJson,
+  encodeOutcome,
+  FROM_WRITER,
+  TO_WRITER,
+} from "../ipc/pipe-messages.ts";
+import type { WriterEngine } from "../ipc/process-engines.ts";
+import type { Copier } from "./checkpointer-client.ts";
+import { Checkpoints } from "./checkpoints.ts";
+
+/**
+ * After this much work without a COMMIT, further writes go back to the node. A writer that replaces this one must repeat all
+ * uncommitted work, and until the COMMIT neither reads nor settings get their turn.
+ */
+const UNCOMMITTED_MS_MAX = 1_000;
+/** A write that ends sooner after its log time has that as its commit time, which keeps its entry small. */
+const LOGGED_DELAY_MS_MIN = 20;
+
+/** Time limit for the checkpointer to stop; the node kills a writer that does not close within 5 s. */
+const STOP_MS_MAX = 4_000;
+
+interface Call {
+  readonly type: number;
+  readonly id: number;
+  readonly payload: Uint8Array;
+}
+
+export type Seal = Pick<FileSeal, "break" | "opened" | "checkSameFile" | "note" | "close">;
+
+export interface WriterParts {
+  takeLock(onSlow: () => void): object;
+  /** Called when the lock is held. */
+  open(): WriterEngine;
+  readonly seal: Seal;
+  /** Copies the WAL in the background. Without it the writer does so itself. */
+  copier?(engine: WriterEngine): Copier;
+}
+
+export function runWriter(given: ChildArguments, parts: WriterParts): never {
+  const calls: Call[] = [];
+  const channel = new ChildChannel((type, id, payload) => calls.push({ type, id, payload }));
+  const takeCalls = (): Call[] => {
+    channel.receive();
+    return calls.splice(0);
+  };
+  // Kept so that garbage collection does not close the lock's file.
+  let lock: object | null = null;
+  let engine: WriterEngine | null = null;
+  let copier: Copier | null = null;
+  let loop: WriterLoop | null = null;
+  try {
+    lock = parts.takeLock(() => channel.startWatchdog());
+    const found = parts.seal.break();
+    if (found.kind === "changed") {
+      channel.send(FROM_WRITER.ready, 0, encodeJson(changedState(found, parts)));
+      channel.startWatchdog();
+      return awaitClose(channel, takeCalls, lock);
+    }
+    engine = parts.open();
+    parts.seal.opened();
+    channel.send(FROM_WRITER.ready, 0, encodeJson(engine.state));
+    channel.flush();
+    // Late, because a thread takes long to start, and an idle writer notices a closed pipe without it.
+    channel.startWatchdog();
+    copier = parts.copier?.(engine) ?? null;
+    loop = new WriterLoop(given, channel, { engine, seal: parts.seal, copier });
+    for (;;) {
+      for (const call of takeCalls()) loop.run(call);
+      // The engine copies what it keeps of a call.
+      channel.reuse();
+      invariant(lock !== null, "the writer's lock is held");
+    }
+  } catch (error) {
+    if (error instanceof FileChanged && engine !== null) {
+      copier?.stop(STOP_MS_MAX);
+      parts.seal.note(error.message, engine.state);
+      channel.send(FROM_WRITER.changed, 0, Buffer.from(error.message));
+      if (loop?.isClosing === true) return channel.end(FROM_WRITER.closed, 0);
+      return awaitClose(channel, takeCalls, lock);
+    }
+    return channel.end(FROM_WRITER.fault, 0, Buffer.from(describe(error)));
+  }
+}
+
+/** Reads the state from the seal if possible, so that the changed database is not opened. */
+function changedState({ what, state }: FileCheck & { kind: "changed" }, parts: WriterParts) {
+  if (state !== null) return { ...state, changed: what };
+  const engine = parts.open();
+  const found = { ...engine.state, changed: what };
+  engine.close();
+  return found;
+}
+
+/** Holds the lock of a changed file until the node closes the writer. */
+function awaitClose(
+  channel: ChildChannel,
+  takeCalls: () => readonly Call[],
+  lock: object | null,
+): never {
+  for (;;) {
+    invariant(lock !== null, "the writer's lock is held");
+    if (takeCalls().some(({ type }) => type === TO_WRITER.close)) {
+      return channel.end(FROM_WRITER.closed, 0);
+    }
+    channel.reuse();
+  }
+}
+
+class WriterLoop {
+  readonly #channel: ChildChannel;
+  readonly #engine: WriterEngine;
+  readonly #seal: Seal;
+  readonly #copier: Copier | null;
+  readonly #checkpoints: Checkpoints;
+  isClosing = false;
+  /** Last sent to the node. */
+  #settings: ClusterSettings;
+  /** Execution time of the jobs since the last COMMIT. */
+  #uncommittedMs = 0;
+  /** Log time at which the last job ended. Jobs that were sent before then have waited in the pipe. */
+  #busyUntilMs = 0;
+  /** A write waits for a SQLite transaction of its own, and those behind it must not overtake it. */
+  #isWriteWaiting = false;
+
+  constructor(
+    { walBytesMax }: ChildArguments,
+    channel: ChildChannel,
+    { engine, seal, copier }: { engine: WriterEngine; seal: Seal; copier: Copier | null },
+  ) {
+    this.#seal = seal;
+    this.#channel = channel;
+    this.#engine = engine;
+    this.#copier = copier;
+    this.#checkpoints = new Checkpoints({ engine, channel, walBytesMax, copier });
+    this.#settings = engine.state.settings;
+    this.#sendSpaceUsed();
+  }
+
+  run({ type, id, payload }: Call): void {
+    const channel = this.#channel;
+    const engine = this.#engine;
+    const nowMs = performance.now();
+    channel.flushIfDue(nowMs);
+    switch (type) {
+      case TO_WRITER.execute: {
+        const outcome = this.#execute(decodeJob(id, payload), nowMs);
+        return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
+      }
+      case TO_WRITER.apply: {
+        const { last, mismatch } = engine.apply(decodeEntries(payload));
+        this.#sendSettings();
+        channel.send(FROM_WRITER.applied, 0, ...encodeApplied(last, mismatch));
+        return this.#checkpoints.ifDue();
+      }
+      case TO_WRITER.commit: {
+        const last = decodeEntryId(payload);
+        this.#uncommittedMs = 0;
+        this.#isWriteWaiting = false;
+        return engine.commit(last, () => {
+          this.#sendSettings();
+          channel.send(FROM_WRITER.committed, 0, encodeEntryId(last));
+          this.#checkpoints.ifDue();
+        });
+      }
+      case TO_WRITER.configure:
+        return engine.configure(decodeConfiguration(decodeText(payload)));
+      case TO_WRITER.settle:
+        return engine.settle(decodeJson(payload) as Verdict);
+      case TO_WRITER.checkpoint:
+        return this.#checkpoints.request(id);
+      case TO_WRITER.checkFile:
+        engine.detectChange();
+        this.#seal.checkSameFile();
+        this.#checkpoints.ifDiskIsTight();
+        return this.#sendSpaceUsed();
+      case TO_WRITER.limitSpace:
+        return engine.space?.setLimit(decodeJson(payload) as SpaceLimit);
+      case TO_WRITER.close:
+        this.isClosing = true;
+        this.#copier?.stop(STOP_MS_MAX);
+        return channel.end(FROM_WRITER.closed, 0, Buffer.from(this.#seal.close(engine)));
+      default:
+        invariant(false, `a frame of unknown type ${type}`);
+    }
+  }
+
+  #execute(job: ExecuteJob, startMs: number): ExecuteOutcome {
+    const isFirst = job.action.kind === "batch" || job.action.kind === "begin";
+    if (isFirst && (this.#isWriteWaiting || this.#uncommittedMs > UNCOMMITTED_MS_MAX)) {
+      return { kind: "needsCommit" };
+    }
+    const waitedMs = Math.max(0, this.#busyUntilMs - job.timeMs);
+    const outcome = this.#engine.execute(job, () => {
+      const delayMs = waitedMs + performance.now() - startMs;
+      return delayMs < LOGGED_DELAY_MS_MIN ? 0 : Math.floor(delayMs);
+    });
+    this.#isWriteWaiting ||= outcome.kind === "needsOwnTransaction";
+    const tookMs = performance.now() - startMs;
+    this.#uncommittedMs += tookMs;
+    this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
+    return outcome;
+  }
+
+  #sendSpaceUsed(): void {
+    const bytes = this.#engine.space?.usedBytes();
+    if (bytes !== undefined) this.#channel.send(FROM_WRITER.spaceUsed, 0, encodeJson(bytes));
+  }
+
+  #sendSettings(): void {
+    const { settings } = this.#engine.state;
+    if (settings === this.#settings) return;
+    this.#settings = settings;
+    this.#channel.send(FROM_WRITER.settings, 0, encodeJson(settings));
+  }
+}
+
+function describe(error: unknown): string {
+  if (!(error instanceof Error)) return String(error);
+  const code = "code" in error && typeof error.code === "string" ? `${error.code}: ` : "";
+  return `${code}${error.message}`;
+}

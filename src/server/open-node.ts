@@ -1,0 +1,243 @@
+/** Opens a node's files and processes, and starts the node with them. */
+
+import { statfs } from "node:fs";
+import { totalmem } from "node:os";
+import { join } from "node:path";
+import { Archiver, type ArchiverParts } from "../archive/archiver/archiver.ts";
+import { KnownArchives } from "../archive/archiver/known-archives.ts";
+import { type EngineIdentity, encodeEngine, ownEngine } from "../archive/engine-identity.ts";
+import { openStore } from "../archive/open-store.ts";
+import type { ArchiveCredentials } from "../archive/s3-store.ts";
+import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
+import { DiskReserve } from "../engine/data-dir/disk-reserve.ts";
+import { checkExtensions } from "../engine/extension/extension-check.ts";
+import { ProcessEngine } from "../engine/process-engine.ts";
+import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
+import { LogUntrustedError } from "../log/errors.ts";
+import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
+import { openLog } from "../log/open-log.ts";
+import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
+import { BalsaError } from "../model/errors.ts";
+import type { KnownExtension } from "../model/extension.ts";
+import { DEFAULT_LIMITS } from "../model/limits.ts";
+import type { Problem } from "../model/problems.ts";
+import { checkOptions, type NodeConfig, type NodeOptions } from "../node/config.ts";
+import { holdsEntry } from "../node/consensus/restore-raft.ts";
+import { Node } from "../node/node.ts";
+import { checkFileAtStart } from "../node/repair/external-change-at-start.ts";
+import { realEnvironment } from "../node/time/environment.ts";
+import type { FreeSpace, Logger } from "../ports/environment.ts";
+import type { Log } from "../ports/log.ts";
+import type { NodeService } from "../ports/node-service.ts";
+import type { SnapshotTransport } from "../ports/snapshot.ts";
+import type { Transport } from "../ports/transport.ts";
+import type { EntryId, NodeId } from "../raft/entry.ts";
+import { messageOf } from "../std/error-message.ts";
+import type { Histogram } from "../std/metrics.ts";
+import { demandLocalDisk } from "./local-disk.ts";
+import { LogTimeCheck } from "./log-time-check.ts";
+
+/** An idle writer process uses about 90 MiB. */
+const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
+
+export interface ArchivingNodeOptions extends NodeOptions {
+  /** Returns the credentials of a bucket. Default: the AWS SDK's provider chain, which includes IAM roles. */
+  readonly archiveCredentials?: ArchiveCredentials;
+}
+
+export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges"> {
+  readonly engine: Pick<ProcessEngine, "writerPid" | "readers">;
+  readonly logSyncs: Histogram;
+  /** Null without an archive. */
+  readonly archiver: Pick<Archiver, "state" | "archived"> | null;
+  /** HOST:PORT at which this node reaches that one; empty: unknown. */
+  routeTo(id: NodeId): string;
+  /** Called when the node has stopped by itself: the process should end. */
+  onHalt: (error: Error) => void;
+  stop(): Promise<void>;
+}
+
+interface NetworkParts {
+  readonly transport: Transport;
+  readonly snapshots: SnapshotTransport;
+  readonly logger: Logger;
+  /** Such as an expired certificate. */
+  readonly problems?: () => Problem[];
+}
+
+/**
+ * Opens `options.dir` and starts the node. Resolves once its files are open; it may still wait for its peers.
+ *
+ * @throws BalsaError INVALID_ARGUMENT for a bad option, or an extension that cannot be used; UNAVAILABLE if the directory
+ * cannot be used.
+ */
+export async function openNode(
+  options: ArchivingNodeOptions,
+  parts: NetworkParts,
+): Promise<RunningNode> {
+  const limits = { memoryBytes: defaultMemoryBytes(), ...options.limits };
+  const config = checkOptions({ engineVersion: ownEngineVersion(), ...options, limits });
+  const store =
+    config.archive.url === null ? null : openStore(config.archive.url, options.archiveCredentials);
+  makeDirectory(config.dir);
+  demandLocalDisk(config.dir);
+  const reserve = new DiskReserve(config.dir, config.minFreeBytes);
+  const lock = await reserve.withSpace(() => DirectoryLock.take(config.dir));
+  try {
+    const extensions = await checkExtensions(config.extensions, parts);
+    const disk = new FsDisk();
+    const log = await reserve.withSpace(() =>
+      openTrustedLog(config, disk, options.join === true, parts.logger),
+    );
+    const build = { ...ownEngine(extensions), engineVersion: config.engineVersion };
+    const engine = createEngine(config, extensions, build, parts.logger);
+    const dropped = log.firstIndex() - 1;
+    const holds = (mark: EntryId) => holdsEntry(log, mark);
+    await reserve.withSpace(() =>
+      engine.recover({ index: dropped, term: log.term(dropped) }, holds),
+    );
+    const { identity } = log;
+    const file = { id: config.id, identity, engine, holds, logger: parts.logger };
+    await reserve.withSpace(() => checkFileAtStart(file, options.acceptChangedFile === true));
+    const { snapshots, ...rest } = parts;
+    const environment = realEnvironment;
+    const own = { log, engine, compactor: engine, environment, fetcher: snapshots };
+    const { logger } = parts;
+    const files = engine.snapshots;
+    const status = () => node.status();
+    const originIndex = () => node.originIndex;
+    const archiving = { log, environment, logger, files, status, originIndex, engine: build };
+    const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
+    const logTime = new LogTimeCheck(log);
+    const problems = () => [
+      ...(archiver?.problems() ?? []),
+      ...logTime.problems(node),
+      ...(parts.problems?.() ?? []),
+    ];
+    const outside = { contentReader: files, problems, ...hooksOf(archiver) };
+    const node: Node = new Node(config, { ...own, ...rest, ...outside, disk: reserve });
+    snapshots.start(engine.snapshots, () => node.status());
+    // The method below replaces the node's own.
+    const stopNode = node.stop.bind(node);
+    const stop = () =>
+      new Promise<void>((resolve) => {
+        stopNode(() => {
+          snapshots.stop(() => engine.close(() => resolve(lock.release())));
+        });
+      });
+    // The files in the directory may no longer be this node's.
+    node.watch(() => {
+      if (log.missingFile !== null) archiver?.stop();
+    });
+    reserve.beforeStart();
+    node.start();
+    archiver?.start();
+    const running = { stop, engine, archiver, logSyncs: disk.syncs };
+    return Object.assign(node, running) as unknown as RunningNode;
+  } catch (error) {
+    lock.release();
+    throw error;
+  }
+}
+
+/** The node keeps its log for the archiver, also while it stops. */
+function hooksOf(archiver: Archiver | null) {
+  if (archiver === null) return {};
+  const beforeLogCloses = (done: () => void) => void archiver.close().then(done);
+  return { archiveHold: archiver.hold, beforeLogCloses };
+}
+
+function createEngine(
+  config: NodeConfig,
+  extensions: readonly KnownExtension[],
+  engine: EngineIdentity,
+  logger: Logger,
+): ProcessEngine {
+  return new ProcessEngine({
+    dir: config.dir,
+    readersMin: config.readersMin,
+    readersMax: config.readersMax,
+    snapshotMsMax: config.snapshotMsMax,
+    snapshotBytesMax: config.snapshotBytesMax,
+    limits: config.limits,
+    extensions,
+    engineVersion: config.engineVersion,
+    engine: encodeEngine(engine),
+    autoVacuum: config.autoVacuum,
+    minFreeBytes: config.minFreeBytes,
+    logger,
+  });
+}
+
+function createArchiver(
+  { dir, archive: { intervalMs, holdBytes, keepMs } }: NodeConfig,
+  parts: Omit<ArchiverParts, "known" | "intervalMs" | "holdBytes" | "keepMs">,
+): Archiver {
+  const known = new KnownArchives(join(dir, "archives.json"));
+  return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs });
+}
+
+/**
+ * Opens the log. A damaged one is set aside, and the cluster readmits the node; a single node refuses to start.
+ * @throws LogUntrustedError, LogOpenError
+ */
+async function openTrustedLog(
+  config: NodeConfig,
+  disk: FsDisk,
+  isJoining: boolean,
+  logger: Logger,
+): Promise<Log> {
+  const { dir, scrubIntervalMs, id: nodeId } = config;
+  const open = () => openLog({ dir: join(dir, "log"), nodeId, scrubIntervalMs, disk });
+  const isAlone = config.peers.size <= 1 && !isJoining;
+  const lone = isAlone ? null : setLoneDatabaseAside(dir);
+  if (lone !== null) {
+    const what = "the log is gone: the database was set aside, and this node waits";
+    logger.error({ aside: lone }, `${what} until the leader readmits it`);
+  }
+  let log: Log;
+  try {
+    log = open();
+  } catch (error) {
+    if (!(error instanceof LogUntrustedError) || isAlone) throw error;
+    const aside = setLogAside(dir);
+    logger.error(
+      { aside, error: error.message },
+      "the log is damaged: it was set aside, and this node waits until the leader readmits it",
+    );
+    log = open();
+  }
+  await rememberCluster(dir, log);
+  return log;
+}
+
+/** Less than the default if the machine or the process's cgroup has little memory: the node and its readers need the rest. */
+function defaultMemoryBytes(): number {
+  const share = 0.4 * Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+  return Math.round(Math.min(DEFAULT_LIMITS.memoryBytes, Math.max(MEMORY_BYTES_MIN, share)));
+}
+
+export const space: FreeSpace = {
+  freeBytes(dir, done) {
+    statfs(dir, (error, found) => done(error === null ? found.bavail * found.bsize : null));
+  },
+};
+
+/** Creates the directory and its parents durably, if they are missing. @throws the file system's error */
+export function makeDataDirectory(dir: string): void {
+  makeDirectoryDurably(dir);
+}
+
+function makeDirectory(dir: string): void {
+  try {
+    makeDataDirectory(dir);
+  } catch (error) {
+    throw new BalsaError(
+      "UNAVAILABLE",
+      `cannot make the data directory ${dir}: ${messageOf(error)}`,
+      {
+        cause: error,
+      },
+    );
+  }
+}

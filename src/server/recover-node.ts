@@ -1,0 +1,100 @@
+/**
+ * Recovers from the permanent loss of a majority: makes a stopped node the only member of a new cluster, with its data
+ * (docs/decisions/membership.md). The new cluster id keeps the other nodes of the old cluster out.
+ */
+
+import { randomBytes } from "node:crypto";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { FileSeal } from "../engine/data-dir/clean-shutdown-seal.ts";
+import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
+import { SnapshotDirectory } from "../engine/snapshot/snapshot-directory.ts";
+import { inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
+import { StateMachine } from "../engine/state-machine/state-machine.ts";
+import { FsDisk } from "../log/fs-disk.ts";
+import { loadIdentity } from "../log/identity-store.ts";
+import { openLog } from "../log/open-log.ts";
+import { successorId } from "../model/cluster-id.ts";
+import { BalsaError } from "../model/errors.ts";
+import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
+import type { Identity } from "../ports/log.ts";
+import { type EntryId, votersOnly } from "../raft/entry.ts";
+
+export interface RecoveredNode {
+  readonly id: number;
+  readonly clusterId: string;
+  /** The last entry of its log. All entries are kept, also uncommitted ones. */
+  readonly lastIndex: number;
+}
+
+/**
+ * `dir`: the data directory of a stopped node. Writes that only other nodes had acknowledged are lost.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if it is none, or never took part; FILE_CHANGED if the database was changed from outside,
+ * and is not accepted so; what opening log and database throw
+ */
+export async function recoverNode(dir: string, acceptChangedFile = false): Promise<RecoveredNode> {
+  if (!existsSync(join(dir, "log")) || !existsSync(join(dir, "main.db"))) {
+    throw new BalsaError("INVALID_ARGUMENT", `${dir} is not the directory of a node`);
+  }
+  const lock = DirectoryLock.take(dir);
+  try {
+    return await recover(dir, acceptChangedFile);
+  } finally {
+    lock.release();
+  }
+}
+
+async function recover(dir: string, acceptChangedFile: boolean): Promise<RecoveredNode> {
+  const id = loadIdentity(new FsDisk(), join(dir, "log"))?.identity.nodeId ?? 0;
+  if (id === 0) throw new BalsaError("INVALID_ARGUMENT", `${dir} has no node id`);
+  const log = openLog({ dir: join(dir, "log"), nodeId: id });
+  try {
+    const { phase } = log.identity;
+    if (phase !== "formed") {
+      const message = `node ${id} has no data of a cluster: it is ${phase}`;
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
+    // Completes an interrupted replacement of the database: the next start would otherwise overwrite the new configuration.
+    const dropped = log.firstIndex() - 1;
+    const holds = (mark: EntryId) => holdsEntry(log, mark);
+    await new SnapshotDirectory(dir).recover({ index: dropped, term: log.term(dropped) }, holds);
+    const lastIndex = log.lastIndex();
+    const path = join(dir, "main.db");
+    const seal = new FileSeal(path);
+    const found = seal.check();
+    if (found.kind === "changed" && !acceptChangedFile) throw changedMeanwhile(dir, found.what);
+    if (found.kind === "changed") inspectDatabase(path);
+    seal.forget();
+    // The database first: after a crash in between, the command can be run again.
+    const engine = new StateMachine({ path });
+    try {
+      demandMatchingLog(log, engine.state);
+      const { appliedIndex, appliedTerm } = engine.state;
+      // Overrides all configurations in the log.
+      engine.configure({ ...votersOnly([id]), index: lastIndex });
+      engine.commit({ index: appliedIndex, term: appliedTerm });
+      if (engine.checkpoint()?.complete !== true) throw new Error("the database cannot be synced");
+      seal.close(engine);
+    } finally {
+      engine.close();
+    }
+    const clusterId = successorId(log.identity.clusterId, randomBytes(8).toString("hex"));
+    const identity: Identity = { ...log.identity, clusterId, members: [id], votesFrom: 0 };
+    await new Promise<void>((resolve, reject) => {
+      log.onFailure = reject;
+      log.setIdentity(identity, resolve);
+    });
+    return { id, clusterId, lastIndex };
+  } finally {
+    await new Promise<void>((resolve) => log.close(resolve));
+  }
+}
+
+function changedMeanwhile(dir: string, what: string): BalsaError {
+  return new BalsaError(
+    "FILE_CHANGED",
+    `${dir}/main.db was changed from outside: ${what}. Choose another node, or restore the file that the node left; to ` +
+      "accept this one as it is, add --accept-changed-file",
+  );
+}

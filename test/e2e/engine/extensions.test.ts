@@ -1,0 +1,72 @@
+/** Extensions that fail, crash or hang when a node loads them at its start. */
+
+import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { checkExtensions } from "../../../src/engine/extension/extension-check.ts";
+import { readExtensions } from "../../../src/engine/extension/extension-files.ts";
+import type { ExtensionOptions } from "../../../src/model/extension.ts";
+import { compileExtension } from "../../support/extension.ts";
+
+const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
+let dir = "";
+let good = "";
+
+beforeAll(() => {
+  dir = mkdtempSync(join(tmpdir(), "balsa-extensions-"));
+  good = compileExtension(dir, "good");
+});
+
+afterAll(() => rmSync(dir, { recursive: true, force: true }));
+
+function check(options: readonly ExtensionOptions[], loadMsMax = 10_000) {
+  return checkExtensions(readExtensions(options), { logger: SILENT, loadMsMax });
+}
+
+describe("a node's start", () => {
+  test("a node lists the functions of its extensions in order of their names", async () => {
+    const other = compileExtension(dir, "first", 'PREFIX="a_"');
+    const known = await check([{ path: good, deterministic: true }, { path: other }]);
+    expect(known).toMatchObject([
+      { name: "first", deterministic: false, functions: ["a_times"], modules: ["a_upto"] },
+      { name: "good", deterministic: true, functions: ["times"], collations: ["backwards"] },
+    ]);
+  });
+
+  test("a node without extensions starts no process to load them", async () => {
+    expect(await checkExtensions([], { logger: SILENT, command: ["/does/not/exist"] })).toEqual([]);
+  });
+
+  test.each([
+    ["crashes", "CRASHES", /extension crashes cannot be used: the process ended with signal SIG/],
+    ["hangs", "HANGS", /extension hangs cannot be used: it took longer than 1500 ms/],
+    ["fails", "FAILS", /extension fails cannot be loaded: .*not today/],
+  ])(
+    "the check of extensions fails with the reason when one %s",
+    async (name, definition, message) => {
+      const bad = compileExtension(dir, name, definition);
+      const checked = check([{ path: bad }, { path: good }], name === "hangs" ? 1_500 : 10_000);
+      await expect(checked).rejects.toMatchObject({
+        code: "INVALID_ARGUMENT",
+        message: expect.stringMatching(message),
+      });
+    },
+  );
+
+  test("a node does not start if two extensions define the same function", async () => {
+    const twin = compileExtension(dir, "twin");
+    await expect(check([{ path: good }, { path: twin }])).rejects.toThrow(
+      "times is among the functions of both good and twin; use only one of them",
+    );
+  });
+
+  test("a node does not start if an extension's file changes before it is loaded", async () => {
+    const path = compileExtension(dir, "changing", 'PREFIX="c_"');
+    const extensions = readExtensions([{ path }]);
+    appendFileSync(path, "x");
+    await expect(checkExtensions(extensions, { logger: SILENT })).rejects.toThrow(
+      /changing.so was changed since the node started/,
+    );
+  });
+});

@@ -1,0 +1,302 @@
+/** When the writer checkpoints, with and without a background checkpointer. Fake engine and checkpointer. */
+
+import { describe, expect, test } from "vitest";
+import { EngineFault } from "../../src/engine/engine-fault.ts";
+import { decodeEntryId, decodeJson, FROM_WRITER } from "../../src/engine/ipc/pipe-messages.ts";
+import { NO_WAL, WAL_FRAME_BYTES } from "../../src/engine/state-machine/wal-state.ts";
+import type { Copier } from "../../src/engine/writer/checkpointer-client.ts";
+import { Checkpoints } from "../../src/engine/writer/checkpoints.ts";
+
+const MIB = 1024 * 1024;
+const WAL_BYTES_MAX = 64 * MIB;
+const REQUESTED = 1;
+const EMPTY = new Uint8Array(0);
+
+class FakeCopier implements Copier {
+  state: Copier["state"] = "resting";
+  reason = "";
+  heldPages = 0;
+  begun = 0;
+  waited = 0;
+  /** The result of `wait`. */
+  onWait: () => boolean = () => false;
+
+  begin(): void {
+    this.begun += 1;
+    this.state = "copying";
+  }
+
+  wait(): boolean {
+    this.waited += 1;
+    return this.onWait();
+  }
+
+  stop(): boolean {
+    return true;
+  }
+}
+
+class Bench {
+  nowMs = 0;
+  all = 0;
+  uncopied = 0;
+  /** Bytes that a reader keeps every checkpoint from copying. */
+  held = 0;
+  attempts = 0;
+  readonly events: string[] = [];
+  readonly copier: FakeCopier | null;
+  readonly checkpoints: Checkpoints;
+
+  constructor(copier: FakeCopier | null) {
+    this.copier = copier;
+    this.checkpoints = new Checkpoints({
+      copier,
+      walBytesMax: WAL_BYTES_MAX,
+      nowMs: () => this.nowMs,
+      engine: {
+        state: {
+          appliedIndex: 7,
+          appliedTerm: 3,
+          timeMs: 0,
+          originIndex: 0,
+          configuration: null,
+          settings: { foreignKeys: true, recursiveTriggers: false, engineVersion: "" },
+          settled: null,
+        } as never,
+        walSize: () => ({ ...NO_WAL, all: this.all, uncopied: this.uncopied }),
+        checkpoint: () => {
+          this.attempts += 1;
+          this.uncopied = this.held;
+          return { complete: this.held === 0 };
+        },
+      },
+      channel: { send: (type, id, ...parts) => this.#sent(type, id, parts[0]), flush() {} },
+    });
+  }
+
+  #sent(type: number, id: number, payload: Uint8Array = EMPTY): void {
+    const how = id === REQUESTED ? "requested" : "own";
+    if (type === FROM_WRITER.checkpointed) {
+      expect(decodeEntryId(payload)).toEqual({ index: 7, term: 3 });
+      this.events.push(`checkpointed ${how}`);
+    } else if (type === FROM_WRITER.pinned) {
+      const { bytes } = decodeJson(payload) as { bytes: number };
+      this.events.push(`pinned ${bytes / MIB} ${how}`);
+    } else if (type === FROM_WRITER.copying) this.events.push(`copying ${how}`);
+    else this.events.push(`failed: ${Buffer.from(payload).toString()}`);
+  }
+
+  /** Commits pages of this size. */
+  write(mib: number): void {
+    this.all += mib * MIB;
+    this.uncopied += mib * MIB;
+    this.checkpoints.ifDue();
+  }
+
+  /** Ends the background pass with this much left to copy. */
+  passEnds(leftMib: number): void {
+    if (this.copier === null) throw new Error("no copier");
+    this.uncopied = leftMib * MIB;
+    this.copier.state = "resting";
+  }
+
+  /** Resets the WAL. */
+  restart(): void {
+    [this.all, this.uncopied] = [0, 0];
+  }
+}
+
+describe("a writer without a background checkpointer", () => {
+  test("the writer checkpoints at the maximum size of the WAL, or at an eighth of it after two seconds", () => {
+    const bench = new Bench(null);
+    bench.nowMs = 1_900;
+    bench.write(63);
+    expect(bench.attempts).toBe(0);
+    bench.write(1);
+    expect(bench.events).toEqual(["checkpointed own"]);
+    bench.restart();
+    bench.nowMs += 1_999;
+    bench.write(8);
+    expect(bench.attempts).toBe(1);
+    bench.nowMs += 1;
+    bench.write(0);
+    expect(bench.attempts).toBe(2);
+    bench.restart();
+    bench.nowMs += 60_000;
+    bench.write(7.9);
+    expect(bench.attempts).toBe(2);
+    bench.write(0.1);
+    expect(bench.attempts).toBe(3);
+  });
+
+  test("while a reader pins the WAL, the writer does not try to checkpoint after every commit", () => {
+    const bench = new Bench(null);
+    bench.held = 64 * MIB;
+    bench.write(64);
+    expect(bench.events).toEqual(["pinned 64 own"]);
+    // Two more attempts a moment later: a short query is waited for.
+    expect(bench.attempts).toBe(3);
+    bench.write(31);
+    expect(bench.attempts).toBe(3);
+    bench.held = 0;
+    bench.write(1);
+    expect(bench.events.at(-1)).toBe("checkpointed own");
+  });
+});
+
+describe("a writer with a background checkpointer", () => {
+  const make = () => {
+    const copier = new FakeCopier();
+    return { copier, bench: new Bench(copier) };
+  };
+
+  test("the writer continues while the WAL is copied in the background", () => {
+    const { bench, copier } = make();
+    bench.write(3.9);
+    expect(copier.begun).toBe(0);
+    bench.write(0.1);
+    expect(copier.begun).toBe(1);
+    for (let time = 0; time < 20; time += 1) bench.write(1);
+    expect([copier.begun, copier.waited, bench.attempts]).toEqual([1, 0, 0]);
+    bench.passEnds(3);
+    bench.write(0.9);
+    expect(copier.begun).toBe(1);
+    bench.write(0.1);
+    expect(copier.begun).toBe(2);
+    // The end of a background copy is not reported.
+    bench.passEnds(0);
+    bench.write(0);
+    expect([bench.events, bench.attempts]).toEqual([[], 0]);
+  });
+
+  test("the writer checkpoints when a checkpoint is due and little is left to copy", () => {
+    const { bench, copier } = make();
+    bench.write(8);
+    bench.nowMs = 2_000;
+    bench.write(0);
+    expect([copier.begun, bench.attempts]).toEqual([1, 0]);
+    bench.passEnds(2);
+    bench.write(0);
+    expect([copier.begun, bench.attempts]).toEqual([2, 0]);
+    bench.passEnds(1);
+    bench.write(0);
+    expect(bench.events).toEqual(["checkpointed own"]);
+    bench.restart();
+    bench.write(2);
+    bench.nowMs += 60_000;
+    bench.write(0);
+    expect([copier.begun, bench.attempts]).toEqual([2, 1]);
+    // Passes from before it was due do not make it so.
+    bench.nowMs -= 60_000;
+    for (let time = 0; time < 5; time += 1) {
+      bench.write(4);
+      bench.passEnds(0);
+    }
+    bench.write(3);
+    bench.nowMs += 2_000;
+    bench.write(0);
+    expect([copier.begun, bench.attempts]).toEqual([8, 1]);
+  });
+
+  test("the writer checkpoints after two background passes if it writes as fast as they copy", () => {
+    const { bench, copier } = make();
+    let passes = 0;
+    while (bench.attempts === 0) {
+      bench.write(4);
+      if (copier.begun > passes) bench.passEnds(4);
+      passes = copier.begun;
+      expect(bench.all).toBeLessThan(80 * MIB);
+    }
+    expect(bench.events).toEqual(["checkpointed own"]);
+  });
+
+  test("the next checkpoint is due by the size of the WAL since its reset, even if a reader delayed the reset", () => {
+    const { bench, copier } = make();
+    bench.nowMs = 2_000;
+    bench.write(8);
+    bench.passEnds(0);
+    bench.write(0);
+    expect(bench.attempts).toBe(1);
+    bench.nowMs += 2_000;
+    // The WAL was not restarted, so that it still holds all old frames.
+    bench.write(1);
+    expect(bench.attempts).toBe(1);
+    bench.restart();
+    bench.write(7);
+    bench.passEnds(0);
+    bench.write(0);
+    expect(bench.attempts).toBe(1);
+    bench.write(1);
+    expect(bench.attempts).toBe(2);
+    expect(copier.begun).toBe(2);
+  });
+
+  test("the writer waits for the background copy only at the maximum size of the WAL", () => {
+    const { bench, copier } = make();
+    bench.write(4);
+    bench.write(59.9);
+    expect(copier.waited).toBe(0);
+    copier.onWait = () => {
+      bench.passEnds(60);
+      return true;
+    };
+    bench.write(0.1);
+    expect([copier.waited, bench.events]).toEqual([1, ["checkpointed own"]]);
+  });
+
+  test("the writer fails if the background copy does not end", () => {
+    const { bench } = make();
+    bench.write(4);
+    expect(() => bench.write(60)).toThrow(EngineFault);
+  });
+
+  test("after a failed background copy the writer copies the WAL itself for a minute, and reports the first failure", () => {
+    const { bench, copier } = make();
+    const fail = (): void => {
+      Object.assign(copier, { state: "failed", reason: "disk I/O error" });
+    };
+    bench.write(4);
+    fail();
+    bench.nowMs = 2_000;
+    bench.write(4);
+    expect(bench.events).toEqual(["failed: disk I/O error", "checkpointed own"]);
+    bench.restart();
+    bench.write(63);
+    expect(copier.begun).toBe(1);
+    bench.write(1);
+    expect(bench.events.length).toBe(3);
+    bench.restart();
+    bench.nowMs += 60_000;
+    bench.write(4);
+    expect(copier.begun).toBe(2);
+    fail();
+    bench.checkpoints.request(REQUESTED);
+    expect(bench.events.slice(3)).toEqual(["checkpointed requested"]);
+    expect(copier.begun).toBe(2);
+  });
+
+  test("an idle writer starts a background copy first, and answers that the checkpoint shall be requested again", () => {
+    const { bench, copier } = make();
+    bench.write(3);
+    bench.checkpoints.request(REQUESTED);
+    expect(copier.begun).toBe(1);
+    bench.checkpoints.request(REQUESTED);
+    expect(bench.events).toEqual(["copying requested", "copying requested"]);
+    bench.passEnds(0);
+    bench.checkpoints.request(REQUESTED);
+    expect(bench.events.at(-1)).toBe("checkpointed requested");
+    expect(copier.begun).toBe(1);
+  });
+
+  test("a checkpoint reports what readers pin, instead of repeating the background copy", () => {
+    const { bench, copier } = make();
+    bench.held = 5 * WAL_FRAME_BYTES * 256;
+    bench.write(bench.held / MIB);
+    copier.heldPages = 5 * 256;
+    bench.passEnds(bench.held / MIB);
+    for (let time = 0; time < 9; time += 1) bench.write(0.1);
+    expect(copier.begun).toBe(1);
+    bench.checkpoints.request(REQUESTED);
+    expect(bench.events).toEqual([`pinned ${bench.held / MIB} requested`]);
+  });
+});

@@ -1,0 +1,385 @@
+/** Detecting changes of the database file by other programs, also after a crash at any step. */
+
+import { execFileSync } from "node:child_process";
+import {
+  chmodSync,
+  copyFileSync,
+  existsSync,
+  linkSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
+import { dirname } from "node:path";
+import Database from "better-sqlite3";
+import { describe, expect, it } from "vitest";
+import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
+import { FileChanged } from "../../src/engine/engine-fault.ts";
+import { freshPath, openReader, TestLeader } from "./support/engine-harness.ts";
+
+interface Closed {
+  readonly path: string;
+  readonly seal: FileSeal;
+  readonly leader: TestLeader;
+}
+
+/** A database that a writer has closed in order. */
+function closed(): Closed {
+  const path = freshPath();
+  const seal = new FileSeal(path);
+  expect(seal.break()).toEqual({ kind: "unsealed" });
+  const leader = new TestLeader({ path });
+  seal.opened();
+  leader.exec("CREATE TABLE t (n)");
+  leader.exec("INSERT INTO t VALUES (1)");
+  leader.commit();
+  expect(seal.close(leader.core)).toBe("");
+  return { path, seal, leader };
+}
+
+function run(path: string, sql: string): void {
+  const file = new Database(path);
+  file.exec(sql);
+  file.close();
+}
+
+const lookAt = (path: string) => new FileSeal(path).check();
+
+describe("a sealed file", () => {
+  it("a file that was not changed is intact", () => {
+    const { path, leader } = closed();
+    expect(lookAt(path)).toEqual({ kind: "intact" });
+    run(path, "UPDATE t SET n = 2");
+    const { state } = leader.core;
+    expect(lookAt(path)).toMatchObject({ kind: "changed", state });
+  });
+
+  it("reading, copying with times, linking and chmod do not change a file", () => {
+    const { path } = closed();
+    for (const readonly of [true, false]) {
+      const file = new Database(path, { readonly });
+      expect(file.prepare("SELECT n FROM t").pluck().all()).toEqual([1]);
+      file.close();
+      expect(lookAt(path)).toEqual({ kind: "intact" });
+    }
+    chmodSync(path, 0o640);
+    linkSync(path, `${path}.link`);
+    execFileSync("cp", ["-p", path, `${path}.copy`]);
+    renameSync(`${path}.copy`, path);
+    expect(lookAt(path)).toEqual({ kind: "intact" });
+  });
+
+  it("a write within the same tick of the clock as the shutdown is detected", () => {
+    const beganMs = Date.now();
+    const times = [1, 2, 3].map(() => statSync(closed().path).mtimeMs);
+    for (const time of times) expect(time).toBeLessThan(beganMs - 1_000);
+    expect(new Set(times).size).toBe(3);
+    const { path } = closed();
+    // The content is the same, so that only the time differs.
+    writeFileSync(path, readFileSync(path));
+    expect(lookAt(path)).toMatchObject({ kind: "changed", what: expect.stringContaining("last") });
+  });
+
+  it("a write through a link, by a killed program or by a running one is detected", () => {
+    const linked = closed().path;
+    linkSync(linked, `${linked}.link`);
+    run(`${linked}.link`, "UPDATE t SET n = 2");
+    expect(lookAt(linked).kind).toBe("changed");
+    const { path } = closed();
+    const open = new Database(path);
+    open.pragma("wal_autocheckpoint = 0");
+    open.exec("UPDATE t SET n = 2");
+    expect(lookAt(path)).toMatchObject({ kind: "changed", what: expect.stringContaining("-wal") });
+    open.close();
+  });
+
+  it("VACUUM, a file of another node, an older file and a missing file are detected", () => {
+    const vacuumed = closed().path;
+    run(vacuumed, "VACUUM");
+    expect(lookAt(vacuumed).kind).toBe("changed");
+    const [one, other] = [closed().path, closed().path];
+    renameSync(other, one);
+    expect(lookAt(one).kind).toBe("changed");
+    expect(lookAt(other)).toMatchObject({ kind: "changed", what: "it does not exist" });
+  });
+
+  it("the seal is removed before the next writer opens the file", () => {
+    const { path, seal } = closed();
+    expect(seal.break()).toEqual({ kind: "intact" });
+    expect(existsSync(`${path}.seal`)).toBe(false);
+    expect(lookAt(path)).toEqual({ kind: "unsealed" });
+  });
+
+  it("a changed file stays marked over restarts until it is accepted", () => {
+    const { path, leader } = closed();
+    run(path, "UPDATE t SET n = 2");
+    const { state } = leader.core;
+    const first = new FileSeal(path).break();
+    run(path, "UPDATE t SET n = 3");
+    rmSync(`${path}.seal`);
+    const second = new FileSeal(path).break();
+    expect(first).toMatchObject({ kind: "changed", state });
+    expect(second).toEqual(first);
+    new FileSeal(path).forget();
+    expect(lookAt(path)).toEqual({ kind: "unsealed" });
+  });
+
+  it("a seal that is incomplete or of a later version is reported, and otherwise ignored", () => {
+    for (const text of ["", '{"version":1,"by', '{"version":1}', '{"version":2}', "null"]) {
+      const { path } = closed();
+      writeFileSync(`${path}.seal`, text);
+      expect(lookAt(path)).toMatchObject({ kind: "unreadable" });
+      expect(new FileSeal(path).break().kind).toBe("unreadable");
+      expect(existsSync(`${path}.seal`)).toBe(false);
+    }
+  });
+
+  it("a file counts as changed even if its mark is incomplete or of a later version", () => {
+    for (const text of ["", '{"version":1,"wh', '{"version":2,"what":7}', "null"]) {
+      const { path, leader } = closed();
+      writeFileSync(`${path}.changed`, text);
+      // The seal still contains the applied state.
+      expect(lookAt(path)).toMatchObject({ kind: "changed", state: leader.core.state });
+      rmSync(`${path}.seal`);
+      expect(lookAt(path)).toMatchObject({ kind: "changed", state: null });
+    }
+  });
+});
+
+/** A database that a writer has open. */
+function begun(): Closed {
+  const path = freshPath();
+  const seal = new FileSeal(path);
+  const leader = new TestLeader({ path });
+  seal.opened();
+  leader.exec("CREATE TABLE t (n)");
+  leader.commit();
+  return { path, seal, leader };
+}
+
+describe("closing", () => {
+  it("closing does not seal a file that another program has written to", () => {
+    const { path, seal, leader } = begun();
+    run(path, "INSERT INTO t VALUES (7)");
+    expect(() => seal.close(leader.core)).toThrow(FileChanged);
+    expect(readdirSync(dirname(path))).not.toContain("main.db.seal");
+  });
+
+  it("closing detects a write after its last check", () => {
+    const { path, seal, leader } = begun();
+    const { core } = leader;
+    const engine = {
+      state: core.state,
+      emptyWal: () => core.emptyWal(),
+      detectChange: () => core.detectChange(),
+      close: () => {
+        core.close();
+        run(path, "INSERT INTO t VALUES (7)");
+      },
+    };
+    expect(() => seal.close(engine)).toThrow(FileChanged);
+    expect(lookAt(path)).toEqual({ kind: "unsealed" });
+  });
+
+  it("closing detects that the file was replaced", () => {
+    const { path, seal, leader } = begun();
+    copyFileSync(path, `${path}.other`);
+    renameSync(`${path}.other`, path);
+    expect(() => seal.checkSameFile()).toThrow("another file took its place");
+    expect(() => seal.close(leader.core)).toThrow(FileChanged);
+    rmSync(path);
+    expect(() => seal.checkSameFile()).toThrow("it was removed");
+  });
+
+  it("closing does not seal a file while a reader pins the WAL", () => {
+    const { path, seal, leader } = begun();
+    const file = new Database(path, { readonly: true });
+    file.exec("BEGIN");
+    file.prepare("SELECT count(*) FROM t").get();
+    leader.exec("INSERT INTO t VALUES (1)");
+    leader.commit();
+    expect(seal.close(leader.core)).toBe("another program is reading it");
+    file.close();
+    expect(lookAt(path)).toEqual({ kind: "unsealed" });
+  });
+
+  it("closing on a full disk leaves no incomplete seal", () => {
+    const { path, seal, leader } = begun();
+    // Where the seal is to be written nothing can be.
+    mkdirSync(`${path}.seal.new`);
+    expect(seal.close(leader.core)).not.toBe("");
+    expect(lookAt(path)).toEqual({ kind: "unsealed" });
+  });
+
+  it("on a full disk a changed file is marked by an empty file", () => {
+    const { path, seal, leader } = begun();
+    mkdirSync(`${path}.changed.new`);
+    seal.note("somebody wrote", leader.core.state);
+    expect(statSync(`${path}.changed`).size).toBe(0);
+    expect(lookAt(path)).toMatchObject({ kind: "changed", state: null });
+  });
+});
+
+describe("a crash before any step", () => {
+  const closing = ["empty the WAL", "mark", "check", "close", "sync the file"];
+  const writing = ["sync .seal", "name .seal", "sync the name of .seal"];
+
+  it.each([...closing, ...writing])(
+    "a crash during closing neither hides nor invents a change: %s",
+    (at) => {
+      const { path, seal, leader } = begun();
+      let isOver = false;
+      seal.onStep = (step) => {
+        isOver ||= step === at;
+        if (isOver) throw new Error("crash");
+      };
+      // A failed write is an answer, not an error: a crash in the midst of it is the same.
+      try {
+        seal.close(leader.core);
+      } catch (error) {
+        expect(String(error)).toContain("crash");
+      }
+      expect(isOver).toBe(true);
+      const left = lookAt(path).kind;
+      expect(left).toBe(at === "sync the name of .seal" ? "intact" : "unsealed");
+      leader.core.close();
+      run(path, "INSERT INTO t VALUES (7)");
+      expect(lookAt(path).kind).toBe(left === "intact" ? "changed" : "unsealed");
+    },
+  );
+
+  it.each(["remove .seal", "sync the removal of .seal"])(
+    "a crash during the removal of the seal leaves the file intact or unsealed: %s",
+    (at) => {
+      const { path } = closed();
+      const seal = new FileSeal(path);
+      seal.onStep = (step) => {
+        if (step === at) throw new Error("crash");
+      };
+      expect(() => seal.break()).toThrow("crash");
+      // Nothing was written yet: either is true.
+      expect(lookAt(path).kind).toBe(at === "remove .seal" ? "intact" : "unsealed");
+    },
+  );
+
+  it.each(["sync .changed", "name .changed", "sync the name of .changed"])(
+    "a crash while a change is recorded does not hide it: %s",
+    (at) => {
+      const { path } = closed();
+      run(path, "INSERT INTO t VALUES (7)");
+      const seal = new FileSeal(path);
+      seal.onStep = (step) => {
+        if (step === at) throw new Error("crash");
+      };
+      seal.break();
+      expect(lookAt(path).kind).toBe("changed");
+    },
+  );
+
+  it.each(["remove .changed", "sync the removal of .changed", "remove .seal"])(
+    "a crash while a file is accepted leaves it changed: %s",
+    (at) => {
+      const { path } = closed();
+      run(path, "INSERT INTO t VALUES (7)");
+      new FileSeal(path).break();
+      const seal = new FileSeal(path);
+      seal.onStep = (step) => {
+        if (step === at) throw new Error("crash");
+      };
+      expect(() => seal.forget()).toThrow("crash");
+      expect(lookAt(path).kind).toBe("changed");
+    },
+  );
+});
+
+describe("an open database", () => {
+  function led(): { leader: TestLeader; path: string } {
+    const path = freshPath();
+    const leader = new TestLeader({ path });
+    leader.exec("CREATE TABLE t (n)");
+    leader.commit();
+    return { leader, path };
+  }
+
+  it("the writer stops when another connection commits", () => {
+    const { leader, path } = led();
+    run(path, "INSERT INTO t VALUES (7)");
+    expect(() => leader.core.detectChange()).toThrow(FileChanged);
+    expect(() => leader.exec("INSERT INTO t VALUES (1)")).toThrow(FileChanged);
+    const noop = { index: 2, term: 1, kind: "noop", payload: new Uint8Array() } as const;
+    expect(() => leader.core.apply([noop])).toThrow(FileChanged);
+    const file = new Database(path, { readonly: true });
+    expect(file.prepare("SELECT n FROM t").pluck().all()).toEqual([7]);
+    file.close();
+  });
+
+  it("the writer stops when another program holds a write lock", () => {
+    const { leader, path } = led();
+    const other = new Database(path);
+    other.exec("BEGIN IMMEDIATE; INSERT INTO t VALUES (7)");
+    expect(() => leader.exec("INSERT INTO t VALUES (1)")).toThrow(FileChanged);
+    other.exec("ROLLBACK");
+    other.close();
+  });
+
+  it("the writer stops when another connection changes the schema or the applied index", () => {
+    for (const sql of ["CREATE TABLE u (n)", "UPDATE balsa_meta SET applied_index = 7", "VACUUM"]) {
+      const { leader, path } = led();
+      run(path, sql);
+      expect(() => leader.exec("INSERT INTO t VALUES (1)")).toThrow(FileChanged);
+    }
+  });
+
+  it("the writer stops when the file is emptied", () => {
+    const { leader, path } = led();
+    const seal = new FileSeal(path);
+    seal.opened();
+    seal.checkSameFile();
+    leader.core.checkpoint();
+    seal.checkSameFile();
+    truncateSync(path, 0);
+    expect(() => seal.checkSameFile()).toThrow(FileChanged);
+  });
+
+  it("the writer stops when the WAL or its index is removed", () => {
+    for (const suffix of ["-wal", "-shm"]) {
+      const { leader, path } = led();
+      leader.core.detectChange();
+      rmSync(path + suffix);
+      expect(() => leader.core.detectChange()).toThrow(FileChanged);
+      // A reader makes another, which the writer does not write to, or cannot open the file.
+      try {
+        openReader(path).close();
+      } catch (error) {
+        expect(error).toBeInstanceOf(Database.SqliteError);
+      }
+      expect(() => leader.core.detectChange()).toThrow(FileChanged);
+    }
+  });
+
+  it("the writer continues after its own commits, and beside readers and backups", async () => {
+    const { leader, path } = led();
+    const reader = openReader(path);
+    reader.hold();
+    reader.release();
+    for (let time = 0; time < 3; time += 1) {
+      leader.exec("INSERT INTO t VALUES (1)");
+      leader.commit();
+      leader.core.checkpoint();
+      leader.core.emptyWal();
+      const other = new Database(path);
+      other.prepare("SELECT * FROM t").all();
+      other.exec("UPDATE t SET n = 2 WHERE n = 5; BEGIN IMMEDIATE; ROLLBACK");
+      other.pragma("wal_checkpoint(PASSIVE)");
+      await other.backup(`${path}.backup`);
+      other.exec(`VACUUM INTO '${path}.into${time}'`);
+      other.close();
+      leader.core.detectChange();
+    }
+  });
+});

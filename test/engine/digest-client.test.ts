@@ -1,0 +1,109 @@
+/** The node's side of the process that reads the whole content. Fake process. */
+
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { startDigest } from "../../src/engine/content/digest-client.ts";
+import type { ChildEvents, ChildProcess } from "../../src/engine/ipc/child-process.ts";
+import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
+import { encodeJson, FROM_DIGEST, TO_DIGEST } from "../../src/engine/ipc/pipe-messages.ts";
+import type { BalsaError } from "../../src/model/errors.ts";
+import type { DigestEvents } from "../../src/ports/snapshot.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+class FakeDigest {
+  readonly walPath: string;
+  readonly received: unknown[] = [];
+  readonly sent: number[] = [];
+  error: BalsaError | null | undefined;
+  killed = "";
+  child: ChildEvents | null = null;
+  readonly running: ReturnType<typeof startDigest>;
+
+  constructor(walBytesMax = 1_000) {
+    const dir = mkdtempSync(join(tmpdir(), "balsa-digest-"));
+    onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+    this.walPath = join(dir, "main.db-wal");
+    const process = {
+      send: (type: number) => this.sent.push(type),
+      kill: (why: string) => {
+        this.killed = why;
+        this.child?.exited(why);
+      },
+    } as unknown as ChildProcess;
+    const supply = {
+      run: (_task: unknown, events: ChildEvents) => {
+        this.child = events;
+        return process;
+      },
+    } as unknown as ChildSupply;
+    const events: DigestEvents = {
+      ready: () => this.received.push("ready"),
+      opened: (at) => this.received.push(at),
+      progress: (table, rows) => this.received.push([table, rows]),
+      table: (table) => this.received.push(table),
+      damage: (line) => this.received.push(line),
+      ended: (error) => {
+        this.error = error as BalsaError | null;
+      },
+    };
+    const parts = { supply, walPath: this.walPath, started() {}, ended() {} };
+    this.running = startDigest(parts, false, events, walBytesMax);
+  }
+
+  receive(type: number, facts: unknown = {}): void {
+    this.child?.frame(type, 0, encodeJson(facts));
+  }
+}
+
+test("a content digest starts on request, and reports tables and its progress every second", () => {
+  const digest = new FakeDigest();
+  digest.receive(FROM_DIGEST.ready);
+  expect(digest.sent).toEqual([]);
+  digest.running.open();
+  expect(digest.sent).toEqual([TO_DIGEST.open]);
+  digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
+  digest.receive(FROM_DIGEST.progress, { table: "t", rows: 5 });
+  vi.advanceTimersByTime(2_000);
+  const table = { name: "t", rows: 9, hash: "00" };
+  digest.receive(FROM_DIGEST.table, table);
+  digest.receive(FROM_DIGEST.done);
+  digest.child?.exited("ended");
+  expect(digest.received).toEqual(["ready", { index: 7, term: 2 }, ["t", 5], ["t", 5], table]);
+  expect(digest.error).toBeNull();
+  expect(digest.killed).toBe("");
+});
+
+test("a content digest fails with the reason if its process ends early", () => {
+  const digest = new FakeDigest();
+  digest.child?.frame(FROM_DIGEST.fault, 0, Buffer.from("no such file"));
+  digest.child?.exited("ended");
+  expect(digest.error).toMatchObject({ code: "UNAVAILABLE", message: /no such file/ });
+});
+
+test("a content digest is stopped when the WAL exceeds its limit", () => {
+  const digest = new FakeDigest(1_000);
+  writeFileSync(digest.walPath, Buffer.alloc(2_000));
+  // Without a snapshot the WAL may be long.
+  vi.advanceTimersByTime(1_000);
+  expect(digest.killed).toBe("");
+  digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
+  vi.advanceTimersByTime(1_000);
+  expect(digest.error).toMatchObject({ code: "SNAPSHOT_TOO_OLD", message: /2000 bytes/ });
+});
+
+test("a content digest that is not opened within a minute is stopped", () => {
+  const digest = new FakeDigest();
+  digest.receive(FROM_DIGEST.ready);
+  vi.advanceTimersByTime(61_000);
+  expect(digest.error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
+  const opened = new FakeDigest();
+  opened.receive(FROM_DIGEST.opened, { index: 1, term: 1 });
+  vi.advanceTimersByTime(600_000);
+  expect(opened.killed).toBe("");
+  opened.running.cancel();
+  expect(opened.error).toMatchObject({ code: "CANCELLED" });
+});

@@ -1,0 +1,138 @@
+/**
+ * A statement that fails leaves no changes, whatever SQLite itself would leave. Every kind of write is combined with every kind
+ * of failure on a later row, and executed in every way: alone, in a script, in a batch that continues, and in a transaction.
+ */
+
+import Database from "better-sqlite3";
+import { describe, expect, test } from "vitest";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import type { ExecuteOutcome } from "../../src/ports/engine.ts";
+import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
+import { stride } from "../support/cases.ts";
+import { TestLeader } from "./support/engine-harness.ts";
+
+const SCHEMA = `
+  CREATE TABLE source (id INTEGER PRIMARY KEY, number INTEGER, json TEXT, bytes INTEGER);
+  CREATE TABLE target (id INTEGER PRIMARY KEY, mail UNIQUE, value, CHECK (value IS NOT 'text'));
+  CREATE INDEX target_value ON target(value);
+  CREATE TABLE strict_target (id INTEGER PRIMARY KEY, mail TEXT UNIQUE, value INTEGER) STRICT;
+  CREATE TABLE keyed (id PRIMARY KEY, mail UNIQUE, value INTEGER) WITHOUT ROWID;`;
+const TABLES = ["target", "strict_target", "keyed"];
+const ROWS = `
+  DELETE FROM source;
+  INSERT INTO source VALUES (1, 1, '1', 1), (2, 2, '2', 1), (3, 3, '3', 1);
+  ${TABLES.map(
+    (table) => `DELETE FROM ${table};
+    INSERT INTO ${table} VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3), (11, 'd', 4);`,
+  ).join("")}`;
+/** From now on the third row of `source` fails in every way. */
+const BREAK =
+  "UPDATE source SET number = -9223372036854775808, json = '{bad', bytes = 2000000000 WHERE id = 3";
+
+/** An expression over a row of \`source\` that fails at the third one. */
+const FAILING = {
+  "an overflow": "abs(source.number)",
+  "malformed JSON": "json_extract(source.json, '$')",
+  "a value that is too large": "length(hex(zeroblob(source.bytes)))",
+  "a JSON table": "(SELECT value FROM json_each(source.json))",
+};
+const INSERTS = ["INSERT", "INSERT OR IGNORE", "INSERT OR FAIL", "INSERT OR REPLACE", "REPLACE"];
+const UPDATES = ["UPDATE", "UPDATE OR IGNORE", "UPDATE OR FAIL", "UPDATE OR REPLACE"];
+
+function* statements(): Generator<string> {
+  for (const table of TABLES) {
+    for (const failing of Object.values(FAILING)) {
+      const rows = `SELECT id, 'b' || id, ${failing} FROM source`;
+      for (const verb of INSERTS) yield `${verb} INTO ${table} ${rows}`;
+      yield `INSERT INTO ${table} ${rows} WHERE true ON CONFLICT (id) DO UPDATE SET value = 9`;
+      yield `INSERT INTO ${table} SELECT id + 20, id + 20, ${failing} FROM source RETURNING id`;
+      for (const verb of UPDATES) {
+        yield `${verb} ${table} SET mail = 'c', value = ${failing} FROM source WHERE source.id = ${table}.id`;
+      }
+      yield `DELETE FROM ${table} WHERE (SELECT ${failing} FROM source WHERE source.id = ${table}.id) > 0`;
+    }
+    // A text for an INTEGER PRIMARY KEY, and for a column with a type or a CHECK.
+    const wrong = table === "keyed" ? "abs(-9223372036854775807 - 1)" : "'text'";
+    for (const verb of INSERTS) {
+      if (verb === "INSERT OR IGNORE" && table === "target") continue;
+      yield `${verb} INTO ${table} VALUES (1, 'b', 5), (21, 'y', 6), (22, 'z', ${wrong})`;
+      if (table === "strict_target" && verb !== "INSERT OR IGNORE")
+        yield `${verb} INTO ${table} VALUES (1, 'b', 'text')`;
+    }
+    if (table !== "keyed") {
+      yield `REPLACE INTO ${table} VALUES (2, 'x', 5), (3, 'y', 6), ('x', 'z', 7)`;
+      yield `UPDATE OR REPLACE ${table} SET id = CASE id WHEN 1 THEN 2 ELSE 'x' END, mail = 'd'`;
+    }
+  }
+}
+
+/** Where one of these exists, Balsa executes all writes in another way. */
+const SIDE_EFFECTS = `
+  CREATE TABLE child (id REFERENCES target(id) ON DELETE CASCADE);
+  CREATE TRIGGER copied AFTER INSERT ON keyed WHEN new.id > 11 BEGIN
+    INSERT INTO source(id) VALUES (new.id + 100);
+  END;
+  CREATE VIRTUAL TABLE text USING fts5(words)`;
+
+function open(schema: string): TestLeader {
+  const leader = new TestLeader();
+  leader.exec(schema);
+  leader.exec(`${ROWS}; ${BREAK}`);
+  leader.commit();
+  return leader;
+}
+
+function checkIntegrity(path: string): void {
+  const database = new Database(path, { readonly: true });
+  try {
+    expect(database.pragma("integrity_check", { simple: true })).toBe("ok");
+  } finally {
+    database.close();
+  }
+}
+
+const WAYS: { readonly [way: string]: (leader: TestLeader, sql: string) => ExecuteOutcome } = {
+  "alone, with a text that succeeded before": (leader, sql) => {
+    leader.exec(ROWS);
+    leader.execute(encodeBatch([{ sql }]));
+    leader.exec(`${ROWS}; ${BREAK}`);
+    return leader.execute(encodeBatch([{ sql }]));
+  },
+  "in a script": (leader, sql) => leader.execute(encodeScript(`SELECT 1; ${sql}`)),
+  "in a batch that continues": (leader, sql) => {
+    const outcome = leader.execute(
+      encodeBatch([{ sql }, { sql: "UPDATE source SET number = number" }], undefined, "continue"),
+    );
+    expect(outcome.kind, sql).toBe("proposal");
+    return { kind: "failure" } as ExecuteOutcome;
+  },
+  "in a transaction that catches the error": (leader, sql) => {
+    leader.transact("begin");
+    const outcome = leader.step(sql);
+    leader.step("UPDATE source SET number = number");
+    expect(leader.transact("commit").kind, sql).toBe("proposal");
+    return outcome;
+  },
+};
+
+describe.each([
+  ["in a plain schema", SCHEMA],
+  ["beside cascades, triggers and full text", `${SCHEMA} ${SIDE_EFFECTS}`],
+])("a statement that fails on a later row leaves no changes, %s", (_where, schema) => {
+  test.each(Object.keys(WAYS))("%s", (way) => {
+    const first = Object.keys(WAYS).indexOf(way) % stride(3);
+    const leader = open(schema);
+    const before = readFileContent(leader.path);
+    // Three ways together run all statements.
+    const some = [...statements()].filter((_sql, at) => at % stride(3) === first);
+    for (const sql of some) {
+      const outcome = WAYS[way]?.(leader, sql);
+      expect(outcome?.kind, sql).toBe("failure");
+      leader.commit();
+      expect(readFileContent(leader.path), sql).toStrictEqual(before);
+    }
+    expect(some.length).toBeGreaterThan(50);
+    checkIntegrity(leader.path);
+    expect(readFileContent(leader.follower(() => 7))).toStrictEqual(before);
+  });
+});

@@ -1,0 +1,518 @@
+/**
+ * Hazards of SQLite under a replicated log, one test each: transactions that end by themselves, connection state that affects
+ * later requests, values that differ between nodes. Each is tested on a leader and its followers.
+ */
+
+import Database from "better-sqlite3";
+import { describe, expect, test } from "vitest";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import type { Statement } from "../../src/model/statement.ts";
+import {
+  freshPath,
+  NEW_CONNECTION,
+  openCore,
+  resultsOf,
+  TestLeader,
+} from "./support/engine-harness.ts";
+
+/** Followers with other commits have the same content. */
+function expectSameEverywhere(leader: TestLeader): void {
+  leader.commit();
+  const content = readFileContent(leader.path);
+  for (const size of [1, 2, 1000]) {
+    expect(readFileContent(leader.follower(() => size))).toStrictEqual(content);
+  }
+}
+
+function leaderWith(schema: string): TestLeader {
+  const leader = new TestLeader();
+  leader.exec(schema);
+  return leader;
+}
+
+describe("a statement that ends the outer transaction", () => {
+  const CASES: readonly [string, string, Statement][] = [
+    [
+      "INSERT OR ROLLBACK",
+      "CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)",
+      { sql: "INSERT OR ROLLBACK INTO t VALUES (1)" },
+    ],
+    [
+      "UNIQUE … ON CONFLICT ROLLBACK",
+      "CREATE TABLE t (a UNIQUE ON CONFLICT ROLLBACK); INSERT INTO t VALUES (1)",
+      { sql: "INSERT INTO t VALUES (1)" },
+    ],
+    [
+      "RAISE(ROLLBACK)",
+      `CREATE TABLE t (a);
+       CREATE TRIGGER r BEFORE INSERT ON t BEGIN SELECT RAISE(ROLLBACK, 'no'); END`,
+      { sql: "INSERT INTO t VALUES (1)" },
+    ],
+  ];
+
+  test.each(CASES)(
+    "%s: the writer is given up, the log makes good what it held",
+    (_n, schema, bad) => {
+      const leader = leaderWith(schema);
+      leader.commit();
+      leader.run("CREATE TABLE neighbour (a)");
+      leader.run("INSERT INTO neighbour VALUES (7)");
+      const outcome = leader.batch([bad]);
+      expect(outcome).toMatchObject({ kind: "broken", failure: { outcome: "not-applied" } });
+      // Otherwise later writes would be committed without replication.
+      expect(() => leader.run("INSERT INTO neighbour VALUES (8)")).toThrow(/transaction was lost/);
+      expect(() => leader.commit()).toThrow(/transaction was lost/);
+      leader.reopen();
+      expect(leader.all("SELECT * FROM neighbour")).toStrictEqual([{ a: 7 }]);
+      expectSameEverywhere(leader);
+    },
+  );
+
+  test("a statement of a batch that ends the outer transaction breaks the writer", () => {
+    const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
+    const outcome = leader.batch([
+      { sql: "INSERT INTO t VALUES (1)" },
+      { sql: "INSERT OR ROLLBACK INTO t VALUES (1)" },
+    ]);
+    expect(outcome).toMatchObject({ kind: "broken", failure: { statementIndex: 1 } });
+  });
+
+  test("OR ROLLBACK works if the statement does not fail", () => {
+    const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
+    expect(leader.run("INSERT OR ROLLBACK INTO t VALUES (1)").changes).toBe(1);
+    expectSameEverywhere(leader);
+  });
+});
+
+describe("a statement that fails after its first rows", () => {
+  test.each([
+    ["OR FAIL", "CREATE TABLE t (a UNIQUE)", "INSERT OR FAIL INTO t VALUES (1), (2), (1)"],
+    [
+      "ON CONFLICT FAIL in the schema",
+      "CREATE TABLE t (a UNIQUE ON CONFLICT FAIL)",
+      "INSERT INTO t VALUES (1), (2), (1)",
+    ],
+    [
+      "RAISE(FAIL)",
+      `CREATE TABLE t (a);
+       CREATE TRIGGER f BEFORE INSERT ON t WHEN new.a = 3 BEGIN SELECT RAISE(FAIL, 'three'); END`,
+      "INSERT INTO t VALUES (1), (2), (3)",
+    ],
+    [
+      "RAISE(FAIL) in the trigger of a trigger",
+      `CREATE TABLE t (a); CREATE TABLE first (a);
+       CREATE TRIGGER e BEFORE INSERT ON first BEGIN INSERT INTO t VALUES (1); END;
+       CREATE TRIGGER f AFTER INSERT ON t BEGIN SELECT RAISE(FAIL, 'late'); END`,
+      "INSERT INTO first VALUES (1)",
+    ],
+  ])("%s is refused, because SQLite would keep those rows", (_name, schema, sql) => {
+    const leader = leaderWith(schema);
+    expect(leader.fail(sql)).toMatchObject({
+      code: "REFUSED",
+      message: expect.stringMatching(/^(UNIQUE|three|late).*use ABORT or IGNORE/),
+    });
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+    expectSameEverywhere(leader);
+  });
+
+  test.each([
+    ["INSERT INTO t VALUES (1), (2), (1)", "SQLITE_CONSTRAINT_UNIQUE"],
+    ["INSERT OR FAIL INTO t VALUES (NULL), (1)", "SQLITE_CONSTRAINT_NOTNULL"],
+    ["INSERT INTO t VALUES (3), (1)", "SQLITE_CONSTRAINT_TRIGGER"],
+  ])("%s has SQLite's error, because SQLite keeps no row either", (sql, code) => {
+    const leader = leaderWith(`
+      CREATE TABLE t (a UNIQUE NOT NULL); CREATE TABLE log (a);
+      CREATE TRIGGER f BEFORE INSERT ON t WHEN new.a = 3 BEGIN SELECT RAISE(FAIL, 'three'); END;
+      CREATE TRIGGER l AFTER INSERT ON t BEGIN INSERT INTO log VALUES (new.a); END`);
+    expect(leader.fail(sql).code).toBe(code);
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+    expectSameEverywhere(leader);
+  });
+
+  // To replace a writer delays all writes by more than ten milliseconds: a conflict must not cause that.
+  test.each([
+    ["a table with rowids", "CREATE TABLE t (a UNIQUE)", "INSERT INTO t VALUES (1)"],
+    ["WITHOUT ROWID", "CREATE TABLE t (a PRIMARY KEY) WITHOUT ROWID", "INSERT INTO t VALUES (1)"],
+    [
+      "an upsert",
+      "CREATE TABLE t (a UNIQUE, b NOT NULL DEFAULT 1)",
+      "INSERT INTO t (a) VALUES (1) ON CONFLICT (a) DO UPDATE SET b = NULL",
+    ],
+    ["a CTE", "CREATE TABLE t (a UNIQUE)", "WITH c(x) AS (SELECT 1) INSERT INTO t SELECT x FROM c"],
+    ["REPLACE", "CREATE TABLE t (a PRIMARY KEY, b CHECK (b > 0))", "REPLACE INTO t VALUES (1, 0)"],
+    ["an update", "CREATE TABLE t (a UNIQUE)", "UPDATE t SET a = 2 WHERE a = 1"],
+  ])("a constraint error in %s does not break the writer", (_name, schema, sql) => {
+    const leader = leaderWith(schema);
+    for (const a of [1, 2]) leader.run("INSERT INTO t (a) VALUES (?)", [a]);
+    for (let attempt = 0; attempt < 3; attempt += 1) {
+      const outcome = leader.batch([{ sql }]);
+      expect(outcome).toMatchObject({ kind: "failure" });
+      expect(outcome).toHaveProperty("failure.code", expect.stringMatching(/^SQLITE_CONSTRAINT/));
+    }
+    leader.run("INSERT INTO t (a) VALUES (3)");
+    expectSameEverywhere(leader);
+  });
+
+  test("a batch is undone completely if a later statement fails", () => {
+    const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
+    const outcome = leader.batch([
+      { sql: "INSERT INTO t VALUES (1)" },
+      { sql: "INSERT INTO t VALUES (2)" },
+      { sql: "INSERT INTO t VALUES (1)" },
+    ]);
+    expect(outcome).toMatchObject({
+      kind: "failure",
+      failure: { code: "SQLITE_CONSTRAINT_UNIQUE", statementIndex: 2 },
+    });
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+    expect(leader.log).toHaveLength(1);
+  });
+});
+
+describe("deferred foreign keys", () => {
+  const SCHEMA = `
+    CREATE TABLE p (id INTEGER PRIMARY KEY);
+    CREATE TABLE c (p REFERENCES p(id) DEFERRABLE INITIALLY DEFERRED)`;
+
+  test("a violated deferred key is found before the proposal, not at COMMIT", () => {
+    const leader = leaderWith(SCHEMA);
+    expect(leader.fail("INSERT INTO c VALUES (5)")).toMatchObject({
+      code: "SQLITE_CONSTRAINT_FOREIGNKEY",
+      message: "FOREIGN KEY constraint failed",
+    });
+    expect(leader.all("SELECT * FROM c")).toStrictEqual([]);
+    // The failed request does not affect others.
+    leader.run("INSERT INTO p VALUES (1)");
+    leader.run("INSERT INTO c VALUES (1)");
+    expect(leader.fail("DELETE FROM p").code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+    expectSameEverywhere(leader);
+  });
+
+  test("a deferred key that is valid at the end of the request is no error", () => {
+    const leader = leaderWith(SCHEMA);
+    const outcome = leader.batch([
+      { sql: "INSERT INTO c VALUES (5)" },
+      { sql: "INSERT INTO p VALUES (5)" },
+    ]);
+    expect(outcome.kind).toBe("proposal");
+    expectSameEverywhere(leader);
+  });
+
+  test("a deferred key is checked in the request that creates it", () => {
+    const leader = new TestLeader();
+    const outcome = leader.script(`${SCHEMA}; INSERT INTO c VALUES (5)`);
+    expect(outcome).toMatchObject({ failure: { code: "SQLITE_CONSTRAINT_FOREIGNKEY" } });
+  });
+});
+
+describe("state of the connection", () => {
+  test("last_insert_rowid() and changes() never come from an earlier request", () => {
+    const leader = leaderWith("CREATE TABLE t (id INTEGER PRIMARY KEY, a)");
+    leader.run("INSERT INTO t VALUES (41, 'x'), (42, 'y')");
+    const functions = "SELECT last_insert_rowid() AS id, changes() AS n";
+    expect(leader.fail(functions).code).toBe("REFUSED");
+    leader.connection = NEW_CONNECTION;
+    expect(leader.all(functions)).toStrictEqual([{ id: 0, n: 0 }]);
+    leader.run("INSERT INTO t(a) SELECT last_insert_rowid() || '/' || changes()");
+    expect(leader.all("SELECT a FROM t WHERE id = 43")).toStrictEqual([{ a: "0/0" }]);
+    const outcome = leader.batch([
+      { sql: "INSERT INTO t VALUES (50, 'z')" },
+      { sql: functions },
+      { sql: "UPDATE t SET a = changes() || '/' || last_insert_rowid() WHERE id = 50" },
+      { sql: "SELECT a FROM t WHERE id = 50" },
+    ]);
+    const results = resultsOf(outcome);
+    expect(results[1]?.rows).toStrictEqual([{ id: 50, n: 1 }]);
+    expect(results[3]?.rows).toStrictEqual([{ a: "1/50" }]);
+    expectSameEverywhere(leader);
+  });
+
+  test("last_insert_rowid() and changes() are those of the connection in triggers and defaults", () => {
+    const leader = leaderWith(`
+      CREATE TABLE t (id INTEGER PRIMARY KEY, seen DEFAULT (last_insert_rowid()));
+      CREATE TABLE log (id, n);
+      CREATE TRIGGER tr AFTER DELETE ON t BEGIN
+        INSERT INTO log VALUES (last_insert_rowid(), changes());
+      END`);
+    expect(leader.fail("INSERT INTO t(id) VALUES (9)").code).toBe("REFUSED");
+    leader.connection = NEW_CONNECTION;
+    leader.run("INSERT INTO t(id) VALUES (9), (10)");
+    leader.run("INSERT INTO t(id) VALUES (11)");
+    leader.run("DELETE FROM t WHERE id = 9");
+    expect(leader.all("SELECT seen FROM t WHERE id = 11")).toStrictEqual([{ seen: 0 }]);
+    expectSameEverywhere(leader);
+  });
+
+  test("lastInsertRowid of a result does not come from an earlier request", () => {
+    const leader = leaderWith(`
+      CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE);
+      CREATE TABLE w (k PRIMARY KEY) WITHOUT ROWID;
+      CREATE VIEW v AS SELECT * FROM t;
+      CREATE TRIGGER iv INSTEAD OF INSERT ON v BEGIN INSERT INTO t(a) VALUES (new.a); END`);
+    const rowid = (sql: string) => leader.run(sql).lastInsertRowid;
+    expect(rowid("INSERT INTO t VALUES (7, 'a')")).toBe(7);
+    expect(rowid("UPDATE t SET a = 'b'")).toBe(0);
+    expect(rowid("INSERT OR IGNORE INTO t VALUES (7, 'c')")).toBe(0);
+    expect(rowid("INSERT INTO w VALUES (1)")).toBe(0);
+    expect(rowid("INSERT INTO t VALUES (7, 'd') ON CONFLICT(id) DO UPDATE SET a = 'e'")).toBe(0);
+    expect(rowid("INSERT INTO t VALUES (8, 'd') ON CONFLICT(id) DO UPDATE SET a = 'e'")).toBe(8);
+    expect(rowid("WITH x AS (SELECT 'f') INSERT INTO t(a) SELECT * FROM x")).toBe(9);
+    expect(rowid("INSERT INTO v(a) VALUES ('g')")).toBe(0);
+    expect(rowid("INSERT INTO t(a) VALUES ('h') RETURNING id")).toBe(11);
+    expect(rowid("DELETE FROM t")).toBe(0);
+    const outcome = leader.batch([
+      { sql: "INSERT INTO t VALUES (20, 'x')" },
+      { sql: "UPDATE t SET a = 'y'" },
+      { sql: "INSERT INTO w VALUES (2)" },
+      { sql: "INSERT INTO t VALUES (3, 'z')" },
+    ]);
+    expect(resultsOf(outcome).map((result) => result.lastInsertRowid)).toStrictEqual([
+      20, 20, 20, 3,
+    ]);
+    expectSameEverywhere(leader);
+  });
+
+  test("total_changes() cannot be reset, so a write with it is refused, in any spelling", () => {
+    const leader = leaderWith("CREATE TABLE t (a, total_changes)");
+    for (const call of ["total_changes()", '"Total_Changes" ()', "[total_changes]/**/()"]) {
+      expect(leader.fail(`INSERT INTO t(a) VALUES (${call})`).code).toBe("REFUSED");
+    }
+    expect(leader.run("UPDATE t SET total_changes = 1").changes).toBe(0);
+  });
+
+  test("a rolled back ANALYZE or schema change does not affect later requests", () => {
+    for (const sql of [
+      "ANALYZE",
+      "CREATE TABLE u (a)",
+      "ALTER TABLE t ADD COLUMN b",
+      "DROP TABLE t",
+    ]) {
+      const leader = leaderWith("CREATE TABLE t (a UNIQUE); CREATE TABLE o (a UNIQUE NOT NULL)");
+      const outcome = leader.batch([{ sql }, { sql: "INSERT INTO o VALUES (NULL)" }]);
+      expect(outcome.kind, sql).toBe("failure");
+      expect(leader.run("INSERT INTO t VALUES (1) RETURNING *").rows).toStrictEqual([{ a: 1 }]);
+      expectSameEverywhere(leader);
+    }
+  });
+
+  test("a schema change that SQLite refuses to compile does not break the writer", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    expect(leader.batch([{ sql: "CREATE TABLE t (a)" }]).kind).toBe("failure");
+    expect(leader.batch([{ sql: "CREATE TABEL t (a)" }]).kind).toBe("failure");
+    expect(leader.script("CREATE TABLE x (a); BEGIN").kind).toBe("failure");
+  });
+
+  test("a prepared statement returns the columns of the current schema", () => {
+    const leader = leaderWith("CREATE TABLE t (a); INSERT INTO t VALUES (1)");
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([{ a: 1 }]);
+    leader.run("ALTER TABLE t ADD COLUMN b");
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([{ a: 1, b: null }]);
+    const outcome = leader.batch([
+      { sql: "ALTER TABLE t RENAME COLUMN b TO c" },
+      { sql: "SELECT * FROM t" },
+    ]);
+    expect(resultsOf(outcome)[1]?.rows).toStrictEqual([{ a: 1, c: null }]);
+  });
+});
+
+describe("virtual tables that buffer changes until a savepoint", () => {
+  test("FTS5's shadow tables are the same for any commit boundary", () => {
+    const leader = leaderWith(`
+      CREATE TABLE d (id INTEGER PRIMARY KEY, text);
+      CREATE VIRTUAL TABLE f USING fts5(text);
+      CREATE TRIGGER df AFTER INSERT ON d BEGIN INSERT INTO f(rowid, text) VALUES (new.id, new.text); END;
+      CREATE TRIGGER dd AFTER DELETE ON d BEGIN DELETE FROM f WHERE rowid = old.id; END`);
+    for (let i = 1; i <= 60; i++) {
+      leader.run("INSERT INTO d(text) VALUES (?)", [`word${i % 7} and other${i}`]);
+      if (i % 5 === 0) leader.fail("INSERT INTO d(id, text) VALUES (100, 'x'), (1, 'twice')");
+      if (i % 9 === 0) leader.run("DELETE FROM d WHERE id = ?", [i - 4]);
+      if (i % 11 === 0) leader.commit();
+      if (i % 13 === 0) leader.all("SELECT count(*) FROM f WHERE f MATCH 'word1'");
+    }
+    leader.commit();
+    const shadows = (path: string) => {
+      const database = new Database(path, { readonly: true });
+      const rows = ["data", "idx", "docsize", "content", "config"].map((suffix) =>
+        database.prepare(`SELECT * FROM f_${suffix}`).all(),
+      );
+      database.close();
+      return rows;
+    };
+    const expected = shadows(leader.path);
+    for (const size of [1, 4, 1000]) {
+      expect(shadows(leader.follower(() => size))).toStrictEqual(expected);
+    }
+    expectSameEverywhere(leader);
+  });
+
+  test("an FTS5 index that does not match its table is an SQL error, not a fault", () => {
+    const leader = leaderWith(`
+      CREATE TABLE c (id INTEGER PRIMARY KEY, text);
+      CREATE VIRTUAL TABLE f USING fts5(text, content = 'c', content_rowid = 'id')`);
+    const removal = "INSERT INTO f(f, rowid, text) VALUES ('delete', 1, 'never there')";
+    expect(leader.fail(removal).code).toBe("SQLITE_CORRUPT_VTAB");
+    leader.run("INSERT INTO c VALUES (1, 'still here')");
+    expectSameEverywhere(leader);
+  });
+
+  test("the shadow tables of an R*Tree are the same for any commit boundary", () => {
+    const leader = leaderWith("CREATE VIRTUAL TABLE r USING rtree(id, x0, x1, y0, y1)");
+    for (let i = 1; i <= 200; i++) {
+      const x = (i * 37) % 100;
+      leader.run("INSERT INTO r VALUES (?, ?, ?, ?, ?)", [i, x, x + 1, i, i + 1]);
+      if (i % 3 === 0) leader.run("DELETE FROM r WHERE id = ?", [i - 2]);
+      if (i % 50 === 0) leader.commit();
+    }
+    expectSameEverywhere(leader);
+  });
+});
+
+describe("what may differ between nodes", () => {
+  test.each([
+    "INSERT INTO t SELECT file FROM pragma_database_list",
+    'INSERT INTO t SELECT * FROM "PRAGMA_database_list"',
+    "CREATE VIEW v AS SELECT * FROM [pragma_page_count]",
+    "INSERT INTO t SELECT pageno FROM dbstat",
+    "INSERT INTO t VALUES (sqlite_version())",
+    "INSERT INTO t VALUES (sqlite_source_id())",
+    "INSERT INTO t SELECT sqlite_compileoption_get(1)",
+    "UPDATE sqlite_stat1 SET stat = '1 1'",
+    "INSERT INTO t SELECT load_extension('x')",
+    "SELECT load_extension('x')",
+    "SELECT fts3_tokenizer('x')",
+    "CREATE TEMP TABLE x (a)",
+    "CREATE TEMPORARY TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END",
+    "CREATE TABLE temp.x (a)",
+    "INSERT INTO 'temp' . x VALUES (1)",
+    "DROP TABLE balsa_meta",
+    'UPDATE "Balsa_Meta" SET applied_index = 9',
+    "DELETE FROM 'balsa_session'",
+    "DELETE FROM [balsa_session]",
+    "INSERT INTO main.`balsa_session` VALUES (1, 2, 3, 4)",
+    "CREATE TABLE balsa_mine (a)",
+  ])("%s is refused", (sql) => {
+    const leader = leaderWith("CREATE TABLE t (a); ANALYZE");
+    expect(leader.fail(sql)).toMatchObject({ code: "REFUSED", outcome: "not-applied" });
+  });
+
+  test("PRAGMAs and EXPLAIN are refused in a request that writes", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    for (const sql of ["EXPLAIN SELECT 1", "PRAGMA page_count", "PRAGMA integrity_check"]) {
+      expect(leader.batch([{ sql }]).kind, sql).toBe("answer");
+      const outcome = leader.batch([{ sql }, { sql: "INSERT INTO t VALUES (1)" }]);
+      expect(outcome, sql).toMatchObject({ kind: "failure", failure: { code: "REFUSED" } });
+    }
+    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+    const shared = leader.batch([
+      { sql: "PRAGMA table_info(t)" },
+      { sql: "INSERT INTO t VALUES (1)" },
+    ]);
+    expect(shared.kind).toBe("proposal");
+    expectSameEverywhere(leader);
+  });
+
+  test("PRAGMA user_version and application_id are ordinary writes", () => {
+    const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
+    leader.run("PRAGMA user_version = 7");
+    leader.run("PRAGMA main.application_id(99)");
+    leader.batch([{ sql: "PRAGMA user_version = 8" }, { sql: "INSERT INTO t VALUES (1), (1)" }]);
+    expect(leader.all("PRAGMA user_version")).toStrictEqual([{ user_version: 7 }]);
+    expectSameEverywhere(leader);
+  });
+
+  test("random() and CURRENT_TIMESTAMP come from the entry in statements, defaults and triggers", () => {
+    const leader = leaderWith(`
+      CREATE TABLE t (id INTEGER PRIMARY KEY, r DEFAULT (random()), at DEFAULT CURRENT_TIMESTAMP);
+      CREATE TABLE l (r, at);
+      CREATE TRIGGER tr AFTER INSERT ON t BEGIN
+        INSERT INTO l VALUES (hex(randomblob(8)), strftime('%f', 'now'));
+      END`);
+    leader.run("INSERT INTO t DEFAULT VALUES");
+    leader.run("INSERT INTO t(r) VALUES (random()), (random()), (?)", ["now"]);
+    leader.run("INSERT INTO t(r, at) SELECT r, date(?) FROM t ORDER BY random() LIMIT 2", ["now"]);
+    expect(leader.all("SELECT DISTINCT at FROM t ORDER BY 1")).toStrictEqual([
+      { at: "2024-02-29" },
+      { at: "2024-02-29 12:34:56" },
+    ]);
+    expectSameEverywhere(leader);
+  });
+
+  test("the random numbers of a statement do not depend on the statement before it", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    const roll = (before: string) => {
+      const statements = [
+        { sql: before },
+        { sql: "INSERT INTO t VALUES (1) RETURNING random() AS r" },
+      ];
+      return resultsOf(leader.batch(statements, { seed: 5 }))[1]?.rows[0]?.["r"];
+    };
+    expect(roll("SELECT random()")).toBe(roll("SELECT random(), random()"));
+    const both = leader.batch([{ sql: "SELECT random() AS r" }, { sql: "SELECT random() AS r" }]);
+    const [first, second] = resultsOf(both).map((result) => result.rows[0]?.["r"]);
+    expect(first).not.toBe(second);
+  });
+});
+
+describe("files and processes", () => {
+  test("a writer cannot write after another one has taken over the file", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    leader.commit();
+    const next = openCore({ path: leader.path });
+    expect(next.state.appliedIndex).toBe(1);
+    expect(() => leader.run("INSERT INTO t VALUES (1)")).toThrow(/another writer/);
+    expect(next.apply([]).last).toStrictEqual({ index: 1, term: 1 });
+  });
+
+  test("entries are applied once, in order, without gaps", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    leader.run("INSERT INTO t VALUES (1)");
+    const follower = openCore({ path: freshPath() });
+    follower.apply(leader.log);
+    expect(() => follower.apply(leader.log)).toThrow(/entry 1 does not follow 2/);
+    const gap = openCore({ path: freshPath() });
+    expect(() => gap.apply(leader.log.slice(1))).toThrow(/entry 2 does not follow 0/);
+  });
+
+  test("a checkpoint is complete only if no reader prevents it, and none is automatic", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    expect([leader.core.walSize().uncopied, leader.core.checkpoint()]).toStrictEqual([0, null]);
+    for (let i = 0; i < 300; i++) {
+      leader.run("INSERT INTO t VALUES (zeroblob(8000))");
+      leader.commit();
+    }
+    expect(leader.core.walSize().uncopied).toBeGreaterThan(4_000_000);
+    const reader = new Database(leader.path, { readonly: true });
+    reader.exec("BEGIN");
+    reader.prepare("SELECT count(*) FROM t").get();
+    leader.run("INSERT INTO t VALUES (1)");
+    leader.commit();
+    expect(leader.core.checkpoint()).toMatchObject({ complete: false });
+    expect(leader.core.walSize().uncopied).toBeGreaterThan(0);
+    reader.close();
+    expect(leader.core.checkpoint()).toMatchObject({ complete: true });
+    expect(leader.core.walSize().uncopied).toBe(0);
+  });
+
+  test.each([4, 6])("a file of format %i is refused and not changed", (format) => {
+    const path = freshPath();
+    openCore({ path }).close();
+    const database = new Database(path);
+    database.exec(`DROP TABLE balsa_session; UPDATE balsa_meta SET format_version = ${format}`);
+    expect(() => openCore({ path })).toThrow(`the database has format ${format}`);
+    expect(database.prepare("SELECT name FROM sqlite_schema").all()).toHaveLength(1);
+    database.close();
+  });
+
+  test("a database that Balsa did not create is refused", () => {
+    const path = freshPath();
+    const other = new Database(path);
+    other.exec("CREATE TABLE theirs (a)");
+    expect(() => openCore({ path })).toThrow(/not created by Balsa/);
+    expect(other.prepare("SELECT name FROM sqlite_schema").pluck().all()).toStrictEqual(["theirs"]);
+    other.close();
+  });
+
+  test("a file that is not a database is refused and not changed", () => {
+    expect(() => openCore({ path: "/dev/null/main.db" })).toThrow(/cannot open.*SQLITE_CANTOPEN/);
+  });
+});

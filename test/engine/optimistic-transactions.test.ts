@@ -1,0 +1,327 @@
+/** Optimistic transactions: the client's steps against a leader's state machine, without a node between them. */
+
+import fc from "fast-check";
+import { describe, expect, test } from "vitest";
+import { OptimisticSteps } from "../../src/client/transaction/optimistic-steps.ts";
+import { Turns } from "../../src/client/transaction/turns.ts";
+import { BalsaError, toError } from "../../src/model/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
+import type { StatementResult } from "../../src/model/result.ts";
+import type { BindValue } from "../../src/model/value.ts";
+import type { ReplayStep } from "../../src/wire/generated/messages.ts";
+import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
+import { decodeBatchResult } from "../../src/wire/result-codec.ts";
+import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { cases } from "../support/cases.ts";
+import { writeSeed } from "../support/random.ts";
+import { expectAgreement, leaderWith, TEXTS } from "./support/agreement.ts";
+import { failureOf, type TestLeader } from "./support/engine-harness.ts";
+
+/** Requests under way: the test decides when each is executed. */
+class Requests {
+  readonly #waiting: (() => void)[] = [];
+  readonly #leader: TestLeader;
+
+  constructor(leader: TestLeader) {
+    this.#leader = leader;
+  }
+
+  send = (batch: Uint8Array): Promise<Uint8Array> => {
+    return new Promise((resolve, reject) => {
+      this.#waiting.push(() => {
+        try {
+          resolve(execute(this.#leader, batch));
+        } catch (error) {
+          reject(error);
+        }
+      });
+    });
+  };
+
+  /** Executes one at a time, in the order that `choose` gives, until `all` have ended. */
+  async run(all: readonly Promise<unknown>[], choose: (count: number) => number): Promise<void> {
+    let isOver = false;
+    const ended = Promise.allSettled(all).then(() => {
+      isOver = true;
+    });
+    while (!isOver) {
+      await new Promise((resolve) => setImmediate(resolve));
+      const [request] = this.#waiting.splice(choose(this.#waiting.length), 1);
+      request?.();
+    }
+    await ended;
+  }
+}
+
+/** @throws the outcome's failure */
+function execute(leader: TestLeader, batch: Uint8Array): Uint8Array {
+  const outcome = leader.execute(batch);
+  if ("result" in outcome) return outcome.result;
+  throw "failure" in outcome ? toError(outcome.failure) : new Error("not sent again");
+}
+
+/** A transaction's function: executes statements, and reads what it likes of the results. */
+type Run = (run: (sql: string, ...args: BindValue[]) => Promise<StatementResult>) => Promise<void>;
+
+interface Attempt {
+  /** Statements with the results that the function has seen. */
+  readonly seen: { readonly sql: string; readonly args: BindValue[]; result: unknown }[];
+  readonly context: { readonly timeMs: number; readonly seed: number };
+  readonly isCommitted: boolean;
+}
+
+/** Runs the function until it has committed. Returns its last attempt, and notes it in the order of the commits. */
+async function transact(requests: Requests, order: Attempt[], run: Run): Promise<number> {
+  for (let attempt = 1; ; attempt += 1) {
+    const steps = new OptimisticSteps({ turns: new Turns(), send: requests.send, onEnd: () => {} });
+    const seen: Attempt["seen"] = [];
+    try {
+      await run(async (sql, ...args) => {
+        const step = { sql, args, result: null as unknown };
+        seen.push(step);
+        const response = await steps.step("run", encodeBatch([{ sql, args }])).catch((error) => {
+          step.result = String(error);
+          return null;
+        });
+        if (response === null)
+          return { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
+        const results = decodeBatchResult(response.result, "auto");
+        response.rowids?.watch(results, "auto");
+        step.result = results[0];
+        return results[0] as StatementResult;
+      });
+      const batch = await steps.finish("commit");
+      const answer = await requests.send(batch);
+      steps.committed(answer);
+      const { timeMs, seed } = decodeReplayResult(answer);
+      order.push({
+        seen,
+        context: { timeMs, seed: Buffer.from(seed).readUInt32LE() },
+        isCommitted: true,
+      });
+      return attempt;
+    } catch (error) {
+      const isConflict = error instanceof BalsaError && error.facts["reason"] === "conflict";
+      if (!isConflict || attempt > 1_000) throw error;
+    }
+  }
+}
+
+/** Executes the same transactions one after another, each in a transaction that holds the writer. */
+function replaySerially(scripts: readonly string[], order: readonly Attempt[]): void {
+  const leader = leaderWith(...scripts);
+  for (const { seen, context } of order) {
+    leader.transact("begin", context);
+    for (const { sql, args, result } of seen) {
+      const outcome = leader.step(sql, args);
+      const found =
+        outcome.kind === "answer"
+          ? decodeBatchResult(outcome.result, "auto")[0]
+          : "failure" in outcome && String(toError(outcome.failure));
+      expect(show(result), sql).toBe(show(found));
+    }
+    leader.transact("commit");
+  }
+}
+
+function show(value: unknown): string {
+  return JSON.stringify(value, (_name, each) => (typeof each === "bigint" ? `${each}n` : each));
+}
+
+const NEW = { timeMs: 0, seed: writeSeed(1) };
+const ACCOUNTS = `
+  CREATE TABLE account(id INTEGER PRIMARY KEY, balance INTEGER NOT NULL);
+  INSERT INTO account VALUES (1, 100), (2, 100), (3, 100);
+  CREATE TABLE history(id INTEGER PRIMARY KEY, source, target);
+`;
+
+describe("optimistic transactions", () => {
+  test("two transactions that read the same row do not lose an update", async () => {
+    const leader = leaderWith(ACCOUNTS);
+    const requests = new Requests(leader);
+    const order: Attempt[] = [];
+    const withdraw: Run = async (run) => {
+      const { rows } = await run("SELECT balance FROM account WHERE id = 1");
+      await run("UPDATE account SET balance = ? WHERE id = 1", Number(rows[0]?.["balance"]) - 10);
+    };
+    const all = [transact(requests, order, withdraw), transact(requests, order, withdraw)];
+    await requests.run(all, () => 0);
+    expect(leader.all("SELECT balance FROM account WHERE id = 1")).toEqual([{ balance: 80 }]);
+    expect((await Promise.all(all)).toSorted()).toEqual([1, 2]);
+    expectAgreement(leader);
+  });
+
+  test.each([
+    ["only stores it", "", 1],
+    ["has seen it", " RETURNING finished", 2],
+  ])(
+    "'now' is never earlier than the time in a row, in a function that %s",
+    async (_, returning, attempts) => {
+      const leader = leaderWith(
+        "CREATE TABLE job (created, finished); INSERT INTO job VALUES (0, 0)",
+      );
+      const requests = new Requests(leader);
+      let isFirst = true;
+      const finish = transact(requests, [], async (run) => {
+        await run(`UPDATE job SET finished = unixepoch('subsec')${returning}`);
+        leader.timeMs += 1_000;
+        if (isFirst) leader.run("UPDATE job SET created = unixepoch('subsec')");
+        isFirst = false;
+      });
+      await requests.run([finish], () => 0);
+      expect(leader.all("SELECT finished >= created AS ok FROM job")).toEqual([{ ok: 1 }]);
+      expect(await finish).toBe(attempts);
+      expectAgreement(leader);
+    },
+  );
+
+  test("generated rowids conflict only if the function reads them", async () => {
+    const leader = leaderWith(ACCOUNTS);
+    const requests = new Requests(leader);
+    const results: StatementResult[] = [];
+    const insert =
+      (reads: boolean): Run =>
+      async (run) => {
+        const result = await run("INSERT INTO history(source) VALUES ('a')");
+        results.push(result);
+        if (reads)
+          await run("UPDATE history SET target = 'b' WHERE id = ?", result.lastInsertRowid);
+      };
+    const blind = [insert(false), insert(false)].map((run) => transact(requests, [], run));
+    await requests.run(blind, () => 0);
+    expect(await Promise.all(blind)).toEqual([1, 1]);
+    // The rowids of the commit, not those of the first execution, which were both 1.
+    expect(results.map(({ lastInsertRowid }) => lastInsertRowid).toSorted()).toEqual([1, 2]);
+    const reading = [insert(true), insert(true)].map((run) => transact(requests, [], run));
+    await requests.run(reading, () => 0);
+    expect((await Promise.all(reading)).toSorted()).toEqual([1, 2]);
+    expect(leader.all("SELECT target FROM history WHERE id > 2")).toEqual([
+      { target: "b" },
+      { target: "b" },
+    ]);
+  });
+
+  test("a transaction that changes the schema asks to hold the writer, and leaves nothing", async () => {
+    const leader = leaderWith(ACCOUNTS, TEXTS);
+    for (const sql of [
+      "CREATE TABLE other(x)",
+      "DROP TABLE history",
+      "ANALYZE",
+      "INSERT INTO f(f) VALUES ('optimize')",
+    ]) {
+      const requests = new Requests(leader);
+      const steps = new OptimisticSteps({
+        turns: new Turns(),
+        send: requests.send,
+        onEnd: () => {},
+      });
+      const step = steps.step("run", encodeBatch([{ sql }]));
+      await requests.run([step], () => 0);
+      await expect(step).rejects.toMatchObject({ facts: { reason: "needsWriter" } });
+    }
+    leader.run("INSERT INTO history(source) VALUES ('still here')");
+    expectAgreement(leader);
+  });
+
+  test("the serial order of the commits explains every result of concurrent transactions", async () => {
+    const statement = fc.constantFrom(
+      "INSERT INTO a(k, v) VALUES (abs(random()) % 7, ?)",
+      "INSERT OR REPLACE INTO a(k, v) VALUES (abs(random()) % 5, ?) RETURNING id, k",
+      "INSERT OR IGNORE INTO a(k) VALUES (? % 9), (3), (4)",
+      "INSERT INTO n(c) VALUES (?) RETURNING *",
+      "INSERT INTO n(c) SELECT last_insert_rowid() * 100 + changes() + ?",
+      "UPDATE a SET v = ? WHERE k < 4",
+      "DELETE FROM a WHERE k = ? % 5",
+      "SELECT id, k, v FROM a WHERE k >= ? % 7 ORDER BY id",
+      "SELECT count(*) AS count, ? AS given, random() AS value FROM n",
+      "INSERT INTO f VALUES (? || ' word')",
+      "SELECT count(*) AS count FROM f WHERE f MATCH 'word' AND ? IS NOT NULL",
+    );
+    const step = fc.record({ sql: statement, uses: fc.constantFrom("nothing", "rowid", "row") });
+    let conflicts = 0;
+    await fc.assert(
+      fc.asyncProperty(
+        fc.array(fc.array(step, { minLength: 1, maxLength: 6 }), { minLength: 2, maxLength: 6 }),
+        fc.infiniteStream(fc.nat()),
+        async (plans, choices) => {
+          const leader = leaderWith(TEXTS);
+          const requests = new Requests(leader);
+          const order: Attempt[] = [];
+          /** By transaction: what its last run has read is still so after the commit. */
+          const checks = new Map<number, (() => void)[]>();
+          const all = plans.map((plan, at) =>
+            transact(requests, order, async (run) => {
+              let value: BindValue = at;
+              const read: (() => void)[] = [];
+              checks.set(at, read);
+              for (const { sql, uses } of plan) {
+                const result = await run(sql, value);
+                if (uses === "rowid") {
+                  const rowid = result.lastInsertRowid;
+                  value = rowid;
+                  read.push(() => expect(result.lastInsertRowid).toBe(rowid));
+                }
+                if (uses === "row") value = show(result.rows[0] ?? null);
+              }
+            }),
+          );
+          await requests.run(all, (count) => Number(choices.next().value) % Math.max(1, count));
+          conflicts += (await Promise.all(all)).reduce((sum, attempts) => sum + attempts - 1, 0);
+          expect(order).toHaveLength(plans.length);
+          for (const check of [...checks.values()].flat()) check();
+          replaySerially([TEXTS], order);
+          expectAgreement(leader);
+        },
+      ),
+      { numRuns: cases(100) },
+    );
+    expect(conflicts).toBeGreaterThan(0);
+  }, 60_000);
+
+  test("a replay with an impossible time, too many steps or a failed last step changes nothing", () => {
+    const leader = leaderWith(ACCOUNTS);
+    const insert = {
+      kind: "run",
+      batch: encodeBatch([{ sql: "INSERT INTO history DEFAULT VALUES" }]),
+    };
+    const step = { ...insert, checksum: Buffer.alloc(0), rowids: [] } as ReplayStep;
+    const release = { ...step, kind: "release", batch: Buffer.alloc(0) } as ReplayStep;
+    const replay = { timeMs: 0, seed: writeSeed(1), steps: [step], end: "commit" } as const;
+    for (const [wrong, code] of [
+      [{ ...replay, timeMs: 2 ** 52 }, "TRANSACTION_ABORTED"],
+      [{ ...replay, steps: Array(10_001).fill(step) }, "TRANSACTION_ABORTED"],
+      [{ ...replay, steps: [step, release] }, "TRANSACTION_ABORTED"],
+    ] as const) {
+      expect(failureOf(leader.execute(encodeReplay(wrong))).code).toBe(code);
+    }
+    expect(leader.all("SELECT * FROM history")).toEqual([]);
+    // Without the results of the steps.
+    expect(leader.execute(encodeReplay(replay))).toMatchObject({ kind: "proposal" });
+    expectAgreement(leader);
+  });
+
+  test("the errors of one request count as results", () => {
+    const leader = leaderWith(`CREATE TABLE g (x);
+      CREATE TRIGGER gt AFTER INSERT ON g BEGIN SELECT RAISE(ABORT, hex(zeroblob(new.x))); END`);
+    const batch = encodeBatch([{ sql: "INSERT INTO g VALUES (1000000)" }]);
+    const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
+    const steps = Array<ReplayStep>(50).fill(step);
+    const outcome = leader.execute(encodeReplay({ ...NEW, steps, end: "open" }));
+    const bytes = "result" in outcome ? outcome.result.length : 0;
+    expect(bytes).toBeLessThanOrEqual(DEFAULT_LIMITS.resultBytes);
+  });
+
+  test("a transaction whose time is out of date conflicts", () => {
+    const leader = leaderWith(ACCOUNTS);
+    const batch = encodeBatch([{ sql: "SELECT unixepoch()" }]);
+    const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
+    const opened = leader.execute(encodeReplay({ ...NEW, steps: [step], end: "open" }));
+    if (opened.kind !== "provisional") throw new Error(opened.kind);
+    const { answers, timeMs } = decodeReplayResult(opened.result);
+    const checksum = answers[0]?.checksum ?? Buffer.alloc(0);
+    const again = encodeReplay({ ...NEW, timeMs, steps: [{ ...step, checksum }], end: "commit" });
+    expect(leader.execute(again).kind).toBe("answer");
+    leader.timeMs += 31_000;
+    expect(failureOf(leader.execute(again)).facts).toMatchObject({ reason: "conflict" });
+  });
+});

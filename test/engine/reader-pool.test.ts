@@ -1,0 +1,165 @@
+/** When the reader pool starts a process, and when a stream loses its reader. Virtual time, fake processes. */
+
+import { availableParallelism } from "node:os";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import type { ChildEvents } from "../../src/engine/ipc/child-process.ts";
+import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
+import { FROM_READER, TO_READER } from "../../src/engine/ipc/pipe-messages.ts";
+import { ReaderPool } from "../../src/engine/reader/reader-pool.ts";
+import type { Failure } from "../../src/model/errors.ts";
+
+const EMPTY = new Uint8Array(0);
+
+class FakeChild {
+  readonly pid: number;
+  readonly events: ChildEvents;
+  readonly queries: number[] = [];
+  readonly cancelled: number[] = [];
+  readonly isGathering = false;
+
+  constructor(pid: number, events: ChildEvents) {
+    this.pid = pid;
+    this.events = events;
+  }
+
+  send(type: number, id: number): void {
+    if (type === TO_READER.query || type === TO_READER.queryOnce) this.queries.push(id);
+    if (type === TO_READER.cancel) this.cancelled.push(id);
+  }
+
+  receive(type: number, id: number): void {
+    this.events.frame(type, id, EMPTY);
+  }
+
+  poke(): void {}
+  kill(): void {}
+}
+
+class FakeSink {
+  chunks = 0;
+  isDone = false;
+  failure: Failure | null = null;
+
+  chunk(_bytes: Uint8Array, done: boolean): void {
+    this.chunks += 1;
+    this.isDone = done;
+  }
+
+  failed(failure: Failure): void {
+    this.failure = failure;
+  }
+}
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+function pool(readersMax: number) {
+  const children: FakeChild[] = [];
+  const logger = { info: () => {}, warn: () => {}, error: () => {}, debug: () => {} };
+  const take = (_role: string, events: ChildEvents) => {
+    const child = new FakeChild(children.length + 1, events);
+    children.push(child);
+    return child;
+  };
+  const readers = new ReaderPool({
+    supply: { logger, take } as unknown as ChildSupply,
+    readersMin: 1,
+    readersMax,
+    waitingMax: 1_000,
+    snapshotMsMax: 60_000,
+    memoryBytes: 1024 * 1024,
+    databaseBytes: () => 0,
+  });
+  readers.start();
+  children[0]?.receive(FROM_READER.ready, 0);
+  const ask = (window = Number.POSITIVE_INFINITY, user = "") => {
+    const sink = new FakeSink();
+    const running = readers.query(new Uint8Array(1), { deadlineMs: 3_600_000, window, user }, sink);
+    return { sink, running };
+  };
+  /** A stream that has a reader and waits for its client. */
+  const stream = (child: FakeChild | undefined) => {
+    const asked = ask(1);
+    const id = child?.queries.at(-1) ?? 0;
+    child?.receive(FROM_READER.chunk, id);
+    expect(asked.sink.chunks).toBe(1);
+    return { ...asked, id };
+  };
+  return { children, ask, stream };
+}
+
+test("a slow stream keeps its reader until no further process may be started for other reads", () => {
+  const { children, ask, stream } = pool(2);
+  const slow = stream(children[0]);
+  vi.advanceTimersByTime(5_000);
+  const other = ask();
+  vi.advanceTimersByTime(100);
+  expect([slow.sink.failure, children.length]).toEqual([null, 2]);
+  const [, second] = children;
+  second?.receive(FROM_READER.ready, 0);
+  second?.receive(FROM_READER.chunk, second.queries.at(-1) ?? 0);
+  expect(other.sink.chunks).toBe(1);
+  // No further process may start: the stream that has been paused for the longest time ends.
+  ask();
+  vi.advanceTimersByTime(100);
+  expect(slow.sink.failure?.code).toBe("SNAPSHOT_TOO_OLD");
+  expect(other.sink.failure).toBe(null);
+});
+
+test("no process is started for the reads of a client that receives nothing", () => {
+  const { children, ask, stream } = pool(3);
+  const full = stream(children[0]);
+  full.running.hold?.(true);
+  const more = Array.from({ length: 100 }, () => {
+    const asked = ask();
+    asked.running.hold?.(true);
+    return asked;
+  });
+  vi.advanceTimersByTime(10_000);
+  expect([children.length, full.sink.failure]).toEqual([1, null]);
+  for (const { running } of [full, ...more]) running.hold?.(false);
+  vi.advanceTimersByTime(100);
+  expect(children.length).toBe(2);
+});
+
+test("a reader process is started when reads have waited for 50 ms, not for a short burst", () => {
+  const { children, ask } = pool(4);
+  const [reader] = children;
+  let done = 0;
+  /** Answers a burst; the pool sends the reads that wait as soon as the reader has room. */
+  const answer = () => {
+    for (const last = done + 200; done < last; done += 1) {
+      reader?.receive(FROM_READER.last, reader.queries[done] ?? 0);
+    }
+  };
+  const burst = () => Array.from({ length: 200 }, () => ask());
+  for (let turn = 0; turn < 10; turn += 1) {
+    burst();
+    vi.advanceTimersByTime(20);
+    answer();
+  }
+  expect(children.length).toBe(1);
+  burst();
+  vi.advanceTimersByTime(60);
+  expect(children.length).toBe(Math.min(2, availableParallelism()));
+});
+
+test("a user that occupies all readers loses one to another user, but not to its own reads", () => {
+  const { children, ask } = pool(2);
+  const first = ask(1, "greedy");
+  vi.advanceTimersByTime(100);
+  const second = ask(1, "greedy");
+  vi.advanceTimersByTime(100);
+  children[1]?.receive(FROM_READER.ready, 0);
+  vi.advanceTimersByTime(100);
+  ask(1, "greedy");
+  vi.advanceTimersByTime(3_000);
+  expect([first.sink.failure, second.sink.failure]).toEqual([null, null]);
+  const other = ask(1, "quiet");
+  vi.advanceTimersByTime(1_200);
+  expect([first.sink.failure, second.sink.failure?.code]).toEqual([null, "OVERLOADED"]);
+  const [, , third] = children;
+  third?.receive(FROM_READER.ready, 0);
+  third?.receive(FROM_READER.chunk, third.queries[0] ?? 0);
+  expect(other.sink.chunks).toBe(1);
+});

@@ -1,0 +1,367 @@
+/** Writes that take effect exactly once: duplicates, late writes, expiry and limits of sessions, the same on all nodes. */
+
+import Database from "better-sqlite3";
+import { describe, expect, test } from "vitest";
+import { DEFAULT_SESSION_LIMITS } from "../../src/engine/state-machine/sessions.ts";
+import {
+  failureOf,
+  freshPath,
+  onlyResult,
+  openCore,
+  TestLeader,
+  TIME_MS,
+} from "./support/engine-harness.ts";
+
+const INSERT = [{ sql: "INSERT INTO t(a) VALUES (?) RETURNING id, random() AS r", args: [1] }];
+const HOUR_MS = 3_600_000;
+
+function leaderWithTable(options: ConstructorParameters<typeof TestLeader>[0] = {}): TestLeader {
+  const leader = new TestLeader(options);
+  leader.exec("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE)");
+  return leader;
+}
+
+const rowsOf = (leader: TestLeader) => leader.all("SELECT count(*) AS n FROM t")[0]?.["n"];
+
+test("sessions have the same numbers on all nodes, from 1", () => {
+  const leader = leaderWithTable();
+  expect([leader.openSession(), leader.openSession()]).toStrictEqual([1, 2]);
+  leader.commit();
+  leader.reopen();
+  expect(leader.openSession()).toBe(3);
+});
+
+test("a session of another cluster is unknown, although both have opened the same number", () => {
+  const [former, restored] = [leaderWithTable(), leaderWithTable()];
+  const session = former.openSession(TIME_MS, 123_456_789);
+  const other = restored.openSession(TIME_MS, 987_654_321);
+  const late = restored.batch(INSERT, { session, sequence: 50, acknowledgedThrough: 49 });
+  expect(failureOf(late).code).toBe("SESSION_EXPIRED");
+  expect(restored.batch(INSERT, { session: other, sequence: 1 }).kind).toBe("proposal");
+  expect(restored.openSession(TIME_MS, 5)).toBe(other + 1);
+  restored.commit();
+  restored.follower();
+});
+
+test("a duplicate in the same SQLite transaction returns the first answer, and changes nothing", () => {
+  const leader = leaderWithTable();
+  const session = leader.openSession();
+  const first = leader.batch(INSERT, { session, sequence: 1 });
+  const again = leader.batch(INSERT, { session, sequence: 1, seed: 999 });
+  expect(again.kind).toBe("answer");
+  expect(onlyResult(again)).toStrictEqual(onlyResult(first));
+  expect(rowsOf(leader)).toBe(1);
+  expect(leader.log).toHaveLength(3);
+});
+
+test("a duplicate after a commit, after a restart or on another node returns the first answer", () => {
+  const leader = leaderWithTable();
+  const session = leader.openSession();
+  const first = leader.batch(INSERT, { session, sequence: 1 });
+  leader.commit();
+  expect(leader.batch(INSERT, { session, sequence: 1 })).toMatchObject({
+    kind: "answer",
+    index: 3,
+  });
+  leader.reopen();
+  const again = leader.batch(INSERT, { session, sequence: 1 });
+  expect(again).toMatchObject({ kind: "answer", index: 3 });
+  expect(onlyResult(again)).toStrictEqual(onlyResult(first));
+
+  const follower = openCore({ path: freshPath() });
+  follower.apply(leader.log);
+  const successor = new TestLeader({ path: leader.follower() });
+  expect(onlyResult(successor.batch(INSERT, { session, sequence: 1 }))).toStrictEqual(
+    onlyResult(first),
+  );
+  expect(rowsOf(successor)).toBe(1);
+});
+
+test("a write that was not committed is not remembered", () => {
+  const leader = leaderWithTable();
+  const session = leader.openSession();
+  leader.commit();
+  leader.batch(INSERT, { session, sequence: 1 });
+  // Not committed, and not in the log of the next writer.
+  leader.log.length = 2;
+  leader.reopen();
+  expect(leader.batch(INSERT, { session, sequence: 1 }).kind).toBe("proposal");
+});
+
+test("writes are accepted in any order, but refused after their answer was acknowledged", () => {
+  const leader = leaderWithTable();
+  const session = leader.openSession();
+  const write = (sequence: number, acknowledgedThrough = 0) =>
+    leader.batch([{ sql: "INSERT INTO t(a) VALUES (?)", args: [sequence] }], {
+      session,
+      sequence,
+      acknowledgedThrough,
+    });
+  expect(write(3).kind).toBe("proposal");
+  expect(write(1).kind).toBe("proposal");
+  expect(write(2, 1).kind).toBe("proposal");
+  expect(failureOf(write(1)).code).toBe("SEQUENCE_EXPIRED");
+  expect(write(2).kind).toBe("answer");
+  expect(write(3).kind).toBe("answer");
+  // A sequence can be acknowledged before it arrives: then it is refused.
+  expect(write(9, 8).kind).toBe("proposal");
+  expect(failureOf(write(5))).toMatchObject({ code: "SEQUENCE_EXPIRED", outcome: "unknown" });
+  expect(write(10, 8).kind).toBe("proposal");
+});
+
+test("a failed write can be repeated with the same sequence", () => {
+  const leader = leaderWithTable();
+  const session = leader.openSession();
+  const insert = (a: number) =>
+    leader.batch([{ sql: "INSERT INTO t(a) VALUES (?)", args: [a] }], { session, sequence: 2 });
+  leader.run("INSERT INTO t(a) VALUES (5)");
+  expect(failureOf(insert(5)).code).toBe("SQLITE_CONSTRAINT_UNIQUE");
+  expect(insert(6).kind).toBe("proposal");
+  expect(insert(5).kind).toBe("answer");
+});
+
+test("the answers of reads are not stored", () => {
+  const leader = leaderWithTable();
+  const session = leader.openSession();
+  const read = [{ sql: "SELECT count(*) AS n FROM t" }];
+  expect(onlyResult(leader.batch(read, { session, sequence: 1 })).rows).toEqual([{ n: 0 }]);
+  leader.run("INSERT INTO t(a) VALUES (1)");
+  expect(onlyResult(leader.batch(read, { session, sequence: 1 })).rows).toEqual([{ n: 1 }]);
+});
+
+test.each([
+  ["an unknown session", { session: 77, sequence: 1 }, "SESSION_EXPIRED"],
+  ["no sequence", { session: 1, sequence: 0 }, "INVALID_ARGUMENT"],
+  [
+    "its own answer acknowledged",
+    { session: 1, sequence: 3, acknowledgedThrough: 3 },
+    "INVALID_ARGUMENT",
+  ],
+])("%s is refused and not executed", (_what, request, code) => {
+  const leader = leaderWithTable();
+  leader.openSession();
+  expect(failureOf(leader.batch(INSERT, request)).code).toBe(code);
+  expect(rowsOf(leader)).toBe(0);
+});
+
+describe("expiry", () => {
+  test("a session expires one hour of log time after its last write", () => {
+    const leader = leaderWithTable();
+    const session = leader.openSession();
+    const write = (sequence: number, timeMs: number) =>
+      leader.batch(
+        INSERT.map(({ sql }) => ({ sql, args: [sequence] })),
+        { session, sequence, timeMs },
+      );
+    expect(write(1, TIME_MS + HOUR_MS).kind).toBe("proposal");
+    expect(write(2, TIME_MS + 2 * HOUR_MS).kind).toBe("proposal");
+    expect(failureOf(write(3, TIME_MS + 3 * HOUR_MS + 1)).code).toBe("SESSION_EXPIRED");
+    expect(rowsOf(leader)).toBe(2);
+    // The log time of a failed request does not count.
+    expect(write(3, TIME_MS + 2 * HOUR_MS + 1).kind).toBe("proposal");
+  });
+
+  test("the row of an expired session is deleted when another session is opened", () => {
+    const leader = leaderWithTable();
+    leader.openSession();
+    leader.openSession(TIME_MS + HOUR_MS + 1);
+    leader.commit();
+    const ids = (path: string) => {
+      const database = new Database(path, { readonly: true });
+      const rows = database.prepare("SELECT id FROM balsa_session").pluck().all();
+      database.close();
+      return rows;
+    };
+    expect(ids(leader.path)).toStrictEqual([2]);
+    expect(ids(leader.follower())).toStrictEqual([2]);
+  });
+
+  test("a clock that runs backwards does not extend or end a session", () => {
+    const leader = leaderWithTable();
+    const at = (timeMs: number) =>
+      leader.run("INSERT INTO t(a) VALUES (unixepoch('subsec')) RETURNING a", [], { timeMs })
+        .rows[0]?.["a"];
+    const [first, second] = [at(TIME_MS + 5000), leader.fail("INSERT INTO t(a) SELECT a FROM t")];
+    expect([first, second.code]).toStrictEqual([
+      (TIME_MS + 5000) / 1000,
+      "SQLITE_CONSTRAINT_UNIQUE",
+    ]);
+    const outcome = leader.run("SELECT unixepoch('subsec') AS a", [], { timeMs: TIME_MS });
+    expect(outcome.rows).toStrictEqual([{ a: (TIME_MS + 5000) / 1000 }]);
+    leader.commit();
+    expect(leader.core.state.timeMs).toBe(TIME_MS + 5000);
+    leader.reopen();
+    expect(leader.core.state.timeMs).toBe(TIME_MS + 5000);
+  });
+
+  test("at the limit, the least recently used session ends", () => {
+    const sessionLimits = { ...DEFAULT_SESSION_LIMITS, sessions: 2 };
+    const leader = leaderWithTable({ sessionLimits });
+    const [one, two] = [leader.openSession(), leader.openSession()];
+    leader.batch(INSERT, { session: one, sequence: 1, timeMs: TIME_MS + 1 });
+    const three = leader.openSession(TIME_MS + 2);
+    const write = (session: number) =>
+      leader.batch([{ sql: "UPDATE t SET a = a" }], { session, sequence: 2 });
+    expect(failureOf(write(two)).code).toBe("SESSION_EXPIRED");
+    expect([write(one).kind, write(three).kind]).toStrictEqual(["proposal", "proposal"]);
+  });
+});
+
+describe("a session whose answers are not acknowledged", () => {
+  const update = [{ sql: "UPDATE t SET a = a" }];
+  const large = [{ sql: "INSERT INTO t(a) VALUES (random()) RETURNING hex(zeroblob(300))" }];
+
+  test("a write that is too far ahead of the acknowledged ones is refused", () => {
+    const sessionLimits = { ...DEFAULT_SESSION_LIMITS, remembered: 3 };
+    const leader = leaderWithTable({ sessionLimits });
+    const session = leader.openSession();
+    const write = (sequence: number, acknowledgedThrough = 0) =>
+      leader.batch(update, { session, sequence, acknowledgedThrough });
+    for (const sequence of [1, 2, 3]) expect(write(sequence).kind).toBe("proposal");
+    const refusal = { code: "LIMIT_EXCEEDED", facts: { limit: "remembered", value: "3" } };
+    expect(failureOf(write(4))).toMatchObject(refusal);
+    expect(failureOf(write(2 ** 50, 1))).toMatchObject(refusal);
+    expect(write(4, 1).kind).toBe("proposal");
+    expect(write(2 ** 50, 2 ** 50 - 1).kind).toBe("proposal");
+    expect(failureOf(write(5, 4)).code).toBe("SEQUENCE_EXPIRED");
+  });
+
+  test("writes are refused while the stored answers are at the limit, except for the oldest one", () => {
+    const sessionLimits = { ...DEFAULT_SESSION_LIMITS, rememberedBytes: 1000 };
+    const leader = leaderWithTable({ sessionLimits });
+    const session = leader.openSession();
+    const write = (sequence: number, acknowledgedThrough = 0) =>
+      leader.batch(large, { session, sequence, acknowledgedThrough });
+    expect([write(2).kind, write(3).kind]).toStrictEqual(["proposal", "proposal"]);
+    const refusal = {
+      code: "OVERLOADED",
+      outcome: "not-applied",
+      facts: { limit: "rememberedBytes", value: "1000" },
+    };
+    expect(failureOf(write(4))).toMatchObject(refusal);
+    expect(rowsOf(leader)).toBe(2);
+    expect(write(1).kind).toBe("proposal");
+    expect(failureOf(write(4))).toMatchObject(refusal);
+    // The refused sequence can be used again.
+    expect(write(4, 3).kind).toBe("proposal");
+  });
+
+  test("a write whose answer alone exceeds the limit is refused", () => {
+    const sessionLimits = { ...DEFAULT_SESSION_LIMITS, rememberedBytes: 500 };
+    const leader = leaderWithTable({ sessionLimits });
+    const session = leader.openSession();
+    expect(failureOf(leader.batch(large, { session, sequence: 1 })).code).toBe("LIMIT_EXCEEDED");
+    expect(rowsOf(leader)).toBe(0);
+  });
+
+  test("a COMMIT writes only new answers", () => {
+    const leader = leaderWithTable();
+    const session = leader.openSession();
+    const write = (sequence: number, length: number) =>
+      leader.run("INSERT INTO t(a) VALUES (?) RETURNING hex(zeroblob(?))", [sequence, length], {
+        session,
+        sequence,
+      });
+    for (let i = 1; i <= 300; i++) write(i, i % 3 === 0 ? 8_000 : 20);
+    leader.commit();
+    leader.core.checkpoint();
+    for (let i = 301; i <= 310; i++) {
+      write(i, 20);
+      leader.commit();
+    }
+    // A few pages and an open block; all answers have 1.6 MB.
+    expect(leader.core.walSize().uncopied).toBeLessThan(10 * 64 * 1024);
+  });
+});
+
+test("the answers of all sessions are limited, also after a restart", () => {
+  const sessionLimits = { ...DEFAULT_SESSION_LIMITS, allRememberedBytes: 4_000 };
+  const leader = leaderWithTable({ sessionLimits });
+  const large = [{ sql: "INSERT INTO t(a) VALUES (random()) RETURNING hex(zeroblob(500))" }];
+  const sessions = Array.from({ length: 6 }, () => leader.openSession());
+  const write = (session: number, sequence: number, acknowledgedThrough = 0) => {
+    leader.timeMs += 1;
+    return leader.batch(large, { session, sequence, acknowledgedThrough });
+  };
+  const ends: string[] = [];
+  for (const session of sessions) {
+    write(session, 1);
+    if (session === 3) {
+      leader.commit();
+      leader.core.close();
+      leader.core = openCore({ path: leader.path, sessionLimits });
+    }
+    // Acknowledged answers do not count.
+    if (session <= 2) write(session, 2, 1);
+  }
+  const small = [{ sql: "UPDATE t SET a = a" }];
+  for (const session of sessions) {
+    const outcome = leader.batch(small, { session, sequence: 3, timeMs: leader.timeMs });
+    ends.push(outcome.kind === "failure" ? outcome.failure.code : outcome.kind);
+  }
+  const expired = Array.from({ length: 3 }, () => "SESSION_EXPIRED");
+  expect(ends).toStrictEqual([...expired, "proposal", "proposal", "proposal"]);
+});
+
+test("sessions with more than the average size end before smaller ones", () => {
+  const sessionLimits = { ...DEFAULT_SESSION_LIMITS, allRememberedBytes: 40_000 };
+  const leader = leaderWithTable({ sessionLimits });
+  const write = (session: number, sequence: number, bytes: number) => {
+    leader.timeMs += 1;
+    const sql = "INSERT INTO t(a) VALUES (random()) RETURNING hex(zeroblob(?))";
+    return leader.batch([{ sql, args: [bytes] }], { session, sequence });
+  };
+  const small = Array.from({ length: 10 }, () => leader.openSession());
+  for (const session of small) write(session, 1, 1);
+  const large = Array.from({ length: 5 }, () => leader.openSession());
+  for (let sequence = 1; sequence <= 9; sequence++) {
+    for (const session of large) write(session, sequence, 1_000);
+  }
+  expect(small.map((session) => write(session, 2, 1).kind)).toStrictEqual(
+    small.map(() => "proposal"),
+  );
+  leader.commit();
+});
+
+test("the table of sessions is the same for any commit boundary, and returns the first answers", () => {
+  const leader = leaderWithTable();
+  const sessions = [leader.openSession(), leader.openSession(), leader.openSession()];
+  const lengths = [1, 40, 900, 3_000, 9_000];
+  const answers = new Map<string, unknown>();
+  for (let i = 1; i <= 40; i++) {
+    // Pairs are swapped.
+    const sequence = i % 2 === 0 ? i - 1 : i + 1;
+    const timeMs = TIME_MS + i * 10;
+    for (const session of sessions) {
+      const acknowledgedThrough = Math.max(0, i - 4 - ((session * i) % 50));
+      const length = lengths[(i * session) % 5] ?? 0;
+      const sql = `INSERT INTO t(a) VALUES (random()) RETURNING a, hex(zeroblob(${length}))`;
+      const outcome = leader.batch([{ sql }], { session, sequence, acknowledgedThrough, timeMs });
+      answers.set(`${session} ${sequence}`, onlyResult(outcome));
+    }
+    if (i % 7 === 0) leader.commit();
+    if (i % 17 === 0) leader.reopen();
+  }
+  leader.commit();
+  const remembered = (path: string) => {
+    const database = new Database(path, { readonly: true });
+    const all = database.prepare("SELECT *, hex(answers) AS answers FROM balsa_session").all();
+    database.close();
+    return all;
+  };
+  expect(remembered(leader.path).length).toBeGreaterThan(15);
+  for (const size of [7, 1000]) {
+    const path = leader.follower(() => size);
+    expect(remembered(path)).toStrictEqual(remembered(leader.path));
+    const successor = new TestLeader({ path });
+    for (const session of sessions) {
+      for (let sequence = 1; sequence <= 40; sequence++) {
+        const again = successor.batch(INSERT, { session, sequence, timeMs: TIME_MS + 400 });
+        if (again.kind !== "answer") expect(failureOf(again).code).toBe("SEQUENCE_EXPIRED");
+        else expect(onlyResult(again)).toStrictEqual(answers.get(`${session} ${sequence}`));
+      }
+      const last = successor.batch(INSERT, { session, sequence: 40, timeMs: TIME_MS + 400 });
+      expect(last.kind).toBe("answer");
+    }
+  }
+});

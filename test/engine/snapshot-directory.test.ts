@@ -1,0 +1,212 @@
+/** Replacing the database by a snapshot, with a crash before each step. */
+
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import Database from "better-sqlite3";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
+import { copyDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
+import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { writeSeed } from "../support/random.ts";
+import { job } from "./support/toy-processes.ts";
+
+const STEPS = [
+  "remove -wal",
+  "remove -shm",
+  "remove .seal",
+  "remove .changed",
+  "sync the removal",
+  "rename",
+  "sync the rename",
+];
+
+function fresh(): string {
+  const dir = mkdtempSync(join(tmpdir(), "balsa-snapshots-"));
+  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  return dir;
+}
+
+/** Never closed, as a killed process closes nothing; held, as collecting one would close it and empty the WAL. */
+const killed: StateMachine[] = [];
+
+/** A writer that has put `marks` into a table, one entry each, and is then killed: nothing is checkpointed. */
+function write(path: string, marks: readonly string[]): void {
+  const core = new StateMachine({ path });
+  killed.push(core);
+  let { appliedIndex: index } = core.state;
+  const statements = ["CREATE TABLE IF NOT EXISTS t (mark TEXT)"];
+  for (const mark of marks) statements.push(`INSERT INTO t VALUES ('${mark}')`);
+  for (const sql of statements) {
+    index += 1;
+    const outcome = core.execute({
+      ...job(index, encodeBatch([{ sql }])),
+      timeMs: 1,
+      seed: writeSeed(1),
+    });
+    expect(outcome.kind).toBe("proposal");
+    core.commit({ index, term: 3 });
+  }
+}
+
+function marks(path: string): string[] {
+  const database = new Database(path);
+  const rows = database.prepare("SELECT mark FROM t ORDER BY rowid").pluck().all() as string[];
+  expect(database.pragma("quick_check", { simple: true })).toBe("ok");
+  database.close();
+  return rows;
+}
+
+/** A node's directory with a database whose WAL is full, and a snapshot of another database ready to be installed. */
+async function prepared(): Promise<{ dir: string; directory: SnapshotDirectory }> {
+  const dir = fresh();
+  const other = fresh();
+  write(join(dir, "main.db"), ["old 1", "old 2"]);
+  expect(existsSync(join(dir, "main.db-wal"))).toBe(true);
+  write(join(other, "main.db"), ["new 1", "new 2", "new 3", "new 4"]);
+  const directory = new SnapshotDirectory(dir);
+  await directory.recover({ index: 0, term: 0 }, () => false);
+  const mark = await copyDatabase(join(other, "main.db"), directory.incoming);
+  expect(mark).toMatchObject({ index: 5, term: 3 });
+  await directory.keep(mark);
+  return { dir, directory };
+}
+
+const MARK = { index: 5, term: 3 };
+const NEW = ["new 1", "new 2", "new 3", "new 4"];
+
+describe("a snapshot", () => {
+  test("a snapshot replaces a database with a WAL", async () => {
+    const { dir, directory } = await prepared();
+    await directory.install(MARK);
+    expect(marks(join(dir, "main.db"))).toEqual(NEW);
+    expect(readdirSync(directory.path)).toEqual([]);
+  });
+
+  test("the snapshot is renamed after the WAL and the seal of the old database were removed", async () => {
+    const { dir, directory } = await prepared();
+    const database = join(dir, "main.db");
+    const old = statSync(database).ino;
+    for (const suffix of [".seal", ".changed"]) writeFileSync(database + suffix, "");
+    const besides = ["-wal", "-shm", ".seal", ".changed"];
+    const wals = () => besides.filter((suffix) => existsSync(database + suffix));
+    const seen: string[] = [];
+    directory.onStep = (step) => {
+      seen.push(`${step}: ${statSync(database).ino === old ? "old" : "new"}, ${wals().join(" ")}`);
+    };
+    await directory.install(MARK);
+    expect(seen).toEqual([
+      "remove -wal: old, -wal -shm .seal .changed",
+      "remove -shm: old, -shm .seal .changed",
+      "remove .seal: old, .seal .changed",
+      "remove .changed: old, .changed",
+      "sync the removal: old, ",
+      "rename: old, ",
+      "sync the rename: new, ",
+    ]);
+  });
+
+  test.each(STEPS)(
+    "the next start finishes an installation that crashed before the step: %s",
+    async (at) => {
+      const { dir, directory } = await prepared();
+      directory.onStep = (step) => {
+        if (step === at) throw new Error("crash");
+      };
+      await expect(directory.install(MARK)).rejects.toThrow("crash");
+      const restarted = new SnapshotDirectory(dir);
+      // The log was restarted at the snapshot before the installation.
+      const finished = await restarted.recover(MARK, () => false);
+      expect(finished).toBe(at !== "sync the rename");
+      expect(marks(join(dir, "main.db"))).toEqual(NEW);
+      expect(readdirSync(directory.path)).toEqual([]);
+    },
+  );
+
+  test.each(STEPS)(
+    "an installation is finished even if the next start crashes before the step: %s",
+    async (at) => {
+      const { dir, directory } = await prepared();
+      const crash = (step: string): void => {
+        if (step === at) throw new Error("crash");
+      };
+      directory.onStep = crash;
+      await expect(directory.install(MARK)).rejects.toThrow("crash");
+      const second = new SnapshotDirectory(dir);
+      second.onStep = crash;
+      await second.recover(MARK, () => false).catch(() => false);
+      await new SnapshotDirectory(dir).recover(MARK, () => false);
+      expect(marks(join(dir, "main.db"))).toEqual(NEW);
+    },
+  );
+
+  test("after a crash a snapshot that the log does not start after is deleted, and the database stays", async () => {
+    const { dir, directory } = await prepared();
+    const restarted = new SnapshotDirectory(dir);
+    expect(await restarted.recover({ index: 2, term: 3 }, () => false)).toBe(false);
+    expect(await restarted.recover({ index: 5, term: 2 }, () => false)).toBe(false);
+    expect(marks(join(dir, "main.db"))).toEqual(["old 1", "old 2"]);
+    expect(readdirSync(directory.path)).toEqual([]);
+  });
+});
+
+describe("a snapshot for an unchanged log", () => {
+  test.each(["sync the choice", ...STEPS])(
+    "the next start finishes an exchange that crashed before the step: %s",
+    async (at) => {
+      const { dir, directory } = await prepared();
+      directory.onStep = (step) => {
+        if (step === at) throw new Error("crash");
+      };
+      await expect(directory.exchange(MARK)).rejects.toThrow("crash");
+      const base = { index: 2, term: 3 };
+      await new SnapshotDirectory(dir).recover(base, ({ index }) => index === MARK.index);
+      expect(marks(join(dir, "main.db"))).toEqual(NEW);
+      expect(readdirSync(directory.path)).toEqual([]);
+    },
+  );
+
+  test("a snapshot that was not chosen, or belongs to another log, is deleted", async () => {
+    const { dir, directory } = await prepared();
+    directory.onStep = () => {
+      throw new Error("crash");
+    };
+    await expect(directory.exchange(MARK)).rejects.toThrow("crash");
+    await new SnapshotDirectory(dir).recover({ index: 2, term: 3 }, () => true);
+    expect(marks(join(dir, "main.db"))).toEqual(["old 1", "old 2"]);
+    const chosen = await prepared();
+    chosen.directory.onStep = (step) => {
+      if (step === "remove -wal") throw new Error("crash");
+    };
+    await expect(chosen.directory.exchange(MARK)).rejects.toThrow("crash");
+    await new SnapshotDirectory(chosen.dir).recover({ index: 0, term: 0 }, () => false);
+    expect(marks(join(chosen.dir, "main.db"))).toEqual(["old 1", "old 2"]);
+  });
+});
+
+describe("files of an earlier run", () => {
+  test("old files are deleted at the start, except for an unfinished transfer", async () => {
+    const dir = fresh();
+    const path = join(dir, "snapshots");
+    mkdirSync(path);
+    for (const name of ["outgoing-1.db", "outgoing-1.db.hashes", "incoming.db", "incoming.json"]) {
+      writeFileSync(join(path, name), name);
+    }
+    await new SnapshotDirectory(dir).recover({ index: 0, term: 0 }, () => false);
+    expect(readdirSync(path).sort()).toEqual(["incoming.db", "incoming.json"]);
+    const longAgo = Date.now() / 1_000 - 7_200;
+    for (const name of readdirSync(path)) utimesSync(join(path, name), longAgo, longAgo);
+    await new SnapshotDirectory(dir).recover({ index: 0, term: 0 }, () => false);
+    expect(readdirSync(path)).toEqual([]);
+  });
+});

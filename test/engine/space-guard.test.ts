@@ -1,0 +1,179 @@
+/** The writer on a disk without space: with a minimum of 1 TiB, only the pages of the database file are usable. */
+
+import { readdirSync, statSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import Database from "better-sqlite3";
+import { describe, expect, it } from "vitest";
+import { DirectoryLock } from "../../src/engine/data-dir/directory-lock.ts";
+import { DiskReserve } from "../../src/engine/data-dir/disk-reserve.ts";
+import {
+  expectSameOnFollowers,
+  failureOf,
+  freshPath,
+  leaderWithSchema,
+  TestLeader,
+} from "./support/engine-harness.ts";
+
+const MIB = 1024 * 1024;
+const FULL = 2 ** 40;
+const INSERT = "INSERT INTO t (content) VALUES (zeroblob(50000))";
+const SCHEMA = `CREATE TABLE t (id INTEGER PRIMARY KEY, n DEFAULT 0, content);
+  CREATE TABLE other (content); INSERT INTO other VALUES (zeroblob(200000)); ${`${INSERT};`.repeat(4)}`;
+const history = (value: string) =>
+  `CREATE TRIGGER keep AFTER DELETE ON t BEGIN INSERT INTO other VALUES (${value}); END`;
+
+/** A leader whose own disk became full after these statements. */
+function fullLeader(schema = SCHEMA): TestLeader {
+  const before = leaderWithSchema(schema);
+  before.core.close();
+  const leader = new TestLeader({ path: before.path, minFreeBytes: FULL });
+  leader.log.push(...before.log);
+  return leader;
+}
+
+describe("a leader with a full disk", () => {
+  it.each([
+    INSERT,
+    "CREATE TABLE u (a)",
+    "CREATE INDEX i ON t (content)",
+    "UPDATE t SET content = zeroblob(90000)",
+    `WITH c AS (SELECT 1) ${INSERT}`,
+    `DELETE FROM t WHERE id = 0; ${INSERT}`,
+  ])("refuses %s, and keeps its transaction", (sql) => {
+    const leader = fullLeader();
+    expect(leader.script(sql)).toMatchObject({
+      kind: "failure",
+      failure: { code: "NO_SPACE", outcome: "not-applied" },
+    });
+    leader.run("UPDATE t SET n = 1");
+    expectSameOnFollowers(leader);
+  });
+
+  it.each(["DELETE FROM t WHERE id < 3", "DROP TABLE other"])(
+    "accepts new rows after %s, until the free pages are used",
+    (sql) => {
+      const leader = fullLeader();
+      leader.run(sql);
+      leader.run(INSERT);
+      const outcomes = [1, 2, 3, 4].map(() => leader.script(INSERT).kind);
+      expect(outcomes.at(-1)).toBe("failure");
+      expectSameOnFollowers(leader);
+    },
+  );
+
+  it.each(["DELETE FROM t WHERE id = 1", "WITH c AS (SELECT 1) DELETE FROM t WHERE id IN c"])(
+    "refuses %s while a trigger stores more than the row",
+    (sql) => {
+      const leader = fullLeader(SCHEMA + history("hex(old.content)"));
+      expect(leader.fail(sql)).toMatchObject({
+        code: "NO_SPACE",
+        message: expect.stringContaining("adds more data than it removes"),
+      });
+      leader.run("DROP TRIGGER keep");
+      leader.run(sql);
+      expectSameOnFollowers(leader);
+    },
+  );
+
+  it("refuses one step of a transaction, which can continue", () => {
+    const leader = fullLeader();
+    leader.transact("begin");
+    expect(failureOf(leader.step(INSERT)).code).toBe("NO_SPACE");
+    expect(leader.step("DELETE FROM other").kind).toBe("answer");
+    expect(leader.step(INSERT).kind).toBe("answer");
+    expect(leader.transact("commit").kind).toBe("proposal");
+    expectSameOnFollowers(leader);
+  });
+
+  it("returns the WAL space of a refused write, also while a reader prevents a checkpoint", () => {
+    const leader = fullLeader();
+    const reader = new Database(leader.path, { readonly: true }).exec("BEGIN; SELECT * FROM t");
+    leader.run("UPDATE t SET n = 1");
+    expect(leader.fail(`INSERT INTO other VALUES (zeroblob(${24 * MIB}))`).code).toBe("NO_SPACE");
+    leader.commit();
+    expect(leader.core.checkpoint()?.complete).toBe(false);
+    expect(statSync(`${leader.path}-wal`).size).toBeLessThan(MIB);
+    reader.close();
+    expectSameOnFollowers(leader);
+  });
+
+  it("applies committed entries as a follower, and truncates its WAL", () => {
+    const { log } = leaderWithSchema(
+      `CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(${5 * MIB}))`,
+    );
+    const { core, path } = new TestLeader({ minFreeBytes: FULL });
+    expect(core.apply(log).mismatch).toBeNull();
+    expect(core.space.isWalTooLarge()).toBe(true);
+    core.checkpoint();
+    expect(statSync(`${path}-wal`).size).toBe(0);
+  });
+});
+
+describe("a leader whose followers have full disks", () => {
+  it("refuses a statement that has used the fast path, and names these nodes", () => {
+    const leader = leaderWithSchema(SCHEMA);
+    for (let round = 0; round < 3; round += 1) leader.run(INSERT);
+    leader.core.space.setLimit({
+      bytes: leader.core.space.usedBytes(),
+      reason: "the disk of node 2 is full",
+    });
+    const outcome = leader.batch([{ sql: INSERT }]);
+    expect(outcome).toMatchObject({
+      kind: "failure",
+      failure: { message: expect.stringContaining("node 2") },
+    });
+  });
+
+  it("accepts only deletions if they have no space at all, also those whose triggers add less than they remove", () => {
+    const leader = leaderWithSchema(SCHEMA + history("zeroblob(9000)"));
+    leader.core.space.setLimit({ bytes: 0, reason: "" });
+    expect(leader.fail("UPDATE t SET n = 1").code).toBe("NO_SPACE");
+    leader.exec("DELETE FROM t WHERE id = 1; WITH c AS (SELECT 2) DELETE FROM t WHERE id IN c");
+    leader.exec("DROP TABLE t; PRAGMA incremental_vacuum");
+  });
+});
+
+it("a writer whose transaction was lost does not take its new data version for a foreign write", () => {
+  const leader = leaderWithSchema(SCHEMA);
+  expect(leader.script("INSERT OR ROLLBACK INTO t (id) VALUES (1)").kind).toBe("broken");
+  // SQLite changes the version by itself only after ENOSPC.
+  new Database(leader.path).exec("DELETE FROM other").close();
+  expect(() => leader.core.detectChange()).not.toThrow();
+});
+
+it("the lock of a data directory needs no disk space", () => {
+  const dir = dirname(freshPath());
+  const lock = DirectoryLock.take(dir);
+  const files = readdirSync(dir).filter((name) => name.startsWith("node.lock"));
+  expect(files.map((name) => statSync(join(dir, name)).size)).toEqual([0]);
+  expect(() => DirectoryLock.take(dir)).toThrow(/in use/);
+  lock.release();
+});
+
+it("a step of a node's start gets the reserve only if the disk is full", async () => {
+  const dir = dirname(freshPath());
+  const reserve = new DiskReserve(dir, 4096);
+  writeFileSync(join(dir, "reserve"), Buffer.alloc(4096));
+  const failingWith = (code: string) => () => {
+    if (statSync(join(dir, "reserve")).size > 0) throw Object.assign(new Error(), { code });
+    return "started";
+  };
+  await expect(reserve.withSpace(failingWith("EACCES"))).rejects.toMatchObject({ code: "EACCES" });
+  expect(await reserve.withSpace(failingWith("ENOSPC"))).toBe("started");
+});
+
+it("the reserve is released in two halves, does not count as free space meanwhile, and is filled again", async () => {
+  const dir = dirname(freshPath());
+  const reserve = new DiskReserve(dir, 4096);
+  const missing = () => reserve.measure()?.missingBytes;
+  writeFileSync(join(dir, "reserve"), Buffer.alloc(4096));
+  reserve.releaseHalf();
+  reserve.releaseHalf();
+  expect(missing()).toBe(2048);
+  reserve.releaseReserve();
+  const usage = reserve.measure();
+  if (usage === null) throw new Error("the disk was not measured");
+  expect(usage.capacityBytes).toBe(usage.freeBytes - 2 * 4096);
+  reserve.fillReserve(usage);
+  await expect.poll(missing, { timeout: 20_000 }).toBe(0);
+});

@@ -1,0 +1,53 @@
+/** A leader with tables for transactions, and the comparison with followers that replay its log. */
+
+import Database from "better-sqlite3";
+import { expect } from "vitest";
+import { readTables, type TableContent } from "../../../src/engine/content/content-digest.ts";
+import { freshPath, openCore, TestLeader } from "./engine-harness.ts";
+
+const SCHEMA = `
+  CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v);
+  CREATE TABLE n (r DEFAULT (random()), at DEFAULT CURRENT_TIMESTAMP, c DEFAULT (0));
+`;
+export const DEFERRED = `
+  CREATE TABLE parent (id INTEGER PRIMARY KEY);
+  CREATE TABLE child (p REFERENCES parent(id) DEFERRABLE INITIALLY DEFERRED);
+`;
+export const TEXTS = "CREATE VIRTUAL TABLE f USING fts5(text)";
+
+export function leaderWith(...scripts: string[]): TestLeader {
+  const leader = new TestLeader();
+  for (const script of [SCHEMA, ...scripts]) leader.exec(script);
+  leader.commit();
+  return leader;
+}
+
+/**
+ * The content and sessions of the leader's file and of followers: some apply several entries at once, one restarts after each.
+ */
+export function expectAgreement(leader: TestLeader): void {
+  leader.commit();
+  const expected = contentOf(leader.path);
+  for (const size of [1, 2, 100]) expect(contentOf(leader.follower(() => size))).toEqual(expected);
+  expect(contentOf(restartedFollower(leader))).toEqual(expected);
+}
+
+function restartedFollower({ log }: TestLeader): string {
+  const path = freshPath();
+  for (const entry of log) {
+    const core = openCore({ path });
+    expect(core.apply([entry]).mismatch).toBeNull();
+    core.close();
+  }
+  return path;
+}
+
+/** Includes shadow tables and sessions. */
+export function contentOf(path: string): readonly TableContent[] {
+  const database = new Database(path, { readonly: true });
+  try {
+    return [...readTables(database, { beneath: true })];
+  } finally {
+    database.close();
+  }
+}

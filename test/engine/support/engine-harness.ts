@@ -1,0 +1,294 @@
+/** Runs the state machine as a leader in the test's process, and applies its log on followers. */
+
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, expect } from "vitest";
+import { readFileContent } from "../../../src/engine/content/content-digest.ts";
+import { ReadExecutor } from "../../../src/engine/query/read-executor.ts";
+import type { StateMachineOptions } from "../../../src/engine/state-machine/state-machine.ts";
+import { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
+import type { ConnectionState } from "../../../src/model/connection.ts";
+import type { Failure } from "../../../src/model/errors.ts";
+import type { KnownExtension } from "../../../src/model/extension.ts";
+import type { StatementResult } from "../../../src/model/result.ts";
+import type { Statement } from "../../../src/model/statement.ts";
+import type { Row } from "../../../src/model/value.ts";
+import type { WriteAction } from "../../../src/model/write-action.ts";
+import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
+import type { Entry } from "../../../src/raft/entry.ts";
+import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
+import type { WriteOptions } from "../../../src/wire/generated/messages.ts";
+import { decodeCommand, type LoggedAction } from "../../../src/wire/log-codec.ts";
+import { decodeBatchResult, decodeRowChunk, toRows } from "../../../src/wire/result-codec.ts";
+import {
+  encodeBatch,
+  encodeScript,
+  encodeStatement,
+  withConnection,
+} from "../../../src/wire/statement-codec.ts";
+import { writeSeed } from "../../support/random.ts";
+
+/** A file system in memory, if there is one, because these tests do not depend on disks. */
+const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
+const directories: string[] = [];
+const open: { close(): void }[] = [];
+
+afterEach(() => {
+  for (const engine of open.splice(0)) engine.close();
+  for (const directory of directories.splice(0)) rmSync(directory, { recursive: true });
+});
+
+export function freshPath(): string {
+  const directory = mkdtempSync(join(MEMORY, "balsa-engine-"));
+  directories.push(directory);
+  return join(directory, "main.db");
+}
+
+export function openCore(options: StateMachineOptions): StateMachine {
+  const core = new StateMachine(options);
+  open.push(core);
+  return core;
+}
+
+export function openReader(
+  path: string,
+  chunkBytes?: number,
+  extensions: readonly KnownExtension[] = [],
+): ReadExecutor {
+  const chunk = chunkBytes === undefined ? {} : { chunkBytes };
+  const reader = new ReadExecutor({ path, extensions, ...chunk });
+  open.push(reader);
+  return reader;
+}
+
+export interface Request {
+  readonly session?: number;
+  readonly sequence?: number;
+  readonly acknowledgedThrough?: number;
+  readonly timeMs?: number;
+  readonly seed?: number;
+  readonly user?: string;
+  readonly token?: string;
+  readonly writeOptions?: WriteOptions;
+}
+
+type PlainAction = Exclude<WriteAction["kind"], "batch" | "run" | "setting">;
+
+export const NEW_CONNECTION: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
+
+export const TIME_MS = Date.UTC(2024, 1, 29, 12, 34, 56, 789);
+
+/** A leader, which executes requests and keeps their log entries. */
+export class TestLeader {
+  readonly path: string;
+  core: StateMachine;
+  readonly extensions: readonly KnownExtension[];
+  readonly log: Entry[] = [];
+  /** Results of the entries, by index − 1. */
+  readonly results: Uint8Array[] = [];
+  timeMs = TIME_MS;
+  /** Sent with each batch and step; null: the caller has no connection. */
+  connection: ConnectionState | null = null;
+  /** Steps of transactions that had to wait for a commit of the writes before. */
+  blockedSteps = 0;
+  #id = 0;
+
+  constructor(options: Partial<StateMachineOptions> = {}) {
+    this.path = options.path ?? freshPath();
+    this.extensions = options.extensions ?? [];
+    this.core = openCore({ ...options, path: this.path });
+  }
+
+  #job(action: WriteAction, request: Request = {}): ExecuteJob {
+    return {
+      id: ++this.#id,
+      action: this.#onConnection(action),
+      session: request.session ?? 0,
+      sequence: request.sequence ?? 0,
+      acknowledgedThrough: request.acknowledgedThrough ?? 0,
+      user: request.user ?? "",
+      token: request.token,
+      writeOptions: request.writeOptions,
+      timeMs: request.timeMs ?? this.timeMs,
+      seed: writeSeed(request.seed ?? this.#id),
+    };
+  }
+
+  #onConnection(action: WriteAction): WriteAction {
+    const { connection } = this;
+    if (connection === null || !("batch" in action) || action.batch.length === 0) return action;
+    return { ...action, batch: withConnection(action.batch, "batch", connection) };
+  }
+
+  execute(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
+    const job = this.#job({ kind: "batch", batch }, request);
+    const outcome = this.core.execute(job);
+    if (outcome.kind !== "needsOwnTransaction") return this.#take(outcome);
+    // As a node does: between transactions, followed by another commit.
+    this.commit();
+    const apart = this.#take(this.core.execute({ ...job, writeOptions: { foreignKeys: false } }));
+    if (apart.kind !== "broken") this.commit();
+    return apart;
+  }
+
+  /** Executes any action; a name stands for one without a batch. */
+  transact(action: WriteAction | PlainAction, request: Request = {}): ExecuteOutcome {
+    if (action === "begin") return this.begin(new Uint8Array(0), request);
+    if (typeof action === "string") return this.transact({ kind: action }, request);
+    const job = this.#job(action, request);
+    const outcome = this.core.execute(job);
+    if (outcome.kind !== "needsCommit") return this.#take(outcome);
+    // As a node does.
+    this.blockedSteps += 1;
+    this.commit();
+    return this.#take(this.core.execute(job));
+  }
+
+  /** Begins a transaction. `batch`: its first step, or empty. */
+  begin(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
+    return this.transact({ kind: "begin", batch }, request);
+  }
+
+  /** Executes one statement in the transaction. */
+  step(sql: string, args: Statement["args"] = []): ExecuteOutcome {
+    // In the writer process, the memory of a job is reused.
+    const batch = Uint8Array.from(encodeBatch([{ sql, args }]));
+    const outcome = this.transact({ kind: "run", batch });
+    batch.fill(0xff);
+    return outcome;
+  }
+
+  /** Changes a setting of the cluster. */
+  set(name: string, value: string): ExecuteOutcome {
+    this.commit();
+    return this.transact({ kind: "setting", setting: { name, value } });
+  }
+
+  /** With the seed 0, the first session of a cluster is 1. */
+  openSession(timeMs = this.timeMs, seed = 0): number {
+    const outcome = this.transact("openSession", { timeMs, seed });
+    if (outcome.kind !== "proposal") throw new Error(`no session: ${outcome.kind}`);
+    return OpenSessionResponseCodec.decode(outcome.result).session;
+  }
+
+  #take(outcome: ExecuteOutcome): ExecuteOutcome {
+    if (outcome.kind === "proposal") {
+      const { payload, result } = outcome;
+      this.log.push({ index: this.log.length + 1, term: 1, kind: "command", payload });
+      this.results.push(result);
+    }
+    return outcome;
+  }
+
+  batch(statements: readonly Statement[], request: Request = {}): ExecuteOutcome {
+    return this.execute(encodeBatch(statements), request);
+  }
+
+  script(sql: string, request: Request = {}): ExecuteOutcome {
+    return this.execute(encodeScript(sql), request);
+  }
+
+  /** Executes one statement that must succeed. */
+  run(sql: string, args: Statement["args"] = [], request: Request = {}): StatementResult {
+    const outcome = this.batch([{ sql, args }], request);
+    return onlyResult(outcome);
+  }
+
+  exec(sql: string): void {
+    const outcome = this.script(sql);
+    if (outcome.kind !== "proposal") throw new Error(JSON.stringify(outcome));
+  }
+
+  /** Returns the rows of one statement in the open transaction. */
+  all(sql: string, args: Statement["args"] = []): readonly Row[] {
+    return this.run(sql, args).rows;
+  }
+
+  /** Executes one statement that must fail. */
+  fail(sql: string, args: Statement["args"] = [], request: Request = {}): Failure {
+    return failureOf(this.batch([{ sql, args }], request));
+  }
+
+  commit(): void {
+    this.core.commit({ index: this.log.length, term: this.log.length === 0 ? 0 : 1 });
+  }
+
+  /** Replaces the writer: reads the committed state, then applies the log. */
+  reopen(): void {
+    this.core.close();
+    this.core = openCore({ path: this.path, extensions: this.extensions });
+    const rest = this.log.slice(this.core.state.appliedIndex);
+    if (rest.length > 0) expect(this.core.apply(rest).mismatch).toBeNull();
+  }
+
+  /** A follower that applies the log, `size(i)` entries at a time. */
+  follower(size: (round: number) => number = () => 3, path = freshPath()): string {
+    const core = openCore({ path, extensions: this.extensions });
+    for (let at = 0, round = 0; at < this.log.length; round++) {
+      const count = Math.max(1, size(round));
+      const { last, mismatch } = core.apply(this.log.slice(at, at + count));
+      expect(mismatch).toBeNull();
+      at = last.index;
+    }
+    core.close();
+    return path;
+  }
+}
+
+/** The action of a log entry, which must have this kind. */
+export function actionOf<K extends LoggedAction["kind"]>(
+  entry: { readonly payload: Uint8Array } | undefined,
+  kind: K,
+): Extract<LoggedAction, { readonly kind: K }> {
+  const { action } = decodeCommand(entry?.payload ?? new Uint8Array(0));
+  expect(action.kind).toBe(kind);
+  return action as Extract<LoggedAction, { readonly kind: K }>;
+}
+
+export function onlyResult(outcome: ExecuteOutcome): StatementResult {
+  const [first] = resultsOf(outcome);
+  if (first === undefined) throw new Error("no result");
+  return first;
+}
+
+export function resultsOf(outcome: ExecuteOutcome): StatementResult[] {
+  if (outcome.kind === "proposal" || outcome.kind === "answer") {
+    return decodeBatchResult(outcome.result, "auto");
+  }
+  throw new Error(JSON.stringify(outcome));
+}
+
+export function failureOf(outcome: ExecuteOutcome): Failure {
+  if (outcome.kind === "failure" || outcome.kind === "broken") return outcome.failure;
+  throw new Error(`it did not fail: ${outcome.kind}`);
+}
+
+/** All rows of a query on a reader. */
+export function readAll(reader: ReadExecutor, sql: string, args: Statement["args"] = []): Row[] {
+  let chunk = reader.start(encodeStatement({ sql, args }));
+  const first = decodeRowChunk(chunk.bytes, "auto");
+  const rows = [...first.rows];
+  while (!chunk.done) {
+    chunk = reader.next();
+    rows.push(...decodeRowChunk(chunk.bytes, "auto").rows);
+  }
+  return toRows(first.columns, rows, false);
+}
+
+/** A leader with this schema, committed. */
+export function leaderWithSchema(schema: string): TestLeader {
+  const leader = new TestLeader();
+  leader.exec(schema);
+  leader.commit();
+  return leader;
+}
+
+/** However many entries a follower applies at once. */
+export function expectSameOnFollowers(leader: TestLeader): void {
+  leader.commit();
+  const content = readFileContent(leader.path);
+  for (const size of [1, 3, 100]) {
+    expect(readFileContent(leader.follower(() => size))).toStrictEqual(content);
+  }
+}

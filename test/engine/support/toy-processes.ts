@@ -1,0 +1,31 @@
+/** The toy children and their commands. Also used outside of the test runner. */
+
+import { fileURLToPath } from "node:url";
+import type { ExecuteJob } from "../../../src/ports/engine.ts";
+import type { Logger } from "../../../src/ports/environment.ts";
+import type { Entry } from "../../../src/raft/entry.ts";
+import { writeSeed } from "../../support/random.ts";
+
+export const SILENT: Logger = { debug() {}, info() {}, warn() {}, error() {} };
+
+export const TOY = [
+  process.execPath,
+  fileURLToPath(new URL("toy-child.mjs", import.meta.url)),
+] as const;
+
+export function job(id: number, batch: string | Uint8Array): ExecuteJob {
+  return {
+    id,
+    action: { kind: "batch", batch: Buffer.from(batch) },
+    session: 0,
+    sequence: 0,
+    acknowledgedThrough: 0,
+    user: "",
+    timeMs: 0,
+    seed: writeSeed(0),
+  };
+}
+
+export function command(index: number, sql: string, term = 1): Entry {
+  return { index, term, kind: "command", payload: Buffer.from(sql) };
+}

@@ -1,0 +1,75 @@
+/** Uses of virtual tables that SQLite accepts, but that would make nodes differ, or stop them at COMMIT. */
+
+import { expect, test } from "vitest";
+import { compactDatabase, inspectDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
+import {
+  expectSameOnFollowers,
+  failureOf,
+  freshPath,
+  leaderWithSchema,
+} from "./support/engine-harness.ts";
+
+test.each(["CREATE VIRTUAL TABLE f USING fts4(x)", `CREATE VIRTUAL TABLE f USING "FTS3"(x)`])(
+  "older full-text tables, which write during COMMIT, are refused: %s",
+  (sql) => {
+    expect(leaderWithSchema("CREATE TABLE t (a)").fail(sql)).toMatchObject({
+      code: "REFUSED",
+      message: expect.stringContaining("use FTS5"),
+    });
+  },
+);
+
+test.each([
+  "CREATE INDEX bad ON f_docsize(json(sz || '{'))",
+  "CREATE TABLE bad (a REFERENCES f_docsize)",
+  "CREATE TABLE bad (a, FOREIGN KEY (a) REFERENCES 'F_Docsize' (id))",
+  "CREATE TRIGGER bad AFTER INSERT ON t BEGIN UPDATE OR IGNORE f_config SET v = 1; END",
+  "CREATE TRIGGER bad AFTER INSERT ON t BEGIN DELETE FROM f_data; END",
+  `CREATE TRIGGER bad AFTER INSERT ON t BEGIN INSERT OR REPLACE INTO g_config VALUES ('pgsz', 64); END;
+   CREATE VIRTUAL TABLE g USING fts5(x)`,
+])("an object on a virtual table's own tables is refused: %s", (sql) => {
+  const leader = leaderWithSchema("CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts5(x)");
+  expect(failureOf(leader.script(sql)).code).toMatch(/REFUSED|SQLITE_ERROR/);
+  leader.run("INSERT INTO f VALUES ('a')");
+  expectSameOnFollowers(leader);
+});
+
+test("names that only look like those of a virtual table's own tables can be used", () => {
+  // FTS5 writes person_data at a savepoint. With a trigger on it, that write would begin another one, without end.
+  const leader = leaderWithSchema(`CREATE VIRTUAL TABLE person USING fts5(name);
+    CREATE TABLE log (person_data); CREATE TABLE u (person_data); CREATE TABLE person_note (a);
+    CREATE INDEX notes ON person_note(a); CREATE TABLE child (a REFERENCES person_note);
+    CREATE TRIGGER tr AFTER INSERT ON u BEGIN INSERT INTO log VALUES (new.person_data); END`);
+  leader.run("INSERT INTO person VALUES ('Ann')");
+  leader.run("INSERT INTO u VALUES (1)");
+  expect(leader.all("SELECT * FROM log")).toEqual([{ person_data: 1 }]);
+  expectSameOnFollowers(leader);
+});
+
+test("a trigger can write to sqlite_sequence", () => {
+  const leader = leaderWithSchema(`CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a);
+    INSERT INTO t(a) VALUES (1); CREATE TABLE u (a);
+    CREATE TRIGGER tr AFTER INSERT ON u BEGIN UPDATE sqlite_sequence SET seq = 100 WHERE name = 't'; END`);
+  leader.run("INSERT INTO u VALUES (1)");
+  expect(leader.run("INSERT INTO t(a) VALUES (2)").lastInsertRowid).toBe(101);
+  expectSameOnFollowers(leader);
+});
+
+test("external content cannot have the name of a full-text table's own content", () => {
+  const leader = leaderWithSchema("CREATE TABLE post_content (title)");
+  const sql = "CREATE VIRTUAL TABLE post USING fts5(title, content='post_content')";
+  expect(leader.fail(sql).message).toMatch(/choose another name/);
+  leader.run(sql.replace("TABLE post", "TABLE search"));
+  leader.run("INSERT INTO post_content VALUES (1)");
+  expectSameOnFollowers(leader);
+});
+
+test("a full-text table without its external content does not prevent checks and copies", () => {
+  const leader =
+    leaderWithSchema(`CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts5(a, content='t');
+    CREATE VIRTUAL TABLE v USING fts5vocab(f, row)`);
+  leader.exec("INSERT INTO f(rowid, a) VALUES (1, 'x'); DROP TABLE t");
+  leader.commit();
+  expect(() => inspectDatabase(leader.path)).not.toThrow();
+  expect(() => compactDatabase(leader.path, freshPath())).not.toThrow();
+});

@@ -1,0 +1,23 @@
+import Database from "better-sqlite3";
+import { expect, it } from "vitest";
+import { MetaTable, prepareFile } from "../../src/engine/state-machine/meta-table.ts";
+
+it("a claim whose COMMIT fails throws immediately", () => {
+  const database = new Database(":memory:");
+  database.defaultSafeIntegers(true);
+  prepareFile(database);
+  // Like a full disk, this fails only at the COMMIT.
+  database.exec(`
+    CREATE TABLE parent (id INTEGER PRIMARY KEY);
+    CREATE TABLE child (parent REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+    CREATE TRIGGER claimed AFTER UPDATE ON balsa_meta BEGIN INSERT INTO child VALUES (1); END;
+  `);
+  database.pragma("foreign_keys = ON");
+  const meta = new MetaTable(database);
+  expect(() => meta.claim(database)).toThrow("FOREIGN KEY constraint failed");
+  database.exec("DROP TRIGGER claimed");
+  meta.claim(database);
+  meta.begin(0);
+  expect(database.inTransaction).toBe(true);
+  database.close();
+});

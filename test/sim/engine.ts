@@ -1,0 +1,385 @@
+/** The simulated writer and readers of a node. Commands take virtual time and run one after another. */
+
+import { EngineFault, FileChanged } from "../../src/engine/engine-fault.ts";
+import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { toFailure } from "../../src/model/errors.ts";
+import type { ClusterSettings } from "../../src/model/settings.ts";
+import type {
+  Engine,
+  ExecuteJob,
+  QuerySink,
+  ReaderLimits,
+  Readers,
+  RunningQuery,
+  Verdict,
+  Writer,
+  WriterEvents,
+} from "../../src/ports/engine.ts";
+import type {
+  ContentDigests,
+  ContentReader,
+  DigestEvents,
+  RunningDigest,
+  SnapshotDigests,
+} from "../../src/ports/snapshot.ts";
+import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
+import type { BlobRow } from "./checkers/whole-blobs.ts";
+import type { SimEnvironment } from "./environment.ts";
+import type { Prng } from "./prng.ts";
+
+export interface BlobsContent {
+  readonly rows: readonly BlobRow[];
+  /** Blob contents with an inconsistent state. */
+  readonly lost: number;
+}
+
+export interface Content {
+  /** Number of occurrences of each ledger row. */
+  readonly rows: ReadonlyMap<number, number>;
+  /** All user tables as text. */
+  readonly digest: string;
+  /** Null: there is no such table. */
+  readonly blobs: BlobsContent | null;
+}
+
+/** The model has no index of its own: the machine knows what SQLite has committed. */
+export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedIndex?: number };
+
+/** The database of a node, which survives its processes. */
+export interface Store {
+  /** Opens it with this machine version. */
+  openWriter(engineVersion: string): WriterEngine;
+  openReader(): SimReader;
+  /** A power cut: returns to the last commit or the last checkpoint. */
+  crashed(): void;
+  /** A checkpoint is complete: a crash returns at most to here. */
+  checkpointed(index: LogIndex): void;
+  /** The last entry in the database file itself, without its WAL. */
+  readonly checkpointIndex: LogIndex;
+  /** Digest of all effects up to the last commit; null if it would take too long. */
+  digest(): number | null;
+  /** Replaces it by an empty one. */
+  wipe(): void;
+  bytes(): number;
+  content(): Content;
+  /** Digests of the replicated content, as of the last commit. */
+  digests(): ContentDigests;
+  /** Changes the content from outside. @returns false if that is not possible now */
+  changeData(): boolean;
+  /** It contains such a change, or was found changed. */
+  readonly isDataChanged: boolean;
+  /** How it was found changed from outside; empty: it was not. */
+  changed: string;
+  /** A copy as of the last commit. */
+  copy(): SimSnapshot;
+  /** Stores a snapshot beside the database. */
+  keep(snapshot: SimSnapshot): void;
+  /** Replaces the database by the stored snapshot. */
+  install(mark: EntryId): void;
+  /**
+   * At a start: completes an installation that the log has started, or drops the stored snapshot.
+   * @returns true if it installed one
+   */
+  recover(base: EntryId): boolean;
+}
+
+export interface SimSnapshot {
+  readonly mark: EntryId;
+  readonly configuration: Configuration | null;
+  readonly data: unknown;
+}
+
+export class SimEngine implements Engine, ContentReader {
+  readonly readers: Readers;
+  readonly verdicts = verdictCodec;
+  readonly contents = contentCodec;
+  /** SQLite has committed up to this entry. */
+  onApplied: (last: EntryId) => void = () => {};
+  /** The whole content was read for a content check. */
+  onContentRead: () => void = () => {};
+  /** The database was replaced; `exchange`: without a restart of the log. */
+  onReplaced: (mark: EntryId, how: "install" | "exchange") => void = () => {};
+  onSettled: () => void = () => {};
+  onChanged: () => void = () => {};
+  appliedIndex: LogIndex = 0;
+  readonly #store: Store;
+  readonly #random: Prng;
+  readonly #environment: SimEnvironment;
+  readonly #engineVersion: string;
+  #writer: SimWriter | null = null;
+  #reader: SimReader | null = null;
+  #digest: RunningDigest | null = null;
+
+  constructor(store: Store, environment: SimEnvironment, random: Prng, engineVersion: string) {
+    this.#engineVersion = engineVersion;
+    this.#store = store;
+    this.#random = random;
+    this.#environment = environment;
+    this.readers = {
+      query: (statement, limits, sink) => this.#query(statement, limits, sink),
+      databaseBytes: () => store.bytes(),
+      close: (done) => environment.defer(done),
+    };
+  }
+
+  openWriter(events: WriterEvents): Writer {
+    const watched: WriterEvents = {
+      ...events,
+      changed: (what) => {
+        this.onChanged();
+        events.changed(what);
+      },
+      ready: (state) => {
+        this.appliedIndex = state.appliedIndex;
+        events.ready(state);
+      },
+      applied: (last, mismatch) => {
+        this.#applied(last);
+        events.applied(last, mismatch);
+      },
+      committed: (last) => {
+        this.#applied(last);
+        events.committed(last);
+      },
+    };
+    const writer = new SimWriter(
+      { store: this.#store, environment: this.#environment, random: this.#random },
+      this.#engineVersion,
+      watched,
+      this.#writer,
+    );
+    writer.onSettled = () => this.onSettled();
+    this.#writer = writer;
+    return writer;
+  }
+
+  exchange(mark: EntryId, done: (error: Error | null) => void): void {
+    this.#replace(mark, "exchange", done);
+  }
+
+  install(mark: EntryId, done: (error: Error | null) => void): void {
+    this.#replace(mark, "install", done);
+  }
+
+  #replace(mark: EntryId, how: "install" | "exchange", done: (error: Error | null) => void): void {
+    this.#digest?.cancel();
+    // A crash may come between the restart of the log and this.
+    this.#environment.after(this.#random.next() * 200, () => {
+      this.die();
+      this.#store.install(mark);
+      this.onReplaced(mark, how);
+      this.#applied(mark);
+      done(null);
+    });
+  }
+
+  digest(_deep: boolean, events: DigestEvents): RunningDigest {
+    let isOver = false;
+    const later = (ms: number, run: () => void) => {
+      this.#environment.after(this.#random.next() * ms, () => {
+        if (!isOver) run();
+      });
+    };
+    const end = (error: Error | null, digests: SnapshotDigests | null) => {
+      if (isOver) return;
+      isOver = true;
+      this.#environment.defer(() => events.ended(error, digests));
+    };
+    later(100, () => events.ready());
+    this.#digest = {
+      open: () => {
+        later(5, () => {
+          const digests = { ...this.#store.digests(), index: this.appliedIndex };
+          this.onContentRead();
+          events.opened({ index: this.appliedIndex, term: 0 });
+          later(300, () => end(null, digests));
+        });
+      },
+      cancel: () => end(new Error("cancelled"), null),
+    };
+    return this.#digest;
+  }
+
+  #applied(last: EntryId): void {
+    this.appliedIndex = last.index;
+    this.onApplied(last);
+  }
+
+  die(): void {
+    this.#writer?.die();
+    this.#reader?.close();
+    this.#reader = null;
+  }
+
+  #query(statement: Uint8Array, _limits: ReaderLimits, sink: QuerySink): RunningQuery {
+    let cancelled = false;
+    // A busy reader takes its snapshot long after the node has admitted the read.
+    const delayMs = this.#random.next() * (this.#random.chance(0.1) ? 100 : 2);
+    this.#environment.after(delayMs, () => {
+      if (cancelled) return;
+      try {
+        this.#reader ??= this.#store.openReader();
+        for (let chunk = this.#reader.start(statement); ; chunk = this.#reader.next()) {
+          sink.chunk(chunk.bytes, chunk.done, this.#reader.appliedIndex ?? this.appliedIndex);
+          if (chunk.done) return;
+        }
+      } catch (error) {
+        sink.failed(toFailure(error));
+      }
+    });
+    return {
+      fetch() {},
+      cancel() {
+        cancelled = true;
+      },
+    };
+  }
+}
+
+/** Long enough for the leader to restart the write, and shorter than the clients' deadline. */
+const LONG_WRITE_MS = 700;
+
+class SimWriter implements Writer {
+  onSettled: () => void = () => {};
+  readonly #store: Store;
+  readonly #random: Prng;
+  readonly #environment: SimEnvironment;
+  readonly #events: WriterEvents;
+  readonly #engineVersion: string;
+  #engine: WriterEngine | null = null;
+  #settings: ClusterSettings | null = null;
+  #dead = false;
+  /** Runs commands one after another. */
+  #freeAtMs = 0;
+
+  constructor(
+    { store, environment, random }: { store: Store; environment: SimEnvironment; random: Prng },
+    engineVersion: string,
+    events: WriterEvents,
+    before: SimWriter | null,
+  ) {
+    this.#store = store;
+    this.#environment = environment;
+    this.#random = random;
+    this.#engineVersion = engineVersion;
+    this.#events = events;
+    this.#open(before);
+  }
+
+  /** Waits until the previous writer has ended, as for the lock of the file. */
+  #open(before: SimWriter | null): void {
+    this.#environment.after(5 + this.#random.next() * 30, () => {
+      if (this.#dead) return;
+      if (before !== null && !before.#dead) return this.#open(before);
+      this.#engine = this.#store.openWriter(this.#engineVersion);
+      const { state } = this.#engine;
+      this.#settings = state.settings;
+      const { changed } = this.#store;
+      if (changed === "") return this.#events.ready(state);
+      this.#engine.close();
+      this.#engine = null;
+      this.#events.ready({ ...state, changed });
+    });
+  }
+
+  #do(run: (engine: WriterEngine) => void): void {
+    const nowMs = this.#environment.monotonicMs();
+    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + this.#random.next() * 0.5;
+    this.#environment.after(this.#freeAtMs - nowMs, () => {
+      if (this.#dead || this.#engine === null) return;
+      try {
+        run(this.#engine);
+      } catch (error) {
+        if (!(error instanceof EngineFault)) throw error;
+        if (error instanceof FileChanged) return this.#changed(error.message);
+        this.die();
+        this.#events.exited(error.message);
+      }
+    });
+  }
+
+  /** Executes nothing more. */
+  #changed(what: string): void {
+    this.#store.changed = what;
+    this.#engine?.close();
+    this.#engine = null;
+    this.#events.changed(what);
+  }
+
+  execute(job: ExecuteJob): void {
+    if (this.#random.chance(0.001)) {
+      this.#freeAtMs = Math.max(this.#freeAtMs, this.#environment.monotonicMs()) + LONG_WRITE_MS;
+    }
+    this.#do((engine) => {
+      const outcome = engine.execute(job);
+      this.#events.executed(job.id, outcome);
+    });
+  }
+
+  apply(entries: readonly Entry[]): void {
+    this.#do((engine) => {
+      const { last, mismatch } = engine.apply(entries);
+      this.#perhapsCheckpoint(engine);
+      this.#reportSettings(engine);
+      this.#events.applied(last, mismatch);
+    });
+  }
+
+  commit(last: EntryId): void {
+    this.#do((engine) => {
+      engine.commit(last, () => this.#perhapsCheckpoint(engine));
+      this.#reportSettings(engine);
+      this.#events.committed(last);
+    });
+  }
+
+  settle(verdict: Verdict): void {
+    this.#do((engine) => {
+      engine.settle(verdict);
+      this.onSettled();
+    });
+  }
+
+  configure(configuration: Configuration): void {
+    this.#do((engine) => engine.configure(configuration));
+  }
+
+  #reportSettings({ state }: WriterEngine): void {
+    if (state.settings === this.#settings) return;
+    this.#settings = state.settings;
+    this.#events.settings(state.settings);
+  }
+
+  #perhapsCheckpoint(engine: WriterEngine): void {
+    if (!this.#random.chance(0.05)) return;
+    engine.checkpoint();
+    if (engine.walSize().uncopied > 0) return;
+    const { appliedIndex } = engine.state;
+    this.#store.checkpointed(appliedIndex);
+    this.#environment.defer(() => {
+      if (!this.#dead) this.#events.checkpointed(appliedIndex);
+    });
+  }
+
+  /** The simulated database needs no space. */
+  limitSpace(): void {}
+
+  kill(): void {
+    if (this.#dead) return;
+    this.die();
+    this.#environment.defer(() => this.#events.exited("killed"));
+  }
+
+  close(): void {
+    this.kill();
+  }
+
+  /** Rolls back the open transaction, as after a kill. */
+  die(): void {
+    if (this.#dead) return;
+    this.#dead = true;
+    this.#engine?.close();
+    this.#engine = null;
+  }
+}
