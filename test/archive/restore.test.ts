@@ -203,7 +203,7 @@ describe("engines", () => {
     },
   );
 
-  /** Inserts a row, as the first SQL of a leader with this machine. */
+  /** Inserts a row, as the first SQL of a leader with this engine. */
   function insertWith(change: Partial<EngineIdentity>): number {
     const index = insert("a");
     const entry = cluster.writer.log[index - 1] as Entry;

@@ -48,7 +48,7 @@ export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedI
 
 /** The database of a node, which survives its processes. */
 export interface Store {
-  /** Opens it with this machine version. */
+  /** Opens it with this engine version. */
   openWriter(engineVersion: string): WriterEngine;
   openReader(): SimReader;
   /** A power cut: returns to the last commit or the last checkpoint. */
