@@ -1,6 +1,7 @@
 /** Limits the results that unanswered requests hold together. The thread's heap limit does not cover large texts and blobs. */
 
-import { BalsaError } from "../model/errors.ts";
+import type { BalsaError } from "../model/errors.ts";
+import { limitExceeded } from "../model/limits.ts";
 
 /** Characters of JSON. */
 const TOTAL_MAX = 128 * 1024 * 1024;
@@ -33,8 +34,7 @@ export class PendingResults {
 
 /** Not OVERLOADED, because clients would repeat the request. */
 function tooMany(): BalsaError {
-  const message =
-    `the results of pending requests have more than ${TOTAL_MAX} characters: send fewer large queries at once; ` +
-    "if the statement was a write, it has taken effect";
-  return new BalsaError("LIMIT_EXCEEDED", message);
+  const advice =
+    "send fewer large queries at once; if the statement was a write, it has taken effect";
+  return limitExceeded("pendingCharacters", TOTAL_MAX, "the size of all pending results", advice);
 }

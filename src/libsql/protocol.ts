@@ -1,7 +1,7 @@
 /** JSON of the libSQL protocol (Hrana 1 to 3 over HTTP): reads requests, and writes results and errors. */
 
 import { BalsaError, toFailure } from "../model/errors.ts";
-import { checkStatementText } from "../model/limits.ts";
+import { checkStatementText, limitExceeded } from "../model/limits.ts";
 import type { StatementResult } from "../model/result.ts";
 import { tokenize, wordOf } from "../model/tokenizer.ts";
 import { type Args, type BindValue, Real, type Value } from "../model/value.ts";
@@ -97,8 +97,7 @@ function tasksIn(from: JsonObject, name: keyof typeof EXAMPLES): readonly JsonOb
   if (from[name] === undefined) throw invalid(`${name} is missing, as in ${EXAMPLES[name]}`);
   const tasks = objectsIn(from, name);
   if (tasks.length <= TASKS_MAX) return tasks;
-  const message = `${tasks.length} ${name}, more than a request may have (${TASKS_MAX}): split it`;
-  throw new BalsaError("LIMIT_EXCEEDED", message);
+  throw limitExceeded(name, TASKS_MAX, `the request (${tasks.length} ${name})`, "split it");
 }
 
 /** @throws BalsaError INVALID_ARGUMENT */
@@ -281,10 +280,9 @@ function encodeJson(value: unknown): string {
 }
 
 export function tooLong(): BalsaError {
-  const message =
-    `the answer has more than ${ANSWER_LENGTH_MAX} characters: read fewer rows at a time, with LIMIT; ` +
-    "if the statement was a write, it has taken effect";
-  return new BalsaError("LIMIT_EXCEEDED", message);
+  const advice =
+    "read fewer rows at a time with LIMIT; if the statement was a write, it has taken effect";
+  return limitExceeded("responseCharacters", ANSWER_LENGTH_MAX, "the response", advice);
 }
 
 function encodeValue(value: Value): string {

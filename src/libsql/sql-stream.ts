@@ -9,6 +9,7 @@ import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import type { ConnectionState } from "../model/connection.ts";
 import { controlOf, readsKeys, ScriptKeys } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
+import { limitExceeded } from "../model/limits.ts";
 import { splitStatements } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
 import { holds, type Outcome, type WholeTransaction, wholeTransaction } from "./conditions.ts";
@@ -147,11 +148,11 @@ export class SqlStream {
 
   #store(id: number, sql: string): void {
     this.#forget(id);
-    if (this.#storedLength + sql.length > STORED_MAX || this.#texts.size >= TEXTS_MAX) {
-      const most = `${TEXTS_MAX} texts or ${STORED_MAX} characters`;
-      const message = `store_sql: a stream may store ${most}; send the text with the statement`;
-      throw new BalsaError("LIMIT_EXCEEDED", message);
-    }
+    const advice = "send the text with the statement";
+    if (this.#texts.size >= TEXTS_MAX)
+      throw limitExceeded("storedTexts", TEXTS_MAX, "store_sql", advice);
+    if (this.#storedLength + sql.length > STORED_MAX)
+      throw limitExceeded("storedCharacters", STORED_MAX, "store_sql", advice);
     this.#texts.set(id, sql);
     this.#storedLength += sql.length;
   }

@@ -1,6 +1,6 @@
 /** Limits of requests, with defaults. */
 
-import { BalsaError } from "./errors.ts";
+import { BalsaError, type BalsaErrorOptions } from "./errors.ts";
 
 export interface Limits {
   /** Bytes of one request's statements and parameters together. Below 8 MiB, the largest log entry. */
@@ -48,15 +48,45 @@ export const DEFAULT_LIMITS: Limits = {
   memoryBytes: 512 * MIB,
 };
 
+/**
+ * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts.
+ * `subject` names what is too large, with the measured size if it is known: "the request (9000 bytes)".
+ */
+export function limitExceeded(
+  limit: string,
+  value: number,
+  subject: string,
+  advice: string,
+  options: BalsaErrorOptions = {},
+): BalsaError {
+  const message = `${subject} exceeds the ${limit} limit of ${value}; ${advice}`;
+  const facts = { limit, value: String(value), ...options.facts };
+  return new BalsaError("LIMIT_EXCEEDED", message, { ...options, facts });
+}
+
+export function requestTooLarge(bytes: number, bytesMax: number): BalsaError {
+  const advice = "split it into several requests, or split a large value over several rows";
+  return limitExceeded("requestBytes", bytesMax, `the request (${bytes} bytes)`, advice);
+}
+
 /** @throws BalsaError LIMIT_EXCEEDED */
-export function checkStatementText(sql: string, bytesMax = DEFAULT_LIMITS.statementBytes): void {
+export function checkStatementCount(count: number, countMax: number): void {
+  if (count <= countMax) return;
+  throw limitExceeded("statements", countMax, `the request (${count} statements)`, "split it");
+}
+
+/** @throws BalsaError LIMIT_EXCEEDED */
+export function checkStatementText(
+  sql: string,
+  bytesMax = DEFAULT_LIMITS.statementBytes,
+  statementIndex = 0,
+): void {
   const bytes = Buffer.byteLength(sql);
   if (bytes <= bytesMax) return;
-  const message =
-    `the statement has ${bytes} bytes, more than a statement may have (${bytesMax}); ` +
-    "pass values as parameters, and split a long script into several";
-  const facts = { limit: "statementBytes", value: String(bytesMax) };
-  throw new BalsaError("LIMIT_EXCEEDED", message, { facts });
+  const advice = "pass values as parameters, and split a long script into several";
+  throw limitExceeded("statementBytes", bytesMax, `the statement (${bytes} bytes)`, advice, {
+    statementIndex,
+  });
 }
 
 /** Size of the seed of a write's random values. */

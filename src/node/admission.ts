@@ -1,8 +1,7 @@
 /** Counts pending requests, and refuses new ones from a user that exceeds its share of a limit. */
 
-import type { Failure } from "../model/errors.ts";
-import { failure } from "../model/errors.ts";
-import type { Limits } from "../model/limits.ts";
+import { type Failure, toFailure } from "../model/errors.ts";
+import { type Limits, requestTooLarge } from "../model/limits.ts";
 import { overloaded } from "../model/overload.ts";
 import { UserLimit } from "../std/user-limit.ts";
 
@@ -68,7 +67,7 @@ export class Admission {
     this.#requests[kind].add(user, 1);
     this.#bytes[kind].add(user, bytes);
     const { requestBytes } = this.#limits;
-    if (bytes > requestBytes) return tooLarge(bytes, requestBytes);
+    if (bytes > requestBytes) return toFailure(requestTooLarge(bytes, requestBytes));
     if (this.#requests[kind].isExceeded(user)) return this.#tooMany(kind);
     return this.#bytes[kind].isExceeded(user) ? this.#overloaded.pendingBytes : null;
   }
@@ -76,10 +75,4 @@ export class Admission {
   #tooMany(kind: Kind): Failure {
     return kind === "write" ? this.#overloaded.pendingWrites : this.#overloaded.pendingReads;
   }
-}
-
-function tooLarge(size: number, value: number): Failure {
-  const facts = { limit: "requestBytes", value: String(value), size: String(size) };
-  const message = `the request has ${size} bytes; the limit requestBytes is ${value}. Split it up`;
-  return failure("LIMIT_EXCEEDED", message, "not-applied", facts);
 }

@@ -22,6 +22,7 @@ import { formatUrl } from "../client/url.ts";
 import { checkNames, definedOf } from "../model/option-names.ts";
 import { FIRST_ADMIN } from "../model/users.ts";
 import type { NodeProcess } from "../server/node-process.ts";
+import { backoffMs } from "../std/backoff.ts";
 import { removeDirectory } from "../std/files.ts";
 import { performance, sleep } from "../std/timers.ts";
 import { certificateOf } from "../tls/certificate-files.ts";
@@ -507,7 +508,7 @@ export class TestCluster {
       });
       if (answer !== null) return answer;
       await sleep(pauseMs);
-      pauseMs = Math.min(2 * pauseMs, POLL_MS_MAX);
+      pauseMs = backoffMs(pauseMs, 1, POLL_MS_MAX);
     } while (performance.now() < end);
     throw new Error(`${failure} within ${limitMs / 1000} s\n${this.lastWords()}`, { cause: last });
   }

@@ -5,7 +5,13 @@
 
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
 import { BalsaError } from "../model/errors.ts";
-import { checkStatementText, DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
+import {
+  checkStatementCount,
+  checkStatementText,
+  DEFAULT_LIMITS,
+  type Limits,
+  requestTooLarge,
+} from "../model/limits.ts";
 import type { OnError, Statement, StatementInput } from "../model/statement.ts";
 import type { Args, BindValue } from "../model/value.ts";
 import { unknownValue } from "./codec.ts";
@@ -57,7 +63,7 @@ export function encodeBatch(
   limits: Limits = DEFAULT_LIMITS,
   onError: OnError = "stop",
 ): Buffer {
-  if (statements.length > limits.statements) throw tooMany(statements.length, limits.statements);
+  checkStatementCount(statements.length, limits.statements);
   writer.start();
   let index = 0;
   try {
@@ -208,23 +214,12 @@ function isPositional(args: Args): args is readonly BindValue[] {
 }
 
 function checkRequest(limits: Limits): void {
-  if (writer.length <= limits.requestBytes) return;
-  const message =
-    `the request has more than ${limits.requestBytes} bytes; ` +
-    "split it into several requests, or a large value over several rows";
-  const facts = { limit: "requestBytes", value: String(limits.requestBytes) };
-  throw new BalsaError("LIMIT_EXCEEDED", message, { facts });
+  if (writer.length > limits.requestBytes)
+    throw requestTooLarge(writer.length, limits.requestBytes);
 }
 
 function blamed({ code, message, facts }: BalsaError, statementIndex: number): BalsaError {
   return new BalsaError(code, message, { facts, statementIndex });
-}
-
-function tooMany(count: number, countMax: number): BalsaError {
-  const message = `${count} statements, more than a request may have (${countMax}); split it`;
-  return new BalsaError("LIMIT_EXCEEDED", message, {
-    facts: { limit: "statements", value: String(countMax) },
-  });
 }
 
 function readText(reader: MessageReader): string {

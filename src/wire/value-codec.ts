@@ -6,6 +6,7 @@
 import { Buffer } from "node:buffer";
 import { types } from "node:util";
 import { BalsaError } from "../model/errors.ts";
+import { limitExceeded } from "../model/limits.ts";
 import { type BindValue, type IntegerMode, Real, type Value } from "../model/value.ts";
 import { VALUE } from "./generated/tags.ts";
 import type { MessageReader } from "./message-reader.ts";
@@ -98,11 +99,11 @@ function invalid(name: string | number, problem: string): BalsaError {
 /** Also of values that are checked again where they arrive: the sender may not be ours. */
 export function checkSize(bytes: number, bytesMax: number, name: string | number): void {
   if (bytes - 16 <= bytesMax) return;
-  const message =
-    `parameter ${name} has ${bytes} bytes, more than a value may have (${bytesMax}); ` +
-    "split it over several rows, or keep it elsewhere and store a reference";
-  const facts = { limit: "valueBytes", value: String(bytesMax), parameter: String(name) };
-  throw new BalsaError("LIMIT_EXCEEDED", message, { facts });
+  const advice = "split it over several rows, or keep it elsewhere and store a reference";
+  const facts = { parameter: String(name) };
+  throw limitExceeded("valueBytes", bytesMax, `parameter ${name} (${bytes} bytes)`, advice, {
+    facts,
+  });
 }
 
 /** Writes what SQLite gave. */

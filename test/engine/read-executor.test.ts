@@ -119,7 +119,7 @@ test("a row larger than resultBytes is refused", () => {
   const { path } = leaderWithTable();
   const reader = new ReadExecutor({ path, limits: { ...DEFAULT_LIMITS, resultBytes: 200_000 } });
   const huge = encodeStatement({ sql: "SELECT 1 UNION ALL SELECT zeroblob(300000)" });
-  expect(() => reader.start(huge)).toThrow(/one row has more than resultBytes allows \(200000\)/);
+  expect(() => reader.start(huge)).toThrow(/a single row exceeds the resultBytes limit of 200000/);
   const many = encodeStatement({ sql: `${NUMBERS} SELECT zeroblob(100000) FROM n LIMIT 5` });
   expect(reader.start(many).done).toBe(false);
   reader.close();

@@ -37,7 +37,7 @@ test("the bytes of reads and writes are limited separately, and so are those of 
   const admission = new Admission(limits);
   expect(admission.enterWrite(61)).toMatchObject({
     code: "LIMIT_EXCEEDED",
-    facts: { limit: "requestBytes", size: "61" },
+    facts: { limit: "requestBytes", value: "60" },
   });
   admission.leaveWrite(61);
   expect(admission.enterWrite(60)).toBeNull();

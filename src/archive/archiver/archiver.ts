@@ -13,6 +13,7 @@ import type { Log, LogHold } from "../../ports/log.ts";
 import type { NodeStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
 import type { LogIndex, Term } from "../../raft/entry.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { Archive } from "../archive.ts";
 import { type BaseManifest, isReplaced } from "../base-copy.ts";
@@ -361,7 +362,7 @@ export class Archiver {
       }
       const count = (this.#failure?.count ?? 0) + 1;
       this.#failure = { message, count };
-      this.#notBeforeMs = environment.monotonicMs() + Math.min(retryMs, 500 * 2 ** count);
+      this.#notBeforeMs = environment.monotonicMs() + backoffMs(500, count, retryMs);
       this.#calls.fail("UNAVAILABLE", this.#explain(0));
     }
   }

@@ -10,6 +10,7 @@ import type {
   SnapshotFiles,
 } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, writePieces } from "../base-copy.ts";
@@ -130,7 +131,7 @@ export class BaseUploader {
     const count = (this.#failure?.count ?? 0) + 1;
     const nowMs = environment.monotonicMs();
     const longestMs = Math.min(PAUSE_MS_MAX, Math.max(retryMs, 10 * (nowMs - startedAtMs)));
-    const notBeforeMs = nowMs + Math.min(longestMs, Math.max(500, longestMs / 16) * 2 ** count);
+    const notBeforeMs = nowMs + backoffMs(Math.max(500, longestMs / 16), count, longestMs);
     this.#failure = { message, count, notBeforeMs, isDamage: error instanceof DatabaseDamaged };
   }
 

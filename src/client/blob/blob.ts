@@ -2,6 +2,7 @@
 
 import { Readable } from "node:stream";
 import { BalsaError } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
 import type { Value } from "../../model/value.ts";
 import type { Client } from "../client.ts";
 import { type CallMethod, isToObserve, observe, observeIterator } from "../diagnostics.ts";
@@ -293,7 +294,6 @@ function checkText(option: string, text: unknown, min: number, max: number): voi
 }
 
 function tooLarge({ name, size }: BlobRow, maxBytes: number): BalsaError {
-  const message = `"${name}" has ${size} bytes, more than ${maxBytes}: use createReadStream(), or raise maxBytes`;
-  const facts = { limit: "maxBytes", value: String(maxBytes) };
-  return new BalsaError("LIMIT_EXCEEDED", message, { facts });
+  const advice = "use createReadStream(), or raise maxBytes";
+  return limitExceeded("maxBytes", maxBytes, `blob "${name}" (${size} bytes)`, advice);
 }

@@ -4,6 +4,7 @@
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
 import type { Consistency } from "../../model/statement.ts";
 import type { IntegerMode, Row, Value } from "../../model/value.ts";
 import { performance } from "../../std/timers.ts";
@@ -347,11 +348,9 @@ function toCallError(error: unknown): BalsaError {
 }
 
 function tooLarge(max: number): BalsaError {
-  const message =
-    `the rows have more than ${max} bytes: read in parts with LIMIT; with Balsa's client, ` +
-    "use iterate() or raise limits.resultBytes";
-  const facts = { limit: "resultBytes", value: String(max) };
-  return new BalsaError("LIMIT_EXCEEDED", message, { facts });
+  const advice =
+    "read in parts with LIMIT; with Balsa's client, use iterate() or raise limits.resultBytes";
+  return limitExceeded("resultBytes", max, "the result", advice);
 }
 
 function ignore(): void {

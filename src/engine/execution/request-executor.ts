@@ -9,7 +9,7 @@ import type { Database, RunResult, Statement } from "better-sqlite3";
 import type { ConnectionKeys } from "../../model/connection.ts";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";
-import type { Limits } from "../../model/limits.ts";
+import { checkStatementCount, type Limits } from "../../model/limits.ts";
 import { quoteName, scriptStatements } from "../../model/tokenizer.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
@@ -28,7 +28,7 @@ import {
   StatementCache,
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
-import { checkCount, checkParameters, checkRequest } from "../statement/request-limits.ts";
+import { checkParameters, checkRequest } from "../statement/request-limits.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
 import { transactionMarks, withoutTemporary } from "../statement/script.ts";
 import {
@@ -326,7 +326,7 @@ export class RequestExecutor {
       });
     }
     const { statements: own, drops } = withoutTemporary(scriptStatements(statements[0]?.sql ?? ""));
-    checkCount(own.length + drops.length, limits);
+    checkStatementCount(own.length + drops.length, limits.statements);
     const marks = transactionMarks(own);
     const steps = own.map((split, index): Step => {
       this.#current = index;

@@ -2,10 +2,9 @@
 
 import type { ConnectionKeys, ConnectionState } from "../../model/connection.ts";
 import { BalsaError, type Failure } from "../../model/errors.ts";
-import type { Limits } from "../../model/limits.ts";
+import { type Limits, limitExceeded } from "../../model/limits.ts";
 import { checksum } from "../../std/crc.ts";
 import type { FailedStatement } from "../../wire/generated/messages.ts";
-import { limitExceeded } from "../statement/request-limits.ts";
 import type { LastValues } from "./connection-values.ts";
 import { ROWID_REFUSED } from "./max-rowid.ts";
 
@@ -127,7 +126,7 @@ export function isSqlite(failure: Failure): boolean {
 export function resultTooLarge(bytesMax: number): BalsaError {
   const advice =
     "read in parts with LIMIT, or with iterate() of Balsa's client, or write without RETURNING";
-  return limitExceeded("resultBytes", bytesMax, "the result has", advice);
+  return limitExceeded("resultBytes", bytesMax, "the result", advice);
 }
 
 /** A request that writes must not also return rows that may differ between nodes. */

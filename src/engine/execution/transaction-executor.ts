@@ -9,8 +9,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { crc32 } from "node:zlib";
 import type { Database, Statement } from "better-sqlite3";
-import { BalsaError, type Failure, failure } from "../../model/errors.ts";
-import { type Limits, SEED_BYTES } from "../../model/limits.ts";
+import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
+import { type Limits, limitExceeded, SEED_BYTES } from "../../model/limits.ts";
 import type { StepAction } from "../../model/write-action.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
@@ -24,7 +24,6 @@ import type {
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
-import { limitExceeded } from "../statement/request-limits.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { conflict, isCurrent, NEEDS_WRITER, ReplayResults } from "./replay-results.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
@@ -405,12 +404,7 @@ export class TransactionExecutor {
       }
       bytes += parts.at(-1)?.length ?? 0;
       if (bytes > resultBytesMax) {
-        const error = limitExceeded(
-          "resultBytes",
-          resultBytesMax,
-          "the results have",
-          "split the batch",
-        );
+        const error = limitExceeded("resultBytes", resultBytesMax, "the result", "split the batch");
         return this.#abandon(error);
       }
     }
@@ -494,9 +488,8 @@ export class TransactionExecutor {
     const open = this.#current();
     const { levels } = open;
     if (kind === "savepoint" && levels.length > NESTED_MAX) {
-      const facts = { limit: "nested", value: String(NESTED_MAX) };
-      const message = `transactions can be nested ${NESTED_MAX} deep`;
-      return failure("LIMIT_EXCEEDED", message, "not-applied", facts);
+      const advice = "use fewer levels of nested transactions";
+      return toFailure(limitExceeded("nested", NESTED_MAX, "the nesting depth", advice));
     }
     if (kind !== "savepoint" && levels.length === 1) {
       return failure("INVALID_ARGUMENT", "no nested transaction is open");
@@ -594,8 +587,8 @@ function refuseContinuing({ onError }: BoundBatch): void {
 }
 
 function tooLarge({ requestBytes }: Limits): Failure {
-  const advice = "they become one log entry: split the transaction";
-  const what = "the transaction's statements have";
+  const advice = "its statements form a single log entry, so split the transaction";
+  const what = "the transaction";
   return toStatementFailure(limitExceeded("requestBytes", requestBytes, what, advice), 0);
 }
 

@@ -5,6 +5,7 @@
  */
 
 import type { Logger } from "../../ports/environment.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { type ChildEvents, ChildProcess } from "./child-process.ts";
 import type { ChildArguments, ChildRole, SnapshotTask } from "./pipe-messages.ts";
 
@@ -86,7 +87,7 @@ export class ChildSupply {
     child.unassigned = (reason) => {
       if (this.#reserve !== child) return;
       this.#reserve = null;
-      this.#delayMs = Math.min(REFILL_MS_MAX, Math.max(REFILL_MS, this.#delayMs * 2));
+      this.#delayMs = backoffMs(this.#delayMs, 1, REFILL_MS_MAX);
       this.#options.logger.warn({ reason, pid: child.pid }, "the reserve process died");
       this.#refill(this.#delayMs);
     };

@@ -7,7 +7,7 @@
 import Database from "better-sqlite3";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
-import { DEFAULT_LIMITS, type Limits } from "../../model/limits.ts";
+import { DEFAULT_LIMITS, type Limits, limitExceeded } from "../../model/limits.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeHeader, RowChunkWriter } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeStatement } from "../../wire/statement-codec.ts";
@@ -21,7 +21,7 @@ import {
   StatementCache,
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
-import { checkStatement, limitExceeded } from "../statement/request-limits.ts";
+import { checkStatement } from "../statement/request-limits.ts";
 import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
 import { givesOneRow } from "../statement/statement-program.ts";
 import { ConnectionFunctions } from "./connection-functions.ts";
@@ -224,7 +224,7 @@ export class ReadExecutor {
     const { resultBytes } = this.#limits;
     if (this.#writer.length <= resultBytes + this.#chunkBytes) return;
     const advice = "select fewer columns, or a part of a large value with substr()";
-    throw limitExceeded("resultBytes", resultBytes, "one row has", advice);
+    throw limitExceeded("resultBytes", resultBytes, "a single row", advice);
   }
 
   #failed(error: unknown): unknown {

@@ -1,7 +1,7 @@
 /** Executes the steps of a read-only transaction. A step that fails does not end the transaction. */
 
 import { BalsaError, SqlError, toFailure } from "../../model/errors.ts";
-import type { Limits } from "../../model/limits.ts";
+import { checkStatementCount, type Limits, limitExceeded } from "../../model/limits.ts";
 import { scriptStatements } from "../../model/tokenizer.ts";
 import { encodeFailure } from "../../wire/failure-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
@@ -13,12 +13,7 @@ import {
   type PreparedStatement,
   type StatementCache,
 } from "../statement/prepared-statement.ts";
-import {
-  checkCount,
-  checkParameters,
-  checkRequest,
-  limitExceeded,
-} from "../statement/request-limits.ts";
+import { checkParameters, checkRequest } from "../statement/request-limits.ts";
 import { DoesNotRead } from "../statement/statement-policy.ts";
 import type { ConnectionFunctions } from "./connection-functions.ts";
 
@@ -67,7 +62,7 @@ export class ReadSnapshot {
     const statements = batch.script
       ? scriptStatements(batch.statements[0]?.sql ?? "").map(({ text }) => withoutArgs(text))
       : batch.statements;
-    checkCount(statements.length, this.#limits);
+    checkStatementCount(statements.length, this.#limits.statements);
     this.#writer.start();
     for (const statement of statements) {
       this.#readOne(statement);
@@ -96,7 +91,7 @@ export class ReadSnapshot {
       if (this.#writer.length > this.#limits.resultBytes) {
         rows.return?.();
         const advice = "read with LIMIT, or outside of the transaction";
-        throw limitExceeded("resultBytes", this.#limits.resultBytes, "the rows have", advice);
+        throw limitExceeded("resultBytes", this.#limits.resultBytes, "the result", advice);
       }
     }
     this.#writer.endResult(null, null);

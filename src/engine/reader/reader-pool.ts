@@ -10,7 +10,8 @@
  */
 
 import { availableParallelism } from "node:os";
-import { type Failure, failure } from "../../model/errors.ts";
+import { type Failure, failure, toFailure } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
 import type {
   QuerySink,
@@ -20,6 +21,7 @@ import type {
   StepAnswer,
   UnfinishedQuery,
 } from "../../ports/engine.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { EventCounter } from "../../std/metrics.ts";
 import { decodeFailure } from "../../wire/failure-codec.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
@@ -220,9 +222,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (query === null || bytes <= memoryBytes) return;
     query.attempts += 1;
     if (query.started || query.attempts > 1) {
-      const message = `the read was stopped: its process had ${bytes} bytes of memory, and memoryBytes allows ${memoryBytes}`;
-      const facts = { limit: "memoryBytes", value: String(memoryBytes) };
-      query.fail(failure("LIMIT_EXCEEDED", message, "not-applied", facts));
+      const subject = `the process that executed the read (${bytes} bytes of memory)`;
+      query.fail(toFailure(limitExceeded("memoryBytes", memoryBytes, subject, "read less data")));
     } else query.alone = true;
     this.#stop(reader, "memory", "its query used too much memory");
   }
@@ -388,7 +389,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (this.#failedStarts === 0) {
       while (this.#readers.size < this.#options.readersMin) this.#startReader();
     } else if (this.#readers.size < this.#options.readersMin) {
-      const delayMs = Math.min(RESTART_MS_MAX, 50 * 2 ** this.#failedStarts);
+      const delayMs = backoffMs(50, this.#failedStarts, RESTART_MS_MAX);
       this.#restartTimer = setTimeout(() => {
         this.#restartTimer = null;
         if (this.#state === "open") this.#startReader();

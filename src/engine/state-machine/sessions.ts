@@ -10,13 +10,13 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError, toError } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { WriteContext } from "../../wire/generated/messages.ts";
 import { STORED_ANSWERS } from "../../wire/generated/tags.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
-import { limitExceeded } from "../statement/request-limits.ts";
 
 /** Limits of sessions. They must be the same on all nodes, because they affect the results of log entries. */
 export interface SessionLimits {
@@ -347,7 +347,7 @@ export class Sessions {
     const { remembered, rememberedBytes } = this.#limits;
     const ahead = sequence - acknowledgedThrough;
     if (ahead > remembered) {
-      const what = `write ${sequence} is ahead of the last acknowledged answer (${acknowledgedThrough}) by`;
+      const what = `the number of unacknowledged writes (${ahead})`;
       throw limitExceeded("remembered", remembered, what, "wait for answers before sending more");
     }
     // The oldest write without an answer is always executed: until it has one, the client cannot acknowledge more.

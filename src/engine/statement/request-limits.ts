@@ -1,7 +1,13 @@
 /** Checks the size limits of a request. */
 
 import { BalsaError } from "../../model/errors.ts";
-import type { Limits } from "../../model/limits.ts";
+import {
+  checkStatementCount,
+  checkStatementText,
+  type Limits,
+  limitExceeded,
+  requestTooLarge,
+} from "../../model/limits.ts";
 import type { BoundBatch, BoundStatement } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 
@@ -34,37 +40,36 @@ export function checkRequest(batch: BoundBatch, batchBytes: number, limits: Limi
       "a script has no parameters; send its statements as a batch()",
     );
   }
-  refuse("requestBytes", batchBytes, limits.requestBytes, "split the request");
-  checkCount(statements.length, limits);
+  if (batchBytes > limits.requestBytes) throw requestTooLarge(batchBytes, limits.requestBytes);
+  checkStatementCount(statements.length, limits.statements);
   // A small batch cannot contain a large statement.
   if (batchBytes <= Math.min(limits.statementBytes, limits.valueBytes)) return;
   for (const [index, statement] of statements.entries()) checkStatement(statement, limits, index);
 }
 
-/** Number of statements in a batch or script. @throws BalsaError LIMIT_EXCEEDED. */
-export function checkCount(statements: number, limits: Limits): void {
-  refuse("statements", statements, limits.statements, "split the request");
-}
-
 /** Number of parameters of a statement. @throws BalsaError LIMIT_EXCEEDED. */
 export function checkParameters(count: number, limits: Limits): void {
   if (count <= limits.parameters) return;
-  refuse(
+  const advice = "bind a JSON array, and read it with json_each(?)";
+  throw limitExceeded(
     "parameters",
-    count,
     limits.parameters,
-    "bind a JSON array, and read it with json_each(?)",
+    `the statement (${count} parameters)`,
+    advice,
   );
 }
 
 /** `index`: position of the statement in its request. @throws BalsaError LIMIT_EXCEEDED. */
 export function checkStatement({ sql, args }: BoundStatement, limits: Limits, index = 0): void {
-  const advice = "pass values as parameters, and split a long script";
-  refuse("statementBytes", Buffer.byteLength(sql), limits.statementBytes, advice, index);
+  checkStatementText(sql, limits.statementBytes, index);
   const values = args.kind === "positional" ? args.values : Object.values(args.values);
   for (const value of values) {
-    const split = "split the value over several rows";
-    refuse("valueBytes", sizeOf(value), limits.valueBytes, split, index);
+    const bytes = sizeOf(value);
+    if (bytes <= limits.valueBytes) continue;
+    const advice = "split it over several rows";
+    throw limitExceeded("valueBytes", limits.valueBytes, `a value (${bytes} bytes)`, advice, {
+      statementIndex: index,
+    });
   }
 }
 
@@ -76,27 +81,4 @@ function hasArgs(statement: BoundStatement | undefined): boolean {
 function sizeOf(value: SqliteValue): number {
   if (typeof value === "string") return Buffer.byteLength(value);
   return value instanceof Uint8Array ? value.length : 0;
-}
-
-function refuse(
-  limit: keyof Limits,
-  found: number,
-  max: number,
-  advice: string,
-  statementIndex = 0,
-): void {
-  if (found > max) throw limitExceeded(limit, max, `${found} is`, advice, statementIndex);
-}
-
-/** `what`: begins the message, as in "the result has". */
-export function limitExceeded(
-  limit: string,
-  max: number,
-  what: string,
-  advice: string,
-  statementIndex = 0,
-): BalsaError {
-  const message = `${what} more than ${limit} allows (${max}); ${advice}`;
-  const facts = { limit, value: String(max) };
-  return new BalsaError("LIMIT_EXCEEDED", message, { facts, statementIndex });
 }

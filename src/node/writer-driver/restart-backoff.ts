@@ -5,9 +5,9 @@
  * when it starts.
  */
 
-import type { Failure } from "../../model/errors.ts";
-import { failure } from "../../model/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { noSpace } from "../unavailable-errors.ts";
 import type { WriteRequest } from "./write-request.ts";
 
@@ -81,7 +81,7 @@ export class RestartBackoff {
   begin(why: Failure, restart: () => void): void {
     this.#timer = this.#environment.after(this.#delayMs, restart);
     const max = why.code === "NO_SPACE" ? SHORTAGE_DELAY_MS_MAX : DELAY_MS_MAX;
-    this.#delayMs = Math.min(max, 2 * this.#delayMs);
+    this.#delayMs = backoffMs(this.#delayMs, 1, max);
     if (this.#isActive) return;
     this.#isActive = true;
     this.#changed(why);

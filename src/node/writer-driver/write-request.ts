@@ -1,6 +1,7 @@
 /** One write request inside the node, from its arrival to its answer. */
 
-import { type Failure, failure, isBalsaCode } from "../../model/errors.ts";
+import { type Failure, failure, isBalsaCode, toFailure } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
 import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
 import type { ExecuteJob } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
@@ -164,9 +165,8 @@ export function stoppedAfter(ranMs: number, limitMs: number): Failure {
 export function outgrown(request: WriteRequest, bytes: number, limitBytes: number): void {
   request.deaths += 1;
   if (request.deaths < 2 && request.transaction === null) return;
-  const message = `the write was stopped: its process had ${bytes} bytes of memory, and memoryBytes allows ${limitBytes}`;
-  const facts = { limit: "memoryBytes", value: String(limitBytes) };
-  const why = failure("LIMIT_EXCEEDED", `${message}; split the write`, "not-applied", facts);
+  const subject = `the process that executed the write (${bytes} bytes of memory)`;
+  const why = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
   request.transaction?.lost(why);
   request.fail(why);
 }

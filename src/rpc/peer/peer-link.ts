@@ -4,6 +4,7 @@ import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { Histogram } from "../../std/metrics.ts";
 import type { Hello, Taken } from "../../wire/generated/messages.ts";
 import type { PeerMessage } from "../../wire/peer-codec.ts";
@@ -430,7 +431,7 @@ export class PeerLink {
   #redial(how: "refused" | "other"): void {
     const { timing, random } = this.#parts;
     const maxMs = how === "refused" ? timing.refusedMaxMs : timing.redialMaxMs;
-    const fullMs = Math.min(maxMs, timing.redialMinMs * 2 ** Math.min(this.#failures, 10));
+    const fullMs = backoffMs(timing.redialMinMs, this.#failures, maxMs);
     this.#failures += 1;
     const timer = setTimeout(() => this.#dial(), fullMs * (0.5 + random() / 2));
     this.#state = { kind: "waiting", timer };

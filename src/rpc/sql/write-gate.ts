@@ -3,8 +3,8 @@
  * is forwarded at most once.
  */
 
-import { type Failure, failure } from "../../model/errors.ts";
-import type { Limits } from "../../model/limits.ts";
+import { type Failure, failure, toFailure } from "../../model/errors.ts";
+import { type Limits, requestTooLarge } from "../../model/limits.ts";
 import { batchBytes } from "../../model/write-action.ts";
 import type { ExecuteSink, ForwardRead, NodeService } from "../../ports/node-service.ts";
 import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
@@ -88,7 +88,7 @@ export class WriteGate {
   /** The sink is called once, never inside this call. */
   execute(request: WriteRequest, sink: ExecuteSink): RunningWrite {
     const { node, limits, forwarder, defaultTimeoutMs } = this.#parts;
-    const excess = requestTooLarge(batchBytes(request.action), limits);
+    const excess = checkRequestSize(batchBytes(request.action), limits);
     if (excess !== null) return failSoon(excess, sink);
     if (request.writeOptions?.foreignKeys === false) return failSoon(ONLY_IN_TRANSACTIONS, sink);
     if (request.noForward) return node.execute(request, sink);
@@ -137,17 +137,9 @@ export class WriteGate {
 }
 
 /** Checks the size; the decoder checks the statements. */
-function requestTooLarge(bytes: number, limits: Limits): Failure | null {
+function checkRequestSize(bytes: number, limits: Limits): Failure | null {
   if (bytes <= limits.requestBytes) return null;
-  const message =
-    `the request has ${bytes} bytes, more than the ${limits.requestBytes} that requestBytes ` +
-    "allows: split it into several";
-  const facts = {
-    limit: "requestBytes",
-    value: String(limits.requestBytes),
-    actual: String(bytes),
-  };
-  return failure("LIMIT_EXCEEDED", message, "not-applied", facts);
+  return toFailure(requestTooLarge(bytes, limits.requestBytes));
 }
 
 function failSoon(failure: Failure, sink: ExecuteSink): RunningWrite {

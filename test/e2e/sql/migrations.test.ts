@@ -117,7 +117,7 @@ test("a migration that cannot be recorded fails, and is not repeated without end
 
 test("a migration that is too long is named", async () => {
   write("1.sql", `SELECT '${"x".repeat(2_000_000)}'`);
-  await expect(migrate(db, folder)).rejects.toThrow(/1\.sql: the statement has 200\d{4} bytes/);
+  await expect(migrate(db, folder)).rejects.toThrow(/1\.sql: the statement \(200\d{4} bytes\)/);
 });
 
 test("files that undo a migration are not applied", async () => {
