@@ -25,6 +25,7 @@ import {
   opensWithComment,
   pureCore,
   type Rule,
+  typeNameClashes,
 } from "./support/house-rules.ts";
 import { importsOf, readSourceFiles, sourceFile } from "./support/source-file.ts";
 
@@ -165,6 +166,17 @@ describe("house rules", () => {
       sourceFile("src/model/b.ts", 'import type { A } from "../a.ts";'),
     ];
     expect(importCycles(circle)).toEqual(["src/a.ts -> src/model/b.ts -> src/a.ts"]);
+  });
+
+  test("every exported type has a unique name, and is imported under that name", () => {
+    const generated = readFileSync(join(ROOT, "src/wire/generated/messages.ts"), "utf8");
+    const own = files.filter(({ path }) => path.startsWith("src/"));
+    expect(typeNameClashes(own, generated)).toEqual([]);
+    const text = 'import type { Row as Line } from "./b.ts";\nexport class Form {}';
+    expect(typeNameClashes([sourceFile("src/a.ts", text)], generated)).toEqual([
+      "src/a.ts: src/wire/generated also exports Form",
+      "src/a.ts: imports Row as Line",
+    ]);
   });
 
   test("code that the house rules allow has no findings", () => {

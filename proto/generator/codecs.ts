@@ -14,6 +14,7 @@ import {
   oneofOf,
   type Schema,
   tagOf,
+  typeNameOf,
   valuesOf,
 } from "./schema.ts";
 
@@ -42,7 +43,7 @@ const util = { recursionLimit: 100, emptyObject: {}, makeProp() {} };
 export function printCodecs({ generated }: Schema): string {
   const codecs = generated.map((type) => {
     const { name } = type;
-    const codec = `export const ${name}Codec: Codec<messages.${name}> = new Codec(${name}$encode, ${name}$decode);`;
+    const codec = `export const ${name}Codec: Codec<messages.${typeNameOf(type)}> = new Codec(${name}$encode, ${name}$decode);`;
     return `${codec}\n${indent(encoderOf(type))}\n${indent(decoderOf(type))}\n`;
   });
   return [PRELUDE, ...codecs].join("\n");

@@ -9,6 +9,7 @@ import {
   oneofOf,
   type Schema,
   tagOf,
+  typeNameOf,
   valuesOf,
 } from "./schema.ts";
 
@@ -25,7 +26,7 @@ const SCALARS: { readonly [type: string]: string } = {
 export function printMessages({ enums, generated }: Schema): string {
   const unions = enums.map((type) => {
     const values = valuesOf(type).flatMap((value) => (value === null ? [] : `"${value}"`));
-    return `${docOf(type, "")}export type ${nameOf(type)} = ${values.join(" | ")};\n`;
+    return `${docOf(type, "")}export type ${typeNameOf(type)} = ${values.join(" | ")};\n`;
   });
   return [...unions, ...generated.map(printInterface)].join("\n");
 }
@@ -41,7 +42,7 @@ function printInterface(type: protobuf.Type): string {
     return `  readonly ${name}:${fieldsArray.map((each) => `\n    | ${memberOf(each)}`).join("")};\n`;
   });
   const body = [...properties, ...unions].join("");
-  return `${docOf(type, "")}export interface ${nameOf(type)} {${body && "\n"}${body}}\n`;
+  return `${docOf(type, "")}export interface ${typeNameOf(type)} {${body && "\n"}${body}}\n`;
 }
 
 function memberOf(field: protobuf.Field): string {
@@ -51,7 +52,8 @@ function memberOf(field: protobuf.Field): string {
 }
 
 function typeOf(field: protobuf.Field): string {
-  const element = field.resolvedType === null ? SCALARS[field.type] : nameOf(field.resolvedType);
+  const element =
+    field.resolvedType === null ? SCALARS[field.type] : typeNameOf(field.resolvedType);
   if (element === undefined) throw new Error(`${field.fullName}: ${field.type} is not supported`);
   if (field.map) return `{ readonly [key: string]: ${element} }`;
   if (!field.repeated) return element;

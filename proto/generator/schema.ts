@@ -68,6 +68,22 @@ export function nameOf({ name, parent }: protobuf.ReflectionObject): string {
   return parent instanceof protobuf.Type ? `${parent.name}${name}` : name;
 }
 
+/** Declarations whose name belongs to a hand-written type in src/model or src/ports. */
+const SHADOWED: ReadonlySet<string> = new Set([
+  "ConnectionState",
+  "Consistency",
+  "Failure",
+  "OnError",
+  "Outcome",
+  "SnapshotManifest",
+]);
+
+/** The name of the generated type: `WireFailure` is the wire form of `Failure`. */
+export function typeNameOf(type: protobuf.ReflectionObject): string {
+  const name = nameOf(type);
+  return SHADOWED.has(name) ? `Wire${name}` : name;
+}
+
 export function isLazy(field: protobuf.Field): boolean {
   return field.options?.["lazy"] === true;
 }

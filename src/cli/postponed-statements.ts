@@ -6,7 +6,7 @@
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { Effect, FileStatement } from "./sql-file.ts";
+import type { FileStatement, StatementEffect } from "./sql-file.ts";
 
 const HEADER = "PRAGMA defer_foreign_keys=ON;\n";
 
@@ -15,7 +15,7 @@ export class PostponedStatements {
   #directory: string | null = null;
   #files = 0;
   /** The most restrictive kind of statement that waits. */
-  #others: Exclude<Effect, "schema"> = "rows";
+  #others: Exclude<StatementEffect, "schema"> = "rows";
 
   /** The temporary file; exists if `count` > 0. */
   get path(): string {

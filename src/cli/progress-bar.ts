@@ -3,7 +3,7 @@
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
 
-export interface Progress {
+export interface ProgressUpdate {
   /** What the command is doing, such as `copying`. */
   readonly step: string;
   /** Absent if the step reports no amount. */
@@ -21,7 +21,7 @@ export class ProgressBar {
   #shown: { readonly bar: SingleBar; readonly format: string } | null = null;
   #step = "";
 
-  show(progress: Progress): void {
+  show(progress: ProgressUpdate): void {
     const { step, done = 0, total = null } = progress;
     const format = total === null ? WITHOUT_TOTAL : WITH_TOTAL;
     const payload = { text: progressText(progress) };
@@ -48,7 +48,7 @@ export class ProgressBar {
   }
 }
 
-function progressText({ step, done, total = null, unit = "bytes" }: Progress): string {
+function progressText({ step, done, total = null, unit = "bytes" }: ProgressUpdate): string {
   // A step may name a file or a table.
   const name = step.replace(/\p{Cc}/gu, " ");
   if (done === undefined) return name;

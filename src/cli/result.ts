@@ -4,7 +4,7 @@ import type { Command } from "commander";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
-import type { Progress } from "./progress-bar.ts";
+import type { ProgressUpdate } from "./progress-bar.ts";
 
 /** Data go to `out`, everything else to `err`. */
 export interface Streams {
@@ -16,7 +16,7 @@ export interface Output extends Streams {
   /** Prints an error. `hint`: text that follows its message. */
   error(error: unknown, hint?: string): void;
   /** Shows a progress bar until the next output, if the error output is a terminal. Null removes it. */
-  progress(progress: Progress | null): void;
+  progress(progress: ProgressUpdate | null): void;
 }
 
 export const EXIT = {

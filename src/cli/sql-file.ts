@@ -1,6 +1,6 @@
 /** Streaming reader for the statements of an SQL file, with their line numbers. */
 
-import type { Statement } from "../model/statement.ts";
+import type { StatementWithArgs } from "../model/statement.ts";
 import {
   isOperator,
   nameOf,
@@ -15,8 +15,8 @@ import { CliError, EXIT } from "./result.ts";
 export interface FileStatement {
   readonly text: string;
   /** The same with literals as parameters. */
-  readonly input: Statement;
-  readonly effect: Effect;
+  readonly input: StatementWithArgs;
+  readonly effect: StatementEffect;
   /** Position in the file, from 1. */
   readonly number: number;
   /** Line of its first word, from 1. */
@@ -33,7 +33,7 @@ export interface FileStatement {
  * Decides whether statements can be reordered. `rows` inserts literals; `schema` does not depend on rows;
  * `trigger` affects later rows; `other` may depend on anything before it.
  */
-export type Effect = "rows" | "schema" | "trigger" | "other";
+export type StatementEffect = "rows" | "schema" | "trigger" | "other";
 
 const NAME = /(?:"(?:[^"]|"")*"|'(?:[^']|'')*'|`[^`]*`|\[[^\]]*\]|[^\s("'`[]+)/.source;
 const ROWS = new RegExp(
@@ -44,7 +44,7 @@ const TRIGGER = /^create\s+trigger\b/i;
 const SCHEMA =
   /^(?:create\s+(?:(?:unique\s+)?index|view|table(?![^(]*\sas\s))|pragma|(?:delete\s+from|insert\s+into)\s+"?sqlite_sequence)\b/i;
 
-function effectOf(text: string): Effect {
+function effectOf(text: string): StatementEffect {
   if (SCHEMA.test(text)) return "schema";
   if (ROWS.test(text)) return "rows";
   return TRIGGER.test(text) ? "trigger" : "other";

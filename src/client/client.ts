@@ -16,7 +16,7 @@ import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
-import { NodeCalls, Pools, type Route, survey } from "./admin/survey.ts";
+import { NodeCalls, type NodeRoute, Pools, survey } from "./admin/survey.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
 import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
 import { Connection } from "./connection/connection.ts";
@@ -30,11 +30,11 @@ import { WriteQueue, type WriteQueueOwner } from "./connection/write-queue.ts";
 import { publishRetry } from "./diagnostics.ts";
 import type { ClientOptions, ResolvedCallOptions, ResolvedTransactionOptions } from "./options.ts";
 import {
-  BeginCall,
   CommitCall,
   ReplayCall,
   ResolveTransactionCall,
-  StepCall,
+  TransactionBeginCall,
+  TransactionStepCall,
 } from "./transaction/transaction-call.ts";
 import { isInTransaction, refuseInside, warnInside } from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
@@ -141,23 +141,23 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   begin(
     { call: options, foreignKeys, tracked: _, ...fields }: ResolvedTransactionOptions,
     batch: Uint8Array,
-  ): BeginCall {
+  ): TransactionBeginCall {
     const writeOptions = foreignKeys
       ? options.writeOptions
       : withoutForeignKeys(options.writeOptions);
     const request = { ...this.#query(NOTHING, options), ...fields, batch, writeOptions };
-    const call = new BeginCall(this, { ...termsOf(batch, options), request });
+    const call = new TransactionBeginCall(this, { ...termsOf(batch, options), request });
     this.#submit(call);
     return call;
   }
 
   /** Sent at once, on the transaction's connection. */
   step(
-    begin: BeginCall,
+    begin: TransactionBeginCall,
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
     options: ResolvedCallOptions,
-  ): StepCall {
-    const call = new StepCall(begin, termsOf(step.batch, options), step);
+  ): TransactionStepCall {
+    const call = new TransactionStepCall(begin, termsOf(step.batch, options), step);
     this.#submit(call);
     return call;
   }
@@ -184,7 +184,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   /** Rolls it back if it is still open, and releases its sequence number. */
-  endTransaction(numbered: BeginCall | CommitCall): void {
+  endTransaction(numbered: TransactionBeginCall | CommitCall): void {
     this.abandon(numbered);
     if (numbered.readConsistency === null) this.#writes.settled(numbered);
   }
@@ -243,7 +243,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     const { endpoints, discover, tls, connectTimeoutMs } = this.options;
     const timeoutMs = Math.min(options.deadlineMs, connectTimeoutMs);
     const relayed = new NodeCalls(tls);
-    const ask = (route: Route): Promise<EndpointStatus> =>
+    const ask = (route: NodeRoute): Promise<EndpointStatus> =>
       route.node === undefined
         ? this.#statusOf(route.endpoint, timeoutMs)
         : relayed.status(route, timeoutMs);
@@ -307,7 +307,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     if (call.settled || this.#closed) return;
     const connection = this.#route(call);
     if (connection === null) {
-      if (call instanceof StepCall) this.#settleLost(call);
+      if (call instanceof TransactionStepCall) this.#settleLost(call);
       else this.#parked.add(call);
       return;
     }
@@ -319,7 +319,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #route(call: Call): Carrier | null {
-    if (call instanceof StepCall) return call.begin.connection;
+    if (call instanceof TransactionStepCall) return call.begin.connection;
     if (!this.#router.isGreeted) {
       this.#router.search();
       return null;
@@ -335,7 +335,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   /** Its transaction has ended: it was not sent. */
-  #settleLost(call: StepCall): void {
+  #settleLost(call: TransactionStepCall): void {
     this.#settle(call);
     call.fail(new BalsaError("TRANSACTION_ABORTED", "the transaction has ended"));
   }

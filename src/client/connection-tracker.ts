@@ -8,7 +8,7 @@ import { BalsaError, SqlError } from "../model/errors.ts";
 import { lastValuesOf, type Rowid } from "../wire/result-codec.ts";
 import { withConnection } from "../wire/statement-codec.ts";
 import { type CallKind, CallOrder } from "./call-order.ts";
-import type { Rowids } from "./transaction/rowids.ts";
+import type { StepRowids } from "./transaction/rowids.ts";
 
 /** A connection that has just been opened. */
 const OPENED: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
@@ -162,7 +162,7 @@ export class TrackedCall {
   isRowidLost = false;
   keys: ConnectionKeys;
   readonly #state: ConnectionState;
-  #rowid: Rowid | Rowids | null = null;
+  #rowid: Rowid | StepRowids | null = null;
 
   constructor(state: ConnectionState, rowidBefore: Rowid) {
     this.#state = state;
@@ -182,7 +182,7 @@ export class TrackedCall {
   }
 
   /** Notes the values that an encoded batch leaves, also if it fails. `rowids`: they may change until the commit. */
-  async send<R extends { readonly result: Uint8Array; readonly rowids?: Rowids | null }>(
+  async send<R extends { readonly result: Uint8Array; readonly rowids?: StepRowids | null }>(
     batch: Uint8Array,
     send: (batch: Uint8Array) => Promise<R>,
   ): Promise<R> {

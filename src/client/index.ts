@@ -24,7 +24,6 @@ export type {
 export {
   type ClusterActivity,
   ClusterAdmin,
-  type ClusterAdminOptions,
   type MemberChange,
   type UserStatus,
 } from "./admin/cluster-admin.ts";

@@ -6,7 +6,7 @@
 import { tokenize } from "../model/tokenizer.ts";
 
 /** `write`: changes the database; `returning`: does so and returns rows; `read`: anything else. */
-export type Route = "read" | "write" | "returning";
+export type StatementRoute = "read" | "write" | "returning";
 
 const WRITES: ReadonlySet<string> = new Set([
   ...["INSERT", "UPDATE", "DELETE", "REPLACE"],
@@ -20,7 +20,7 @@ const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
 /** A fast test first, because most statements are queries. */
 const SELECT = /^\s*select\b/i;
 
-export function routeOf(sql: string): Route {
+export function routeOf(sql: string): StatementRoute {
   if (SELECT.test(sql)) return "read";
   const tokens = topLevelTokens(sql);
   let verb = tokens[0];

@@ -10,7 +10,7 @@ import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
 import { isToObserve, observe, observeIterator } from "./diagnostics.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "./options.ts";
-import { type Route, routeOf } from "./sql-text.ts";
+import { routeOf, type StatementRoute } from "./sql-text.ts";
 
 /** Result of any statement. */
 export interface QueryResult<R> extends RunResult {
@@ -46,7 +46,7 @@ export class Statement<R extends object = Row> {
   readonly source: string;
   readonly #client: Client;
   readonly #options: ResolvedCallOptions;
-  #route: Route | null = null;
+  #route: StatementRoute | null = null;
 
   /** Created by `Database.prepare`. */
   constructor(client: Client, source: string, options: ResolvedCallOptions) {

@@ -14,14 +14,14 @@ import { BalsaError, toError } from "../model/errors.ts";
 import type { Extension } from "../model/extension.ts";
 import { definedOf, type OrUndefined } from "../model/option-names.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
-import { checkNetwork, type Network } from "../server/serve-node.ts";
+import { checkNetwork, type NetworkConfig } from "../server/serve-node.ts";
 import { threadOptions } from "../std/own-environment.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";
 import { connectEmbedded, Replica } from "./embedded-client.ts";
 import { checkEmbeddedOptions, type EmbeddedNodeOptions } from "./embedded-options.ts";
 import { LocalDatabase } from "./local-database.ts";
 import { LocalFile } from "./local-file.ts";
-import type { FromThread, ThreadData, ToThread } from "./node-thread.ts";
+import type { FromNodeThread, NodeThreadData, ToNodeThread } from "./node-thread.ts";
 
 /** Beside this file: TypeScript when run from the sources, JavaScript when built. */
 const IS_SOURCE = import.meta.url.endsWith(".ts");
@@ -53,7 +53,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
   const listed = peers.get(options.id);
   const network = checkNetwork({ listen, advertise, listed, tls, insecure, allowedHosts });
   const extensions = readExtensions(options.extensions ?? []);
-  const data: ThreadData = {
+  const data: NodeThreadData = {
     options: { ...rest, peers, extensions },
     hasCredentials: archiveCredentials !== undefined,
     network,
@@ -74,9 +74,9 @@ function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials)
   const ask = async () => checkCredentials(await archiveCredentials());
   const answer = async (): Promise<void> => {
     const credentials = await ask().catch(() => null);
-    thread.postMessage({ kind: "credentials", credentials } satisfies ToThread);
+    thread.postMessage({ kind: "credentials", credentials } satisfies ToNodeThread);
   };
-  thread.on("message", (message: FromThread) => {
+  thread.on("message", (message: FromNodeThread) => {
     if (message.kind === "credentials-needed") void answer();
   });
 }
@@ -84,7 +84,7 @@ function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials)
 /** Resolves to the port. @throws what the thread failed with. */
 function opened(thread: Worker): Promise<number> {
   return new Promise((resolve, reject) => {
-    thread.on("message", (message: FromThread) => {
+    thread.on("message", (message: FromNodeThread) => {
       if (message.kind === "open") resolve(message.port);
       else if (message.kind === "failed") reject(toError(message.failure));
     });
@@ -96,7 +96,7 @@ function opened(thread: Worker): Promise<number> {
 interface Opened {
   readonly thread: Worker;
   readonly options: EmbeddedNodeOptions;
-  readonly network: Network;
+  readonly network: NetworkConfig;
   readonly port: number;
   readonly peers: ReadonlyMap<number, string>;
   readonly extensions: readonly Extension[];
@@ -140,7 +140,7 @@ export class EmbeddedNode {
     this.local = new LocalDatabase(this.#file);
     this.#ended = new Promise((resolve) => thread.once("exit", () => resolve()));
     this.halted = new Promise((resolve) => {
-      thread.on("message", (message: FromThread) => {
+      thread.on("message", (message: FromNodeThread) => {
         if (message.kind === "halted") resolve(new Error(message.message));
       });
       thread.on("error", (error) => resolve(error));
@@ -175,7 +175,7 @@ export class EmbeddedNode {
     await this.db.close();
     await this.#replica.close();
     this.#file.close();
-    this.#thread.postMessage({ kind: "stop" } satisfies ToThread);
+    this.#thread.postMessage({ kind: "stop" } satisfies ToNodeThread);
     const timer = setTimeout(() => void this.#thread.terminate(), CLOSE_MS_MAX);
     await this.#ended;
     clearTimeout(timer);

@@ -7,10 +7,10 @@ import { BalsaError, withSql } from "../model/errors.ts";
 import type { ColumnDefinition } from "../model/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
 import { type Args, type BindValue, Real, type Row } from "../model/value.ts";
-import { type Form, type LocalFile, localFailure, type Prepared } from "./local-file.ts";
+import { type LocalFile, localFailure, type Prepared, type RowFormat } from "./local-file.ts";
 
 const PREPARED_MAX = 500;
-const ROWS: Form = { pluck: false, raw: false, safeIntegers: false };
+const ROWS: RowFormat = { pluck: false, raw: false, safeIntegers: false };
 
 /** A read-only view of the node's own file; see `EmbeddedNode.local`. */
 export class LocalDatabase {
@@ -111,14 +111,14 @@ export class LocalQuery<R extends object = Row> extends SqlFragment {
 export class LocalStatement<R extends object = Row> {
   /** The text of the statement. */
   readonly source: string;
-  readonly #form: Form;
+  readonly #form: RowFormat;
   readonly #file: LocalFile;
   /** The connection and schema for which `#prepared` was prepared. */
   #schema: object;
   #prepared: Prepared;
 
   /** Made by `LocalDatabase.prepare`. */
-  constructor(file: LocalFile, source: string, form: Form) {
+  constructor(file: LocalFile, source: string, form: RowFormat) {
     this.source = source;
     this.#form = form;
     this.#file = file;

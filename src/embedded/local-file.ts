@@ -17,7 +17,7 @@ import { isError } from "../std/error-message.ts";
 import { performance } from "../std/timers.ts";
 
 /** The form of the rows; see better-sqlite3's methods with these names. */
-export interface Form {
+export interface RowFormat {
   readonly pluck: boolean;
   readonly raw: boolean;
   readonly safeIntegers: boolean;
@@ -126,7 +126,7 @@ export class LocalFile {
   }
 
   /** @throws BalsaError REFUSED for statements that do not only read, INVALID_ARGUMENT for another number of statements */
-  prepare(sql: string, { pluck, raw, safeIntegers }: Form): Prepared {
+  prepare(sql: string, { pluck, raw, safeIntegers }: RowFormat): Prepared {
     const { text, onlyTells } = checked(sql);
     const { database } = this.#connection ?? this.#open();
     try {

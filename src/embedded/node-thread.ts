@@ -7,23 +7,23 @@ import type { NodeOptions } from "../node/config.ts";
 import { waitingText } from "../node/unavailable-errors.ts";
 import { LogWriter } from "../server/logging/log-writer.ts";
 import { type LogLevel, openLogger } from "../server/logging/logger.ts";
-import { type Network, serveNode } from "../server/serve-node.ts";
+import { type NetworkConfig, serveNode } from "../server/serve-node.ts";
 import { invariant } from "../std/invariant.ts";
 
 /** Passed to the thread when it starts. */
-export interface ThreadData {
+export interface NodeThreadData {
   readonly options: Omit<NodeOptions, "advertise">;
   /** The app's thread returns the archive's credentials. */
   readonly hasCredentials: boolean;
-  readonly network: Network;
+  readonly network: NetworkConfig;
   readonly logLevel: LogLevel;
 }
 
 /** `credentials` null: the app's function has failed. */
-export type ToThread =
+export type ToNodeThread =
   | { readonly kind: "stop" }
   | { readonly kind: "credentials"; readonly credentials: ProvidedCredentials | null };
-export type FromThread =
+export type FromNodeThread =
   | { readonly kind: "open"; readonly port: number }
   | { readonly kind: "failed"; readonly failure: Failure }
   | { readonly kind: "halted"; readonly message: string }
@@ -37,15 +37,15 @@ const WAITING_REPEAT = 30;
 
 const port = parentPort;
 invariant(port !== null, "it runs in a thread");
-const send = (message: FromThread) => port.postMessage(message);
-const { options, hasCredentials, network, logLevel } = workerData as ThreadData;
+const send = (message: FromNodeThread) => port.postMessage(message);
+const { options, hasCredentials, network, logLevel } = workerData as NodeThreadData;
 const writer = new LogWriter(2);
 const logger = openLogger({ level: logLevel, format: "auto", base: { node: options.id } }, writer);
 
 /** Only one call waits at a time. */
 const archiveCredentials: ArchiveCredentials = () =>
   new Promise((resolve, reject) => {
-    const receive = (message: ToThread): void => {
+    const receive = (message: ToNodeThread): void => {
       if (message.kind !== "credentials") return;
       port.off("message", receive);
       if (message.credentials === null) reject(new Error("the app's function has failed"));
@@ -62,7 +62,7 @@ try {
     logger.error({ error: error.message }, "the node has halted");
     send({ kind: "halted", message: error.message });
   };
-  port.on("message", (message: ToThread) => {
+  port.on("message", (message: ToNodeThread) => {
     if (message.kind === "stop") void served.stop().then(end);
   });
   warnWhileWaiting(() => waitingText(served.node.status()));

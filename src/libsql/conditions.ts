@@ -4,11 +4,11 @@ import { controlOf } from "../model/control-statement.ts";
 import type { Condition, StatementRequest, Step } from "./protocol.ts";
 
 /** Outcome of an executed step. */
-export type Outcome = "ok" | "error" | "skipped";
+export type BatchStepOutcome = "ok" | "error" | "skipped";
 
 export function holds(
   condition: Condition | null,
-  outcomes: readonly Outcome[],
+  outcomes: readonly BatchStepOutcome[],
   isAutocommit: boolean,
 ): boolean {
   if (condition === null) return true;
@@ -40,11 +40,11 @@ export interface WholeTransaction {
 export function wholeTransaction(
   steps: readonly Step[],
   first: number,
-  outcomes: readonly Outcome[],
+  outcomes: readonly BatchStepOutcome[],
 ): WholeTransaction | null {
   const begin = controlOf(steps[first]?.statement.sql ?? "");
   if (begin.kind !== "begin") return null;
-  const supposed: Outcome[] = [...outcomes, "ok"];
+  const supposed: BatchStepOutcome[] = [...outcomes, "ok"];
   const statements: StatementRequest[] = [];
   for (let at = first + 1; at < steps.length; at += 1) {
     const { statement, condition } = steps[at] as Step;
@@ -71,9 +71,10 @@ function needs(condition: Condition | null, step: number): boolean {
 }
 
 /** Whether this step is the ROLLBACK that runs if the COMMIT before it does not succeed, and only then. */
-function isUndone(step: Step | undefined, before: readonly Outcome[]): boolean {
+function isUndone(step: Step | undefined, before: readonly BatchStepOutcome[]): boolean {
   if (step === undefined || controlOf(step.statement.sql).kind !== "rollback") return false;
   const { condition } = step;
-  const runsAfter = (commit: Outcome) => holds(condition, [...before, commit], commit === "ok");
+  const runsAfter = (commit: BatchStepOutcome) =>
+    holds(condition, [...before, commit], commit === "ok");
   return !runsAfter("ok") && runsAfter("error") && runsAfter("skipped");
 }

@@ -12,7 +12,12 @@ import { BalsaError, SqlError } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
 import { splitStatements } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
-import { holds, type Outcome, type WholeTransaction, wholeTransaction } from "./conditions.ts";
+import {
+  type BatchStepOutcome,
+  holds,
+  type WholeTransaction,
+  wholeTransaction,
+} from "./conditions.ts";
 import { describeStatement } from "./describe.ts";
 import type { Keep } from "./pending-results.ts";
 import {
@@ -250,7 +255,7 @@ export class SqlStream {
   async *#resultsOf(
     steps: readonly Step[],
   ): AsyncGenerator<StepResult & { readonly statement: StatementRequest }> {
-    const outcomes: Outcome[] = [];
+    const outcomes: BatchStepOutcome[] = [];
     while (outcomes.length < steps.length) {
       for (const one of await this.#runSteps(steps, outcomes)) {
         const { statement } = steps[outcomes.length] as Step;
@@ -263,7 +268,7 @@ export class SqlStream {
   /** Runs the next step of a batch, or several at once. */
   async #runSteps(
     steps: readonly Step[],
-    outcomes: readonly Outcome[],
+    outcomes: readonly BatchStepOutcome[],
   ): Promise<readonly StepResult[]> {
     const next = steps[outcomes.length] as Step;
     const isAutocommit = !this.#connection.isInTransaction;

@@ -4,7 +4,7 @@ import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
 import { threadOptions } from "../std/own-environment.ts";
 import { combined } from "./combined.ts";
-import type { FromThread, ThreadData, ToThread } from "./thread-main.ts";
+import type { FromLibsqlThread, LibsqlThreadData, ToLibsqlThread } from "./thread-main.ts";
 
 const POST_PATHS = ["/v1/execute", "/v1/batch", "/v2/pipeline", "/v3/pipeline", "/v3/cursor"];
 const PATHS: ReadonlySet<string> = new Set(["/v1", "/v2", "/v3", ...POST_PATHS]);
@@ -19,12 +19,12 @@ const CLOSE_MS_MAX = 2_000;
 
 /** A user whose results exhaust the memory of its thread does not end the requests and transactions of others. */
 export class LibsqlThreads implements HttpHandler {
-  readonly #data: ThreadData;
+  readonly #data: LibsqlThreadData;
   readonly #threads: LibsqlThread[] = [];
   readonly #byUser = new Map<string, LibsqlThread>();
   #isClosed = false;
 
-  constructor(data: ThreadData) {
+  constructor(data: LibsqlThreadData) {
     this.#data = data;
   }
 
@@ -65,13 +65,13 @@ function refusal(status: number, code: string, message: string): HttpAnswer {
 }
 
 class LibsqlThread {
-  readonly #data: ThreadData;
+  readonly #data: LibsqlThreadData;
   #thread: Worker | null = null;
-  readonly #send = combined<ToThread>((messages) => this.#thread?.postMessage(messages));
+  readonly #send = combined<ToLibsqlThread>((messages) => this.#thread?.postMessage(messages));
   readonly #pending = new Map<number, (answer: HttpAnswer) => void>();
   #lastId = 0;
 
-  constructor(data: ThreadData) {
+  constructor(data: LibsqlThreadData) {
     this.#data = data;
   }
 
@@ -99,7 +99,7 @@ class LibsqlThread {
       resourceLimits: { maxOldGenerationSizeMb: MEMORY_MIB_MAX },
       ...threadOptions(MAIN),
     });
-    thread.on("message", (messages: FromThread[]) => {
+    thread.on("message", (messages: FromLibsqlThread[]) => {
       for (const { id, answer } of messages) {
         this.#pending.get(id)?.(answer);
         this.#pending.delete(id);

@@ -7,31 +7,31 @@ import { invariant } from "../std/invariant.ts";
 import { combined } from "./combined.ts";
 import { LibsqlService } from "./libsql-service.ts";
 
-export interface ThreadData {
+export interface LibsqlThreadData {
   /** Of the clients that the thread uses. */
   readonly options: ConnectOptions;
   /** Id of the node. */
   readonly node: number;
 }
 
-export interface ToThread {
+export interface ToLibsqlThread {
   readonly id: number;
   /** Null: the thread is to end. */
   readonly request: HttpRequest | null;
 }
 
-export interface FromThread {
+export interface FromLibsqlThread {
   readonly id: number;
   readonly answer: HttpAnswer;
 }
 
 const port = parentPort;
 invariant(port !== null, "it runs in a thread");
-const data = workerData as ThreadData;
+const data = workerData as LibsqlThreadData;
 const service = new LibsqlService(data.options, data.node);
-const send = combined<FromThread>((messages) => port.postMessage(messages));
+const send = combined<FromLibsqlThread>((messages) => port.postMessage(messages));
 
-async function answer({ id, request }: ToThread): Promise<void> {
+async function answer({ id, request }: ToLibsqlThread): Promise<void> {
   if (request === null) {
     await service.close();
     process.exit();
@@ -40,6 +40,6 @@ async function answer({ id, request }: ToThread): Promise<void> {
   send({ id, answer: { status, body: text, node } });
 }
 
-port.on("message", (messages: ToThread[]) => {
+port.on("message", (messages: ToLibsqlThread[]) => {
   for (const message of messages) void answer(message);
 });

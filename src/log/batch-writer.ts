@@ -63,7 +63,7 @@ export interface WriterState {
   readonly base: EntryId;
 }
 
-export interface WriterEvents {
+export interface BatchWriterEvents {
   /** The first batch of a segment is being written. */
   begun(segment: Segment): void;
   /** A write to this segment has completed. @returns false if it must not be acknowledged; the writer has failed then */
@@ -90,7 +90,7 @@ export class BatchWriter {
   readonly #options: WriterOptions;
   readonly #disk: Disk;
   readonly #random: () => number;
-  readonly #events: WriterEvents;
+  readonly #events: BatchWriterEvents;
   readonly #arena = new Arena();
   #active: Segment | null;
   #position: number;
@@ -122,7 +122,11 @@ export class BatchWriter {
   constructor(
     options: WriterOptions,
     state: WriterState,
-    parts: { readonly disk: Disk; readonly random: () => number; readonly events: WriterEvents },
+    parts: {
+      readonly disk: Disk;
+      readonly random: () => number;
+      readonly events: BatchWriterEvents;
+    },
   ) {
     this.#options = options;
     this.#disk = parts.disk;

@@ -21,7 +21,7 @@ const CHUNK_BYTES = 1024 * 1024;
 const SPARES_MAX = 2;
 
 /** A reference-counted piece of memory. Batches and recent entries hold it; the arena reuses it when none does. */
-export class Chunk {
+export class PooledBuffer {
   readonly bytes: Buffer;
   readonly #arena: Arena | null;
   #users = 0;
@@ -50,9 +50,9 @@ export class Chunk {
  * lived for a second made V8 collect the whole heap every other second.
  */
 export class Arena {
-  #chunk = new Chunk(Buffer.alloc(0));
+  #chunk = new PooledBuffer(Buffer.alloc(0));
   #used = 0;
-  readonly #spares: Chunk[] = [];
+  readonly #spares: PooledBuffer[] = [];
 
   /**
    * Extends the `keep` bytes at `start` in `from` by `bytes`, and moves them if there is no space after them. Holds the
@@ -60,7 +60,7 @@ export class Arena {
    *
    * @returns the chunk, in which they start at `reservedAt`
    */
-  reserve(bytes: number, from: Chunk | null, start: number, keep: number): Chunk {
+  reserve(bytes: number, from: PooledBuffer | null, start: number, keep: number): PooledBuffer {
     let chunk = this.#chunk;
     const isLast = from === chunk && start + keep === this.#used;
     let at = isLast ? start : this.#used;
@@ -79,18 +79,18 @@ export class Arena {
   /** Second result of `reserve`: returning an object would double its cost, for each entry. */
   reservedAt = 0;
 
-  #next(bytes: number): Chunk {
+  #next(bytes: number): PooledBuffer {
     const former = this.#chunk;
     // Only chunks of the usual size are reused.
     const room = bytes <= CHUNK_BYTES ? CHUNK_BYTES : 2 * bytes;
     const spare = room === CHUNK_BYTES ? this.#spares.pop() : undefined;
-    this.#chunk = spare ?? new Chunk(Buffer.allocUnsafeSlow(room), this);
+    this.#chunk = spare ?? new PooledBuffer(Buffer.allocUnsafeSlow(room), this);
     if (former.isFree) this.freed(former);
     return this.#chunk;
   }
 
   /** Called by a chunk that is no longer held. */
-  freed(chunk: Chunk): void {
+  freed(chunk: PooledBuffer): void {
     const isReusable = chunk !== this.#chunk && chunk.bytes.length === CHUNK_BYTES;
     if (isReusable && this.#spares.length < SPARES_MAX) this.#spares.push(chunk);
   }
@@ -98,7 +98,7 @@ export class Arena {
 
 export class Batch {
   readonly #arena: Arena;
-  #chunk: Chunk;
+  #chunk: PooledBuffer;
   #start: number;
   #end: number;
   #records = 0;
@@ -168,7 +168,7 @@ export class Batch {
   }
 
   /** The memory of the last record. */
-  get chunk(): Chunk {
+  get chunk(): PooledBuffer {
     return this.#chunk;
   }
 

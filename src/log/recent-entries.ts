@@ -6,7 +6,7 @@
  */
 
 import type { Entry, EntryKind } from "../raft/entry.ts";
-import type { Chunk } from "./batch.ts";
+import type { PooledBuffer } from "./batch.ts";
 
 /** Approximate memory of an entry beside its payload. */
 const ENTRY_OVERHEAD_BYTES = 96;
@@ -16,7 +16,7 @@ const GAP_BYTES_MAX = 512;
 
 /** Columns of consecutive entries. Of fixed size, because growing arrays leave garbage. */
 class Block {
-  readonly chunks: (Chunk | null)[] = new Array(BLOCK_ENTRIES).fill(null);
+  readonly chunks: (PooledBuffer | null)[] = new Array(BLOCK_ENTRIES).fill(null);
   readonly kinds: EntryKind[] = new Array(BLOCK_ENTRIES).fill("noop");
   readonly terms = new Float64Array(BLOCK_ENTRIES);
   readonly offsets = new Uint32Array(BLOCK_ENTRIES);
@@ -56,7 +56,7 @@ export class RecentEntries {
   /** Copies entries that are adjacent in one chunk. @returns the index after the last */
   #readRun(from: number, to: number, found: Entry[]): number {
     const first = this.#head + from - this.#first;
-    const chunk = this.#blockOf(first).chunks[first % BLOCK_ENTRIES] as Chunk;
+    const chunk = this.#blockOf(first).chunks[first % BLOCK_ENTRIES] as PooledBuffer;
     const start = this.#offset(first);
     let end = start + this.#length(first);
     let at = first + 1;
@@ -92,7 +92,7 @@ export class RecentEntries {
   }
 
   /** Adds an entry whose payload is at `offset` in `chunk`, and removes those from its index on. */
-  put(entry: Entry, chunk: Chunk, offset: number): void {
+  put(entry: Entry, chunk: PooledBuffer, offset: number): void {
     if (entry.index < this.#first) this.clear(entry.index);
     while (this.#count > entry.index - this.#first) this.#pop();
     const at = this.#head + this.#count;

@@ -54,13 +54,13 @@ export interface Recovered {
 }
 
 /** The node that the segments must belong to. */
-export interface Owner {
+export interface LogOwner {
   readonly nodeId: number;
   readonly incarnation: string;
 }
 
 /** @param owner null if the directory has no identity. @throws LogCorruptionError, LogOpenError, or a disk error */
-export function recover(disk: Disk, directory: string, owner: Owner | null): Recovered {
+export function recover(disk: Disk, directory: string, owner: LogOwner | null): Recovered {
   const numbers = disk
     .listNow(directory)
     .flatMap((name) => segmentNumber(name) ?? [])
@@ -77,7 +77,7 @@ interface SegmentEnd {
 class Recovery {
   readonly #disk: Disk;
   readonly #directory: string;
-  readonly #owner: Owner | null;
+  readonly #owner: LogOwner | null;
   readonly #index = new EntryIndex({ index: 0, term: 0 });
   #base: EntryId = { index: 0, term: 0 };
   #hardState: HardState = { currentTerm: 0, votedFor: NO_NODE, commitIndex: 0 };
@@ -88,7 +88,7 @@ class Recovery {
   #path = "";
   #bytes: Buffer = Buffer.alloc(0);
 
-  constructor(disk: Disk, directory: string, owner: Owner | null) {
+  constructor(disk: Disk, directory: string, owner: LogOwner | null) {
     this.#disk = disk;
     this.#directory = directory;
     this.#owner = owner;

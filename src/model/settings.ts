@@ -1,6 +1,9 @@
 /** Settings of the whole cluster, which are part of the replicated state. */
 
+import type { Setting } from "../wire/generated/messages.ts";
 import { isUsersSetting, NO_USERS, type Users, withUsersSetting } from "./users.ts";
+
+export type { Setting };
 
 export interface ClusterSettings {
   /** Whether foreign keys are enforced. */
@@ -21,12 +24,6 @@ export const DEFAULT_SETTINGS: ClusterSettings = {
   engineVersion: "",
   users: NO_USERS,
 };
-
-/** One setting in a log entry. The value of a switch is `on` or `off`; users.ts makes those of users and tokens. */
-export interface Setting {
-  readonly name: string;
-  readonly value: string;
-}
 
 /** How free pages are handled, as in SQLite's `auto_vacuum`; chosen when a database file is created. */
 export const AUTO_VACUUM = ["none", "full", "incremental"] as const;

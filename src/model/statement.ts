@@ -1,10 +1,9 @@
 /** Statements with their parameters, and the consistency of reads. */
 
-import type * as messages from "../wire/generated/messages.ts";
 import type { Args } from "./value.ts";
 
 /** One statement with its parameters. */
-export interface Statement {
+export interface StatementWithArgs {
   readonly sql: string;
   readonly args?: Args;
 }
@@ -22,7 +21,7 @@ export interface StatementInput {
  * - `session`: sees every write that was acknowledged to this client, and everything that it has read.
  * - `stale`: reads what the node has; limited by `maxStalenessMs`.
  */
-export type Consistency = messages.Consistency;
+export type Consistency = "linearizable" | "session" | "stale";
 
 export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session", "stale"];
 
@@ -30,6 +29,6 @@ export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session",
  * What happens when a statement of a batch fails. `stop` (default): the batch fails without an effect. `continue`: the
  * statement is undone, the next ones run, and all that succeeded take effect together.
  */
-export type OnError = messages.OnError;
+export type OnError = "stop" | "continue";
 
 export const ON_ERROR: readonly OnError[] = ["stop", "continue"];

@@ -9,7 +9,7 @@ export type Role = (typeof ROLES)[number];
 /** Built-in administrator, which needs no entry. A new certificate for it can always be made with the CA's key. */
 export const FIRST_ADMIN = "admin";
 
-export interface Token {
+export interface TokenRecord {
   readonly user: string;
   /** Milliseconds since 1970; 0: never. */
   readonly expiresMs: number;
@@ -18,7 +18,7 @@ export interface Token {
 export interface Users {
   readonly roles: { readonly [user: string]: Role };
   /** By the SHA-256 of the token, in hex. */
-  readonly tokens: { readonly [sha256: string]: Token };
+  readonly tokens: { readonly [sha256: string]: TokenRecord };
 }
 
 export const NO_USERS: Users = { roles: {}, tokens: {} };
@@ -65,7 +65,7 @@ export function userSetting(user: string, role: Role | null) {
 }
 
 /** The setting that adds a token. Token null: removes it. */
-export function tokenSetting(sha256: string, token: Token | null) {
+export function tokenSetting(sha256: string, token: TokenRecord | null) {
   const value = token === null ? "" : `${token.user} ${token.expiresMs}`;
   return { name: TOKEN_SETTING + sha256, value };
 }

@@ -10,7 +10,7 @@ type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
 type Kind = "write" | "read";
 
 /** `user` is empty for callers without credentials, which share as one user. */
-export class Admission {
+export class AdmissionControl {
   readonly #limits: Limits;
   readonly #requests: { readonly [kind in Kind]: UserLimit };
   /** Each kind has `pendingBytes` of its own, so that waiting reads cannot block writes. */

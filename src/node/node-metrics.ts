@@ -5,7 +5,7 @@ import type { Consistency } from "../model/statement.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import type { Environment } from "../ports/environment.ts";
 import { EventCounter, Histogram } from "../std/metrics.ts";
-import type { Admission } from "./admission.ts";
+import type { AdmissionControl } from "./admission.ts";
 import { CachedClock } from "./time/cached-clock.ts";
 
 export type RequestKind = "write" | "read" | "transaction";
@@ -111,7 +111,7 @@ export class NodeMetrics {
 }
 
 export interface NodeGauges {
-  readonly pending: Admission["pending"];
+  readonly pending: AdmissionControl["pending"];
   /** This node's clock minus a majority's or the leader's; NaN: unknown. */
   readonly clockOffsetMs: number;
 }

@@ -3,7 +3,7 @@
 import { type Problem, problem } from "../model/problems.ts";
 import { type ClusterSettings, changedSwitches } from "../model/settings.ts";
 import type { Identity } from "../ports/log.ts";
-import type { NodeStatus } from "../ports/node-service.ts";
+import type { LocalStatus } from "../ports/node-service.ts";
 import type { PeerHello } from "../ports/transport.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.ts";
@@ -30,7 +30,7 @@ export interface NodeState {
   readonly settings: ClusterSettings;
 }
 
-export function describeNode(state: NodeState): NodeStatus {
+export function describeNode(state: NodeState): LocalStatus {
   const { config, identity, raft, peers } = state;
   const { appliedIndex, lagMs, databaseBytes, unavailableReason, settings } = state;
   return {
@@ -95,7 +95,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
   });
 }
 
-function roleOf({ phase, identity, raft }: NodeState): NodeStatus["role"] {
+function roleOf({ phase, identity, raft }: NodeState): LocalStatus["role"] {
   if (phase === "halted") return "halted";
   if (phase === "waiting") return identity.phase === "forming" ? "forming" : "blank";
   return raft.role === "preCandidate" ? "candidate" : raft.role;

@@ -8,14 +8,14 @@ import type { Users } from "../model/users.ts";
 import type { EngineState } from "../ports/engine.ts";
 import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
-import type { NodeService, NodeStatus } from "../ports/node-service.ts";
+import type { LocalStatus, NodeService } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
 import { memberIds, voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import { toError } from "../std/error-message.ts";
 import { NodeActivity } from "./activity.ts";
-import { Admission } from "./admission.ts";
+import { AdmissionControl } from "./admission.ts";
 import type { NodeConfig, NodeParts } from "./config.ts";
 import { Failover } from "./consensus/failover.ts";
 import { Handover } from "./consensus/handover.ts";
@@ -69,7 +69,7 @@ export class Node implements NodeService {
   readonly #handover: Handover;
   readonly #clock: LogClock;
   // Writes and reads.
-  readonly #admission: Admission;
+  readonly #admission: AdmissionControl;
   readonly #writes: Writes;
   readonly #driver: WriterDriver;
   readonly #proposals: Proposals;
@@ -92,7 +92,7 @@ export class Node implements NodeService {
 
   readonly #lag = new ReplicaLag();
   readonly #stuck = new StuckFollowers();
-  readonly #subscribers = new Set<(status: NodeStatus) => void>();
+  readonly #subscribers = new Set<(status: LocalStatus) => void>();
   #identity: Identity;
   /** The database as of the writer's first start; null before. */
   #engineState: EngineState | null = null;
@@ -118,7 +118,7 @@ export class Node implements NodeService {
     this.#parts = parts;
     this.#identity = log.identity;
     this.metrics = new NodeMetrics(environment);
-    this.#admission = new Admission(config.limits);
+    this.#admission = new AdmissionControl(config.limits);
     this.#peers = new PeerDirectory(config, (peers) => transport.setPeers(peers));
     this.#raft = new RaftLoop({
       log,
@@ -647,7 +647,7 @@ export class Node implements NodeService {
 
   // --- status -----------------------------------------------------------------------------------------------------
 
-  status(): NodeStatus {
+  status(): LocalStatus {
     const nowMs = this.#parts.environment.monotonicMs();
     const raft = this.#raft.status();
     return describeNode({

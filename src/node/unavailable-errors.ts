@@ -2,18 +2,18 @@
 
 import type { Failure } from "../model/errors.ts";
 import { failure } from "../model/errors.ts";
-import type { NodeStatus } from "../ports/node-service.ts";
+import type { LocalStatus } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId } from "../raft/entry.ts";
 import { isSingleton } from "../raft/quorum.ts";
 
-export function notReady(reason: string, status: NodeStatus): Failure {
+export function notReady(reason: string, status: LocalStatus): Failure {
   if (reason !== "") return failure("NOT_SERVING", reason);
   return failure("UNAVAILABLE", `the node is ${waitingText(status) || "starting"}`);
 }
 
 /** Describes the nodes without which this one finds no leader; empty: none is missing. */
-export function waitingText({ id, address, clusterId, leader, members }: NodeStatus): string {
+export function waitingText({ id, address, clusterId, leader, members }: LocalStatus): string {
   if (leader !== NO_NODE) return "";
   const isFormed = clusterId !== "";
   const voters = members.filter(({ role }) => role === "voter");

@@ -60,7 +60,7 @@ export type FileCheck =
   | { readonly kind: "changed"; readonly what: string; readonly state: EngineState | null };
 
 /** Effects of a log entry: their digest; or 0, with the reason as `detail`. */
-export interface Effect {
+export interface EntryEffect {
   readonly digest: number;
   readonly detail: string;
 }
@@ -69,7 +69,7 @@ export interface Effect {
  * The effects of the entry `index` according to a majority, which differ from its leader's digest. Logged as the entry
  * `at`: from `index` up to there the leader's digests do not count (docs/decisions/divergence.md).
  */
-export interface Verdict extends Effect {
+export interface Verdict extends EntryEffect {
   readonly index: LogIndex;
   readonly at: LogIndex;
 }

@@ -2,13 +2,9 @@
 
 import type { LogReader } from "../raft/effect.ts";
 import type { Entry, EntryId, HardState, LogIndex, NodeId } from "../raft/entry.ts";
+import type { Phase } from "../wire/generated/messages.ts";
 
-/**
- * `blank`: never belonged to a cluster. `forming`: knows the cluster's id and members but may not vote yet.
- * `formed`: takes part. `lost`: belonged to a cluster, and its log is damaged or gone; like a blank node it waits to be
- * admitted, but it never joins in forming a new cluster. See docs/decisions/membership.md.
- */
-export type Phase = "blank" | "forming" | "formed" | "lost";
+export type { Phase };
 
 export interface Identity {
   readonly nodeId: NodeId;
@@ -16,6 +12,11 @@ export interface Identity {
   readonly incarnation: string;
   /** 32 hex digits; empty while blank. */
   readonly clusterId: string;
+  /**
+   * `blank`: never belonged to a cluster. `forming`: knows the cluster's id and members but may not vote yet.
+   * `formed`: takes part. `lost`: belonged to a cluster, and its log is damaged or gone; like a blank node it waits to be
+   * admitted, but it never joins in forming a new cluster. See docs/decisions/membership.md.
+   */
   readonly phase: Phase;
   /** First voters, ascending; empty while blank. */
   readonly members: readonly NodeId[];

@@ -65,7 +65,7 @@ export interface BeginSink {
    * The transaction has the writer, or its snapshot. `result`: of its first step, an encoded balsa.v1.BatchResult; empty if that
    * was not executed, or failed: then it must be sent as a step of its own.
    */
-  opened(served: Served, result: Uint8Array): void;
+  opened(served: ServedBy, result: Uint8Array): void;
   /** It was refused, or was aborted. Not called after `cancel` or after a commit. */
   failed(failure: Failure): void;
 }
@@ -79,7 +79,7 @@ export interface RunningTransaction {
   cancel(): void;
 }
 
-export interface Served {
+export interface ServedBy {
   readonly node: NodeId;
   /** The last log entry in the snapshot that was read. */
   readonly index: number;
@@ -88,7 +88,7 @@ export interface Served {
 
 export interface QueryCallSink {
   /** `rows`: encoded balsa.v1.RowChunk. */
-  chunk(rows: Uint8Array, done: boolean, served: Served): void;
+  chunk(rows: Uint8Array, done: boolean, served: ServedBy): void;
   failed(failure: Failure): void;
 }
 
@@ -120,7 +120,7 @@ export interface UpgradeSink {
 export interface SetCall extends SetSettingRequest, Sender {}
 
 /** The part of the status that the node itself knows. A negative `lagMs` is unknown. */
-export type NodeStatus = Omit<
+export type LocalStatus = Omit<
   StatusResponse,
   "version" | "pid" | "problems" | "archiveProblem" | "archive"
 >;
@@ -141,7 +141,7 @@ export interface NodeService {
    * @returns the leader's HOST:PORT, if this node would refuse a write with NOT_LEADER; else empty. Cheap.
    */
   leaderElsewhere(): string;
-  status(): NodeStatus;
+  status(): LocalStatus;
   /** The requests that this node is processing. `find`: null if there is no such request, or it has ended. */
   readonly activity: { list(): ActiveRequest[]; find(id: string): ActiveRequest | null };
   /** What this node finds wrong now. */
@@ -162,5 +162,5 @@ export interface NodeService {
   /** Returns the free space of this node's database to the disk. Not on the leader. */
   vacuum(sink: VacuumSink): void;
   /** Reports each change of the leader or of `unavailableReason`. @returns a function that unsubscribes */
-  watch(changed: (status: NodeStatus) => void): () => void;
+  watch(changed: (status: LocalStatus) => void): () => void;
 }

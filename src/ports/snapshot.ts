@@ -1,7 +1,7 @@
 /** Snapshots: files of the database, and how nodes fetch them from each other. */
 
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
-import type { NodeStatus } from "./node-service.ts";
+import type { LocalStatus } from "./node-service.ts";
 
 /** Describes a database file as of one entry, with checksums of its parts. */
 export interface SnapshotManifest extends EntryId {
@@ -129,7 +129,7 @@ export interface SnapshotFetcher {
 
 /** Exchanges snapshots with other nodes. */
 export interface SnapshotTransport extends SnapshotFetcher {
-  start(files: SnapshotFiles, status: () => NodeStatus): void;
+  start(files: SnapshotFiles, status: () => LocalStatus): void;
   /** Aborts all transfers. */
   stop(done: () => void): void;
 }

@@ -4,8 +4,8 @@ import { invariant } from "../std/invariant.ts";
 import type {
   LogReader,
   RaftOptions,
+  RaftRole,
   ReadState,
-  Role,
   SnapshotMark,
   SnapshotRequest,
 } from "./effect.ts";
@@ -41,7 +41,7 @@ export class Core {
 
   currentTerm: Term;
   votedFor: NodeId;
-  role: Role = "follower";
+  role: RaftRole = "follower";
   /** Changed only by followLeader. */
   leader: NodeId = NO_NODE;
   commitIndex: LogIndex;

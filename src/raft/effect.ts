@@ -77,7 +77,7 @@ export interface SnapshotRequest extends EntryId {
   readonly from: NodeId;
 }
 
-export type Role = "follower" | "preCandidate" | "candidate" | "leader";
+export type RaftRole = "follower" | "preCandidate" | "candidate" | "leader";
 
 /** All effects since the last call, in the order in which they must be handled. */
 export interface Effects {
@@ -96,7 +96,7 @@ export interface Effects {
 
 export interface RaftStatus {
   readonly id: NodeId;
-  readonly role: Role;
+  readonly role: RaftRole;
   readonly currentTerm: Term;
   readonly votedFor: NodeId;
   /** NO_NODE: not known. */

@@ -3,7 +3,7 @@
 import type { Readable } from "node:stream";
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
 import { type Failure, failure, toFailure } from "../model/errors.ts";
-import type { NodeStatus } from "../ports/node-service.ts";
+import type { LocalStatus } from "../ports/node-service.ts";
 import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 
@@ -70,7 +70,7 @@ export function remainingMs(timeoutMs: number, deadline: Date | number): number 
 
 /** This node can neither answer a call nor relay it. The fact `relay` tells the client that another node may succeed. */
 export function notRelayed(
-  { id, address }: Pick<NodeStatus, "id" | "address">,
+  { id, address }: Pick<LocalStatus, "id" | "address">,
   message: string,
   code: "UNAVAILABLE" | "NOT_SERVING" = "UNAVAILABLE",
 ): Failure {

@@ -5,7 +5,7 @@
 
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
-import { Server as GrpcServer, ServerCredentials, status } from "@grpc/grpc-js";
+import { Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
@@ -114,7 +114,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const sql = new SqlService({ node, gate, monitor, bounds, access });
 
   const interceptors = [reportFailures(monitor), access.interceptor];
-  const grpc = new GrpcServer({ ...GRPC_OPTIONS, interceptors });
+  const grpc = new Server({ ...GRPC_OPTIONS, interceptors });
   const relay = new Relay({ node, access, tls });
   grpc.addService(serviceOf(SQL_METHODS), relay.around(SQL_METHODS, sql.implementation()));
   const files = () => options.snapshots?.files ?? null;
@@ -182,7 +182,7 @@ type StreamHandler = (
  * process. There is no option for that, for compression or for the size of single methods, so this replaces an
  * internal method.
  */
-function screenStreams(grpc: GrpcServer, strangers: Strangers): void {
+function screenStreams(grpc: Server, strangers: Strangers): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
@@ -215,7 +215,7 @@ function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
  * Pending calls may end; connections that remain are closed. From Node 24 on, gRPC reports the end of a
  * shutdown before its sessions have ended, so this waits for the sockets.
  */
-function shutdown(grpc: GrpcServer, clients: ClientSockets, graceMs: number): Promise<void> {
+function shutdown(grpc: Server, clients: ClientSockets, graceMs: number): Promise<void> {
   return new Promise((resolve) => {
     const timer = setTimeout(() => {
       grpc.forceShutdown();

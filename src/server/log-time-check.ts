@@ -1,7 +1,7 @@
 /** Reports log time that is ahead of the clocks. It never runs back, so it stands still after a clock was set back. */
 
 import { type Problem, problem } from "../model/problems.ts";
-import type { NodeStatus } from "../ports/node-service.ts";
+import type { LocalStatus } from "../ports/node-service.ts";
 import type { LogReader } from "../raft/effect.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
@@ -11,7 +11,7 @@ const AHEAD_MS_MAX = 5_000;
 const SKIPPED_MAX = 16;
 
 interface CheckedNode {
-  status(): Pick<NodeStatus, "role" | "appliedIndex">;
+  status(): Pick<LocalStatus, "role" | "appliedIndex">;
   gauges(): { readonly clockOffsetMs: number };
 }
 

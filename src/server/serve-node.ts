@@ -6,7 +6,7 @@
 import { LibsqlThreads } from "../libsql/thread-client.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Logger } from "../ports/environment.ts";
-import type { NodeStatus } from "../ports/node-service.ts";
+import type { LocalStatus } from "../ports/node-service.ts";
 import { type Address, checkExposure, formatAddress, parseAddress } from "../rpc/addresses.ts";
 import { Listener } from "../rpc/listener.ts";
 import { NodeTls } from "../rpc/node-tls.ts";
@@ -21,7 +21,7 @@ import { NodeMonitor } from "./metrics/node-monitor.ts";
 import { type ArchivingNodeOptions, openNode, type RunningNode, space } from "./open-node.ts";
 
 /** How other processes reach a node. */
-export interface Network {
+export interface NetworkConfig {
   readonly listen: Address;
   readonly advertise: Address;
   /** Absent: connections are not encrypted. */
@@ -57,7 +57,7 @@ export interface ServedNode {
 const STOP_MS_MAX = 8_000;
 
 /** @throws BalsaError INVALID_ARGUMENT or REFUSED */
-export function checkNetwork(options: NetworkOptions): Network {
+export function checkNetwork(options: NetworkOptions): NetworkConfig {
   const { tls, insecure } = options;
   const listen = parseAddress(options.listen);
   const reachable = isWildcard(listen) ? options.listed : undefined;
@@ -81,7 +81,7 @@ function isWildcard({ host }: Address): boolean {
 /** @throws BalsaError if the port cannot be had, an option is bad, or the directory cannot be used. */
 export async function serveNode(
   options: Omit<ArchivingNodeOptions, "advertise">,
-  { listen, advertise, tls: files, insecure, allowedHosts }: Network,
+  { listen, advertise, tls: files, insecure, allowedHosts }: NetworkConfig,
   logger: Logger,
 ): Promise<ServedNode> {
   const { id, peers, extensions = [] } = options;
@@ -152,7 +152,7 @@ export async function serveNode(
 function logChanges(node: RunningNode, logger: Logger): void {
   let leadership = "";
   let wasServing = true;
-  node.watch((status: NodeStatus) => {
+  node.watch((status: LocalStatus) => {
     const now = `${status.role} ${status.term} ${status.leader}`;
     if (now !== leadership) {
       leadership = now;

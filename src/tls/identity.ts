@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { explainCertificate } from "./explain.ts";
 
-export type Identity =
+export type CallerIdentity =
   /** A connection without TLS. */
   | { readonly kind: "plain" }
   | { readonly kind: "no certificate" }
@@ -32,7 +32,7 @@ export function clientRole(name: string): string {
 }
 
 /** @param socket if it uses TLS, after the handshake */
-export function identityOf(socket: Socket): Identity {
+export function identityOf(socket: Socket): CallerIdentity {
   if (!(socket instanceof TLSSocket)) return { kind: "plain" };
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return { kind: "no certificate" };
@@ -44,7 +44,7 @@ export function identityOf(socket: Socket): Identity {
 }
 
 /** @param names as X509Certificate lists them: `DNS:db-1, IP Address:10.0.0.1, URI:…` */
-export function roleOf(names: string | undefined): Identity {
+export function roleOf(names: string | undefined): CallerIdentity {
   // Node quotes a name that contains a comma, and might so look like two.
   const isSafe = names !== undefined && !names.includes('"');
   const roles = (isSafe ? names.split(", ") : []).filter((name) => name.startsWith(PREFIX));
@@ -71,7 +71,11 @@ export function hostsOf({ subjectAltName = "" }: X509Certificate): string[] {
  * Why a connection is refused; empty if it is accepted. Clients need no certificate: who they are is not checked yet.
  * @param allowsPlain the operator accepts connections without TLS
  */
-export function refusalOf(endpoint: Endpoint, identity: Identity, allowsPlain: boolean): string {
+export function refusalOf(
+  endpoint: Endpoint,
+  identity: CallerIdentity,
+  allowsPlain: boolean,
+): string {
   switch (identity.kind) {
     case "plain":
       if (allowsPlain) return "";
@@ -96,7 +100,7 @@ export function refusalOf(endpoint: Endpoint, identity: Identity, allowsPlain: b
 const ONLY_NODES = "only nodes may connect here: they need a certificate from balsa cert --nodes";
 
 /** Why the other end cannot be the node with this id; empty if it can. */
-export function mismatchOf(identity: Identity, id: number): string {
+export function mismatchOf(identity: CallerIdentity, id: number): string {
   if (identity.kind !== "node" || identity.id === null || identity.id === id) return "";
   return `node ${id} uses the certificate of node ${identity.id}`;
 }

@@ -12,7 +12,7 @@ import {
   type Limits,
   requestTooLarge,
 } from "../model/limits.ts";
-import type { OnError, Statement, StatementInput } from "../model/statement.ts";
+import type { OnError, StatementInput, StatementWithArgs } from "../model/statement.ts";
 import type { Args, BindValue } from "../model/value.ts";
 import { unknownValue } from "./codec.ts";
 import {
@@ -50,7 +50,10 @@ const writer = new MessageWriter();
 const texts = new TextCache();
 
 /** @throws BalsaError INVALID_ARGUMENT naming the parameter, or LIMIT_EXCEEDED naming the limit. */
-export function encodeStatement(statement: Statement, limits: Limits = DEFAULT_LIMITS): Buffer {
+export function encodeStatement(
+  statement: StatementWithArgs,
+  limits: Limits = DEFAULT_LIMITS,
+): Buffer {
   writer.start();
   writeStatement(statement, limits);
   checkRequest(limits);
@@ -69,7 +72,7 @@ export function encodeBatch(
   try {
     for (; index < statements.length; index++) {
       const begin = writer.beginMessage(BATCH.statements);
-      writeStatement(statements[index] as Statement, limits);
+      writeStatement(statements[index] as StatementWithArgs, limits);
       writer.endMessage(begin);
       checkRequest(limits);
     }
@@ -175,8 +178,8 @@ export function splitBatch(
   return { sql: reader.bytes(), rest: batch.subarray(reader.pos) };
 }
 
-function writeStatement(statement: Statement, limits: Limits): void {
-  const { sql, args } = (statement ?? {}) as Statement;
+function writeStatement(statement: StatementWithArgs, limits: Limits): void {
+  const { sql, args } = (statement ?? {}) as StatementWithArgs;
   if (typeof sql !== "string") {
     throw new BalsaError("INVALID_ARGUMENT", `a statement is text, not ${typeof sql}`);
   }

@@ -16,7 +16,7 @@ import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { checkCopy, copyDatabase, describe } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
-import type { NodeStatus } from "../../src/ports/node-service.ts";
+import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
 import { writeSeed } from "../support/random.ts";
@@ -178,7 +178,7 @@ export class ArchivingNode {
     });
   }
 
-  #status(): NodeStatus {
+  #status(): LocalStatus {
     const { nodes, leader, writer } = this.#cluster;
     const members = nodes.map(({ id }) => ({ id, role: "voter", connected: true }));
     return {
@@ -192,7 +192,7 @@ export class ArchivingNode {
       appliedIndex: this.applied,
       lastIndex: this.id === leader ? writer.log.length : this.applied,
       engineVersion: "",
-    } as unknown as NodeStatus;
+    } as unknown as LocalStatus;
   }
 }
 

@@ -13,7 +13,7 @@ import Database from "better-sqlite3";
 import { ProcessEngine } from "../../src/engine/process-engine.ts";
 import type { Writer } from "../../src/ports/engine.ts";
 import type { Logger } from "../../src/ports/environment.ts";
-import type { NodeStatus } from "../../src/ports/node-service.ts";
+import type { LocalStatus } from "../../src/ports/node-service.ts";
 import { SnapshotTransfer } from "../../src/rpc/snapshot/snapshot-transfer.ts";
 import { rounded } from "./measure.ts";
 
@@ -109,7 +109,7 @@ async function main(): Promise<void> {
     }
     fill(join(dirs[0], "main.db"), Number(values.mib));
     const facts = { role: "follower", clusterId: "c", appliedIndex: 9, unavailableReason: "" };
-    const status = (id: number) => () => ({ id, ...facts }) as NodeStatus;
+    const status = (id: number) => () => ({ id, ...facts }) as LocalStatus;
     const source = new SnapshotTransfer({ id: 1, addressOf: () => "", logger });
     source.start(from.snapshots, status(1));
     server.on("connection", (socket) => {

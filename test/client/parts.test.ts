@@ -4,10 +4,10 @@ import { expect, test } from "vitest";
 import { pauseMs } from "../../src/client/connection/retry.ts";
 import { type ConnectOptions, connect } from "../../src/client/index.ts";
 import { Session, WINDOW } from "../../src/client/session.ts";
-import { type Route, routeOf } from "../../src/client/sql-text.ts";
+import { routeOf, type StatementRoute } from "../../src/client/sql-text.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
-const ROUTES: [string, Route][] = [
+const ROUTES: [string, StatementRoute][] = [
   ["SELECT 1", "read"],
   ["", "read"],
   ["  -- INSERT\n select 1", "read"],

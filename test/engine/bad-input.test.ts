@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { failureOf, onlyResult, openReader, TestLeader } from "./support/engine-harness.ts";
 
@@ -21,7 +21,7 @@ function leaderWithTable(): TestLeader {
 }
 
 describe("statements", () => {
-  test.each<[string, Statement, string, RegExp]>([
+  test.each<[string, StatementWithArgs, string, RegExp]>([
     ["no SQL", { sql: "SELEC 1" }, "SQLITE_ERROR", /near "SELEC": syntax error/],
     ["an unclosed quote", { sql: "SELECT 'x" }, "SQLITE_ERROR", /unrecognized token/],
     ["an unknown table", { sql: "INSERT INTO nosuch VALUES (1)" }, "SQLITE_ERROR", /no such table/],

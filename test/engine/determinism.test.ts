@@ -9,7 +9,7 @@ import Database from "better-sqlite3";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
@@ -45,14 +45,14 @@ const EXTRAS = [
 
 const VALUE = fc.oneof(
   fc.integer({ min: 0, max: 12 }),
-  fc.constantFrom<Statement["args"] & string>(...("now|text|é".split("|") as never[])),
+  fc.constantFrom<StatementWithArgs["args"] & string>(...("now|text|é".split("|") as never[])),
   fc.double({ noNaN: true, min: 0, max: 10 }),
   fc.constant(null),
   fc.uint8Array({ maxLength: 6 }),
   fc.constant(2n ** 60n),
 );
 
-const STATEMENT: fc.Arbitrary<Statement> = fc.oneof(
+const STATEMENT: fc.Arbitrary<StatementWithArgs> = fc.oneof(
   fc
     .constantFrom(
       "INSERT INTO a(k, v) VALUES (?, ?)",
@@ -78,7 +78,7 @@ const STATEMENT: fc.Arbitrary<Statement> = fc.oneof(
     { sql: "SELECT random(), date(), changes(), last_insert_rowid()" },
   ),
 );
-const RARE: fc.Arbitrary<Statement> = fc.constantFrom(
+const RARE: fc.Arbitrary<StatementWithArgs> = fc.constantFrom(
   { sql: "ANALYZE" },
   { sql: "REINDEX" },
   { sql: "CREATE TABLE extra (a, b UNIQUE ON CONFLICT FAIL)" },
@@ -91,7 +91,11 @@ const RARE: fc.Arbitrary<Statement> = fc.constantFrom(
 );
 
 type Step =
-  | { readonly kind: "batch"; readonly statements: readonly Statement[]; readonly session: boolean }
+  | {
+      readonly kind: "batch";
+      readonly statements: readonly StatementWithArgs[];
+      readonly session: boolean;
+    }
   | { readonly kind: "commit" }
   | { readonly kind: "restart" };
 

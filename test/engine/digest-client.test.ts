@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { startDigest } from "../../src/engine/content/digest-client.ts";
-import type { ChildEvents, ChildProcess } from "../../src/engine/ipc/child-process.ts";
+import type { ChildEvents, EngineProcess } from "../../src/engine/ipc/child-process.ts";
 import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
 import { encodeJson, FROM_DIGEST, TO_DIGEST } from "../../src/engine/ipc/pipe-messages.ts";
 import type { BalsaError } from "../../src/model/errors.ts";
@@ -33,7 +33,7 @@ class FakeDigest {
         this.killed = why;
         this.child?.exited(why);
       },
-    } as unknown as ChildProcess;
+    } as unknown as EngineProcess;
     const supply = {
       run: (_task: unknown, events: ChildEvents) => {
         this.child = events;

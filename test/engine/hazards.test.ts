@@ -6,7 +6,7 @@
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import {
   freshPath,
   NEW_CONNECTION,
@@ -31,7 +31,7 @@ function leaderWith(schema: string): TestLeader {
 }
 
 describe("a statement that ends the outer transaction", () => {
-  const CASES: readonly [string, string, Statement][] = [
+  const CASES: readonly [string, string, StatementWithArgs][] = [
     [
       "INSERT OR ROLLBACK",
       "CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)",

@@ -13,7 +13,7 @@ import { SpaceGuard } from "../../src/engine/state-machine/space-guard.ts";
 import { openWriterConnection } from "../../src/engine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import {
   BatchResultWriter,
   decodeBatchResult,
@@ -52,7 +52,7 @@ const VALUE = fc.oneof(
   { weight: 1, arbitrary: fc.uint8Array({ maxLength: 3 }) },
 );
 const statementOf = (sql: string) =>
-  fc.tuple(VALUE, VALUE).map(([one, other]): Statement => ({ sql, args: [one, other] }));
+  fc.tuple(VALUE, VALUE).map(([one, other]): StatementWithArgs => ({ sql, args: [one, other] }));
 const STATEMENT = fc.oneof(
   { weight: 40, arbitrary: fc.constantFrom(...PLAIN).chain(statementOf) },
   // A conflict ends the transaction.

@@ -6,7 +6,7 @@
 import { afterEach, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { RequestExecutor } from "../../src/engine/execution/request-executor.ts";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { BindValue } from "../../src/model/value.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
@@ -196,7 +196,7 @@ class Pair {
     return this.#random() < 0.75 ? this.#below(9) : (few[this.#below(few.length)] as BindValue);
   }
 
-  #statement(): Statement {
+  #statement(): StatementWithArgs {
     const sql = TEXTS[this.#below(TEXTS.length)] as string;
     const args: BindValue[] = [];
     const count = this.#random() < 0.03 ? this.#below(4) : (sql.match(/\?/g)?.length ?? 0);
@@ -227,7 +227,7 @@ class Pair {
   }
 
   /** Encoded in a way that the client does not use. */
-  #bent(statement: Statement): Buffer {
+  #bent(statement: StatementWithArgs): Buffer {
     const bytes = Buffer.from(encodeBatch([statement]));
     for (let count = 1 + this.#below(3); count > 0; count -= 1) {
       const from = this.#random() < 0.8 ? Math.min(bytes.length - 1, 4 + statement.sql.length) : 0;

@@ -5,7 +5,7 @@
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
@@ -361,7 +361,7 @@ test("a follower reports a transaction if one of its steps has another result", 
 });
 
 describe("a batch that continues after an error", () => {
-  const continuing = (statements: readonly Statement[]) =>
+  const continuing = (statements: readonly StatementWithArgs[]) =>
     encodeBatch(statements, undefined, "continue");
 
   test("a batch that continues keeps the successful statements, and is the same on followers", () => {
@@ -434,7 +434,7 @@ describe("a batch that continues after an error", () => {
 const STEP = fc.oneof(
   {
     weight: 8,
-    arbitrary: fc.constantFrom<Statement>(
+    arbitrary: fc.constantFrom<StatementWithArgs>(
       { sql: "INSERT INTO a(k, v) VALUES (abs(random()) % 7, changes())" },
       { sql: "INSERT OR FAIL INTO a(k) VALUES (100 + abs(random()) % 9), (3), (4)" },
       { sql: "INSERT OR REPLACE INTO a(k) VALUES (2) RETURNING *" },
@@ -505,7 +505,7 @@ test("followers have the same content after random transactions", () => {
 function runTransaction(
   leader: TestLeader,
   request: { session: number; sequence: number; acknowledgedThrough: number },
-  steps: readonly (Statement | string)[],
+  steps: readonly (StatementWithArgs | string)[],
   end: string,
 ): ExecuteOutcome {
   leader.transact("begin", request);

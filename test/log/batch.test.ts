@@ -1,7 +1,7 @@
 /** Batches at the end of a chunk of memory, and the reuse of chunks. */
 
 import { describe, expect, test } from "vitest";
-import { Arena, Batch, type Chunk } from "../../src/log/batch.ts";
+import { Arena, Batch, type PooledBuffer } from "../../src/log/batch.ts";
 import { BATCH_HEADER_BYTES, RecordType, readRecord } from "../../src/log/format.ts";
 import { entry, hard } from "./harness.ts";
 
@@ -56,7 +56,7 @@ describe("a batch at the end of a chunk", () => {
 
 describe("the arena", () => {
   /** Fills most of a chunk, so that the next batch needs another one. */
-  const written = (arena: Arena): Chunk => {
+  const written = (arena: Arena): PooledBuffer => {
     const batch = new Batch(arena, 0);
     batch.addEntry(entry(1, 1, new Uint8Array(CHUNK_BYTES - 4_096)));
     batch.close();

@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { Chunk } from "../../src/log/batch.ts";
+import { PooledBuffer } from "../../src/log/batch.ts";
 import { RecentEntries } from "../../src/log/recent-entries.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { cases } from "../support/cases.ts";
@@ -24,7 +24,7 @@ test("the cache returns the same entries as a model after any changes", () => {
       let model: Entry[] = [];
       let next = 1;
       let term = 1;
-      let memory = new Chunk(Buffer.alloc(10 * RECORD_BYTES));
+      let memory = new PooledBuffer(Buffer.alloc(10 * RECORD_BYTES));
       const read = (from: number, to: number): Entry[] => {
         const found: Entry[] = [];
         recent.read(from, to, found);
@@ -32,7 +32,7 @@ test("the cache returns the same entries as a model after any changes", () => {
       };
       const put = (bytes: number): void => {
         // Ten adjacent records, then another chunk.
-        if (next % 10 === 0) memory = new Chunk(Buffer.alloc(10 * RECORD_BYTES));
+        if (next % 10 === 0) memory = new PooledBuffer(Buffer.alloc(10 * RECORD_BYTES));
         const at = (next % 10) * RECORD_BYTES + 7;
         const payload = new Uint8Array(bytes).fill(next % 251);
         memory.bytes.set(payload, at);

@@ -3,7 +3,7 @@
 import { beforeEach, expect, test } from "vitest";
 import { failure } from "../../src/model/errors.ts";
 import { NodeActivity } from "../../src/node/activity.ts";
-import { Admission } from "../../src/node/admission.ts";
+import { AdmissionControl } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
@@ -21,7 +21,7 @@ let log: FakeLog;
 let engine: FakeEngine;
 let driver: WriterDriver;
 let proposals: Proposals;
-let admission: Admission;
+let admission: AdmissionControl;
 let writes: Writes;
 let activity: NodeActivity;
 
@@ -49,7 +49,7 @@ beforeEach(() => {
       idOf: (request) => activity.idOf(request),
     },
   );
-  admission = new Admission(config.limits);
+  admission = new AdmissionControl(config.limits);
   const gate = { admit() {}, waiters: () => [] };
   const refusals = { refuseWrite: () => null, refuseRead: () => null };
   writes = new Writes({

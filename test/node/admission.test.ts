@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import { Admission } from "../../src/node/admission.ts";
+import { AdmissionControl } from "../../src/node/admission.ts";
 
 const limits = {
   ...DEFAULT_LIMITS,
@@ -13,7 +13,7 @@ const limits = {
 };
 
 test("a write above the limit is refused until another one has ended", () => {
-  const admission = new Admission(limits);
+  const admission = new AdmissionControl(limits);
   expect(admission.enterWrite(1)).toBeNull();
   expect(admission.enterWrite(1)).toBeNull();
   expect(admission.enterWrite(1)).toMatchObject({
@@ -27,14 +27,14 @@ test("a write above the limit is refused until another one has ended", () => {
 });
 
 test("reads and writes are limited separately", () => {
-  const admission = new Admission(limits);
+  const admission = new AdmissionControl(limits);
   admission.enterWrite(1);
   expect(admission.enterRead(1)).toBeNull();
   expect(admission.enterRead(1)).toMatchObject({ facts: { limit: "pendingReads" } });
 });
 
 test("the bytes of reads and writes are limited separately, and so are those of one request", () => {
-  const admission = new Admission(limits);
+  const admission = new AdmissionControl(limits);
   expect(admission.enterWrite(61)).toMatchObject({
     code: "LIMIT_EXCEEDED",
     facts: { limit: "requestBytes", value: "60" },
@@ -46,7 +46,7 @@ test("the bytes of reads and writes are limited separately, and so are those of 
 });
 
 test("a refusal can be predicted without counting the request, and is always the same object", () => {
-  const admission = new Admission(limits);
+  const admission = new AdmissionControl(limits);
   expect(admission.full("write")).toBeNull();
   admission.enterWrite(1);
   expect(admission.full("write")).toBeNull();
@@ -68,7 +68,7 @@ test("a refusal can be predicted without counting the request, and is always the
 });
 
 test("a user that fills a queue does not lock other users out, and the total stays bounded", () => {
-  const admission = new Admission({ ...limits, pendingWrites: 8, pendingReads: 8 });
+  const admission = new AdmissionControl({ ...limits, pendingWrites: 8, pendingReads: 8 });
   for (let count = 0; count < 8; count += 1) {
     expect(admission.enterWrite(1, "greedy")).toBeNull();
     expect(admission.enterRead(1, "greedy")).toBeNull();

@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import { Admission } from "../../src/node/admission.ts";
+import { AdmissionControl } from "../../src/node/admission.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import type { Waiter } from "../../src/node/read/read-gate.ts";
 import { Reads, type ReadsParts } from "../../src/node/read/reads.ts";
@@ -20,7 +20,7 @@ test("a query without a statement is refused, because a reader would hold a snap
     readDeadlineMs: 1_000,
     environment,
     metrics,
-    admission: new Admission({ ...DEFAULT_LIMITS, pendingReads: 1 }),
+    admission: new AdmissionControl({ ...DEFAULT_LIMITS, pendingReads: 1 }),
     gate: { admit: () => (admitted += 1) },
     refuseRead: () => null,
   } as unknown as ReadsParts;
@@ -47,7 +47,7 @@ test("a read fails if a repair has replaced the database by an older one since i
     readDeadlineMs: 1_000,
     environment,
     metrics: new NodeMetrics(environment as unknown as Environment),
-    admission: new Admission(DEFAULT_LIMITS),
+    admission: new AdmissionControl(DEFAULT_LIMITS),
     gate: { admit: (_call: unknown, waiter: Waiter) => waiter.admit(0) },
     readers: {
       query: (_statement: unknown, _limits: unknown, sink: QuerySink) => void sinks.push(sink),

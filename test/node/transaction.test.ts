@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
 import { failure } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import { Admission } from "../../src/node/admission.ts";
+import { AdmissionControl } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import type { UnloggedOutcome } from "../../src/node/write/proposals.ts";
@@ -33,7 +33,7 @@ describe("an interactive transaction", () => {
   let engine: FakeEngine;
   let driver: WriterDriver;
   let writes: Writes;
-  let admission: Admission;
+  let admission: AdmissionControl;
   let committing: WriteRequest[];
   /** Delays refusals, as if they waited for a majority. */
   let holdsObserved: boolean;
@@ -72,7 +72,7 @@ describe("an interactive transaction", () => {
         timeMs: () => logMs ?? clock.environment.wallMs(),
       },
     );
-    admission = new Admission(config.limits);
+    admission = new AdmissionControl(config.limits);
     writes = new Writes({
       config,
       environment: clock.environment,

@@ -1,20 +1,20 @@
 /** Formats states and messages like the test suite of etcd's raft. */
 
-import type { Effects, RaftStatus, Role, SnapshotMark } from "../../src/raft/effect.ts";
+import type { Effects, RaftRole, RaftStatus, SnapshotMark } from "../../src/raft/effect.ts";
 import type { Configuration, Entry, HardState } from "../../src/raft/entry.ts";
 import { type ChangeKind, type ChangeStep, decodeChange } from "../../src/raft/membership.ts";
 import type { Message } from "../../src/raft/message.ts";
 import type { ProgressView } from "../../src/raft/raft.ts";
 import { unreachable } from "../../src/std/invariant.ts";
 
-const STATES: Record<Role, string> = {
+const STATES: Record<RaftRole, string> = {
   follower: "StateFollower",
   preCandidate: "StatePreCandidate",
   candidate: "StateCandidate",
   leader: "StateLeader",
 };
 
-export function describeRole(role: Role): string {
+export function describeRole(role: RaftRole): string {
   return STATES[role];
 }
 

@@ -1,7 +1,7 @@
 /** The rules of the Raft paper, sentence by sentence. */
 
 import { describe, expect, test } from "vitest";
-import type { Role } from "../../src/raft/effect.ts";
+import type { RaftRole } from "../../src/raft/effect.ts";
 import {
   aCandidate,
   aFollower,
@@ -22,7 +22,7 @@ import {
 
 const plain = { options: { preVote: false, checkQuorum: false } };
 
-const IN_TERM_5: Record<Role, () => Subject> = {
+const IN_TERM_5: Record<RaftRole, () => Subject> = {
   follower: () => aFollower(plain),
   preCandidate: () => {
     const subject = new Subject({ term: 5 });
@@ -33,7 +33,7 @@ const IN_TERM_5: Record<Role, () => Subject> = {
   leader: () => aLeader(plain),
 };
 
-const ROLES = Object.keys(IN_TERM_5) as Role[];
+const ROLES = Object.keys(IN_TERM_5) as RaftRole[];
 
 describe("§5.1", () => {
   test.each(ROLES)("a %s that sees a larger term updates its own and becomes follower", (role) => {
@@ -66,7 +66,7 @@ describe("§5.2", () => {
     expect([beats(), beats(), beats(), beats()]).toEqual([[], [], [2, 3], []]);
   });
 
-  test.each<Role>(["follower", "candidate"])(
+  test.each<RaftRole>(["follower", "candidate"])(
     "a %s without a leader increments its term, votes for itself and requests votes",
     (role) => {
       const subject = IN_TERM_5[role]();
@@ -118,7 +118,7 @@ describe("§5.2", () => {
     expect(subject.status).toMatchObject({ role: "follower", currentTerm: term, leader: 2 });
   });
 
-  test.each<Role>(["follower", "candidate"])(
+  test.each<RaftRole>(["follower", "candidate"])(
     "a %s's election timeout is drawn from [n, 2n)",
     (role) => {
       const seen = new Set<number>();

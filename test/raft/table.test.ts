@@ -1,7 +1,7 @@
 /** The reaction of each role to each message, of an older, the same (5) and a newer term. */
 
 import { describe, expect, test } from "vitest";
-import type { Role } from "../../src/raft/effect.ts";
+import type { RaftRole } from "../../src/raft/effect.ts";
 import type { Message, MessageKind } from "../../src/raft/message.ts";
 import {
   aCandidate,
@@ -20,7 +20,7 @@ import {
 
 const LOG = { log: [1, 3] };
 
-const ROLES: Record<Role, () => Subject> = {
+const ROLES: Record<RaftRole, () => Subject> = {
   follower: () => aFollower(LOG),
   preCandidate: () => aPreCandidate(LOG),
   candidate: () => aCandidate(LOG),
@@ -69,7 +69,7 @@ const HEARD = ": HeartbeatResult>2";
 const ASKS = ": RequestVote>2 RequestVote>3";
 const TWO_LEADERS = "halt: two leaders in term 5: 1 and 2";
 
-const TABLE: Record<Role, Record<MessageKind, Outcomes>> = {
+const TABLE: Record<RaftRole, Record<MessageKind, Outcomes>> = {
   follower: {
     AppendEntries: [FOLLOWER + ACK, FOLLOWER + ACK, `follower 6 2/0${ACK}`],
     AppendEntriesResult: [FOLLOWER, FOLLOWER, "follower 6 0/0"],
@@ -144,7 +144,7 @@ function outcomeOf(subject: Subject, message: Message): string {
   }
 }
 
-for (const role of Object.keys(TABLE) as Role[]) {
+for (const role of Object.keys(TABLE) as RaftRole[]) {
   describe(`a ${role}`, () => {
     for (const kind of Object.keys(TABLE[role]) as MessageKind[]) {
       test(`a ${role} handles ${kind} as in the table`, () => {

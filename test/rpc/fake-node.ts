@@ -26,8 +26,8 @@ import type {
   ChangeSink,
   ExecuteCall,
   ExecuteSink,
+  LocalStatus,
   NodeService,
-  NodeStatus,
   QueryCallSink,
   RunningTransaction,
   SetCall,
@@ -47,7 +47,7 @@ import type {
 import { messageType, PROTO_DIRECTORY } from "../wire/schema.ts";
 import { closeLater, SILENT } from "./loopback.ts";
 
-const STATUS: NodeStatus = {
+const STATUS: LocalStatus = {
   id: 1,
   role: "leader",
   term: 3,
@@ -119,7 +119,7 @@ export interface SeenTransaction extends BeginCall {
 export class FakeNode implements NodeService {
   /** The refusal of any further request; null: none. */
   full: Failure | null = null;
-  current: NodeStatus = STATUS;
+  current: LocalStatus = STATUS;
   knownUsers: Users | null = NO_USERS;
   readonly executes: SeenExecute[] = [];
   readonly queries: SeenQuery[] = [];
@@ -137,7 +137,7 @@ export class FakeNode implements NodeService {
   chunks = 1;
   chunkBytes = 10;
   queryFailure: Failure | null = null;
-  readonly #watchers = new Set<(status: NodeStatus) => void>();
+  readonly #watchers = new Set<(status: LocalStatus) => void>();
 
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void } {
     const seen: SeenExecute = { ...call, cancelled: false };
@@ -262,16 +262,16 @@ export class FakeNode implements NodeService {
     return [notServingProblem(id, unavailableReason), ...this.reported];
   }
 
-  status(): NodeStatus {
+  status(): LocalStatus {
     return this.current;
   }
 
-  watch(changed: (status: NodeStatus) => void): () => void {
+  watch(changed: (status: LocalStatus) => void): () => void {
     this.#watchers.add(changed);
     return () => this.#watchers.delete(changed);
   }
 
-  become(change: Partial<NodeStatus>): void {
+  become(change: Partial<LocalStatus>): void {
     this.current = { ...this.current, ...change };
     for (const watcher of this.#watchers) watcher(this.current);
   }

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import { createServer, type Server, type Socket } from "node:net";
 import { crc32 } from "node:zlib";
 import { afterEach, describe, expect, it } from "vitest";
-import type { NodeStatus } from "../../src/ports/node-service.ts";
+import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type {
   Completion,
   IncomingSnapshot,
@@ -129,13 +129,13 @@ afterEach(async () => {
   for (const server of servers.splice(0)) await new Promise((done) => server.close(done));
 });
 
-function statusOf(id: number, changes: Partial<NodeStatus>): NodeStatus {
+function statusOf(id: number, changes: Partial<LocalStatus>): LocalStatus {
   const base = { id, role: "follower", clusterId: "c", appliedIndex: 70, unavailableReason: "" };
-  return { ...base, ...changes } as NodeStatus;
+  return { ...base, ...changes } as LocalStatus;
 }
 
 /** Node 2, listening as behind the one port; gives its address. */
-async function listening(changes: Partial<NodeStatus> = {}, sendsMax = 2) {
+async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2) {
   const files = new MemoryFiles();
   files.gives = content();
   const transfer = new SnapshotTransfer({ id: 2, addressOf: () => "", logger: silent, sendsMax });

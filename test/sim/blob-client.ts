@@ -12,7 +12,7 @@ import {
   TOUCH_CONTENT,
 } from "../../src/client/blob/blob-tables.ts";
 import type { StatementResult } from "../../src/model/result.ts";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { Value } from "../../src/model/value.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeScript, encodeStatement } from "../../src/wire/statement-codec.ts";
@@ -136,7 +136,7 @@ export class BlobClient extends SimSession {
   }
 
   #run(
-    statements: readonly Statement[],
+    statements: readonly StatementWithArgs[],
     done: (results: readonly StatementResult[]) => void,
     refused: () => void = () => {},
   ): void {

@@ -3,7 +3,7 @@
 import { crc32 } from "node:zlib";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { conflict, ReplayResults } from "../../src/engine/execution/replay-results.ts";
-import type { Chunk, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import type { ResultChunk, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/state-machine/wal-state.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
@@ -478,7 +478,7 @@ export class ModelReader implements SimReader {
     this.#value = value;
   }
 
-  start(bytes: Uint8Array): Chunk {
+  start(bytes: Uint8Array): ResultChunk {
     const { args } = decodeStatement(bytes);
     const key = args.kind === "positional" ? Number(args.values[0]) : 0;
     const value = this.#value(key);
@@ -487,7 +487,7 @@ export class ModelReader implements SimReader {
     return { bytes: Uint8Array.from(this.#rows.finish()), done: true };
   }
 
-  next(): Chunk {
+  next(): ResultChunk {
     throw new Error("the first chunk was the last");
   }
 

@@ -1,6 +1,6 @@
 /** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable and session reads. */
 
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
 import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
@@ -217,6 +217,6 @@ export class SimClient extends SimSession {
 }
 
 /** A step without its result. */
-function stepOf(statements: readonly Statement[]): ReplayStep {
+function stepOf(statements: readonly StatementWithArgs[]): ReplayStep {
   return { kind: "run", batch: encodeBatch(statements), checksum: NOTHING, rowids: [] };
 }

@@ -191,6 +191,27 @@ export function importCycles(files: readonly SourceFile[]): string[] {
   return cycles;
 }
 
+/** Exported types in src that share a name, and types that are imported under another name. */
+export function typeNameClashes(files: readonly SourceFile[], generated: string): string[] {
+  // A drop-in replacement must use the class names of the package that it replaces.
+  const dropIns = ["src/adapters/sqlite3/database.ts", "src/adapters/sqlite3/statement.ts"];
+  const homes = new Map<string, string>();
+  const clashes: string[] = [];
+  for (const { path, text } of [{ path: "src/wire/generated", text: generated }, ...files]) {
+    const declared = /^export (?:abstract )?(?:interface|type|class|enum) (\w+)/gm;
+    for (const [, name = ""] of text.matchAll(declared)) {
+      if (dropIns.includes(path) && /^(Database|Statement)$/.test(name)) continue;
+      if (homes.has(name)) clashes.push(`${path}: ${homes.get(name)} also exports ${name}`);
+      homes.set(name, path);
+    }
+    for (const [, names = ""] of text.matchAll(/^import (?:type )?\{([^}]*)\}/gm)) {
+      const renamed = /\b[A-Z][a-z]\w* as \w+/.exec(names);
+      if (renamed !== null) clashes.push(`${path}: imports ${renamed[0]}`);
+    }
+  }
+  return clashes;
+}
+
 function moduleOf(path: string): string {
   const [top, own, ...rest] = path.split("/");
   if (top !== "src" || own === undefined || rest.length === 0) return "";

@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { Statement } from "../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../src/model/statement.ts";
 import { PlainBatchReader } from "../../src/wire/plain-batch.ts";
 import { decodeBatch, encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";
@@ -16,7 +16,7 @@ const VALUE = fc.oneof(
   fc.string({ unit: "binary", maxLength: 300 }),
   fc.uint8Array({ maxLength: 300 }),
 );
-const STATEMENT: fc.Arbitrary<Statement> = fc.record({
+const STATEMENT: fc.Arbitrary<StatementWithArgs> = fc.record({
   sql: fc.string({ maxLength: 200 }),
   args: fc.oneof(
     { weight: 5, arbitrary: fc.array(VALUE, { maxLength: 5 }) },

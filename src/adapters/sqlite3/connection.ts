@@ -47,7 +47,7 @@ export function useCluster(filename: string, cluster: ConnectTarget): void {
   clusters.set(resolve(filename), { options, client: null, connections: 0 });
 }
 
-export class Connection {
+export class Sqlite3Connection {
   /** As `sqlite3_last_insert_rowid()`. */
   lastID = 0;
   /** As `sqlite3_changes()`: of the last INSERT, UPDATE or DELETE. */

@@ -3,15 +3,15 @@
 import { EventEmitter } from "node:events";
 import { BalsaError } from "../../model/errors.ts";
 import type { Row } from "../../model/value.ts";
-import { Connection } from "./connection.ts";
+import { Sqlite3Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
 import { respond, Scheduler } from "./scheduler.ts";
 import {
-  type Call,
-  type Owner,
+  type CallArguments,
   type ResultCallback,
   type RunCallback,
   Statement,
+  type StatementOwner,
 } from "./statement.ts";
 
 export const OPEN_FLAGS = {
@@ -45,9 +45,9 @@ export class Database extends EventEmitter {
   readonly filename: string;
   readonly mode: number;
   readonly #scheduler = new Scheduler();
-  readonly #owner: Owner;
+  readonly #owner: StatementOwner;
   /** An error if it is not open. */
-  #connection: Connection | Error = driverError("MISUSE", "Database is not open");
+  #connection: Sqlite3Connection | Error = driverError("MISUSE", "Database is not open");
 
   /** @param mode `OPEN_READONLY` refuses writes; the other flags have no effect */
   constructor(filename: string, mode?: number | DoneCallback, callback?: DoneCallback) {
@@ -62,7 +62,7 @@ export class Database extends EventEmitter {
     });
     const open = () => {
       try {
-        this.#connection = new Connection(
+        this.#connection = new Sqlite3Connection(
           filename,
           (this.mode & OPEN_FLAGS.OPEN_READONLY) !== 0,
           this,
@@ -76,40 +76,40 @@ export class Database extends EventEmitter {
   }
 
   get open(): boolean {
-    return this.#connection instanceof Connection;
+    return this.#connection instanceof Sqlite3Connection;
   }
 
   /** Compiles a statement, and binds the parameters if there are any. The callback gets an error such as a syntax error. */
-  prepare(sql: string, ...args: Call<RunCallback>): Statement {
+  prepare(sql: string, ...args: CallArguments<RunCallback>): Statement {
     return new Statement(this.#owner, sql, args);
   }
 
   /** As `Statement.run`. */
-  run(sql: string, ...args: Call<RunCallback>): this {
+  run(sql: string, ...args: CallArguments<RunCallback>): this {
     new Statement(this.#owner, sql).run(...args);
     return this;
   }
 
   /** As `Statement.get`. */
-  get<T = Row>(sql: string, ...args: Call<ResultCallback<T | undefined>>): this {
+  get<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T | undefined>>): this {
     new Statement(this.#owner, sql).get(...args);
     return this;
   }
 
   /** As `Statement.all`. */
-  all<T = Row>(sql: string, ...args: Call<ResultCallback<T[]>>): this {
+  all<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T[]>>): this {
     new Statement(this.#owner, sql).all(...args);
     return this;
   }
 
   /** As `Statement.each`. */
-  each<T = Row>(sql: string, ...args: Call<ResultCallback<T>>): this {
+  each<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T>>): this {
     new Statement(this.#owner, sql).each(...args);
     return this;
   }
 
   /** As `Statement.map`. */
-  map<T = unknown>(sql: string, ...args: Call<ResultCallback<Record<string, T>>>): this {
+  map<T = unknown>(sql: string, ...args: CallArguments<ResultCallback<Record<string, T>>>): this {
     new Statement(this.#owner, sql).map(...args);
     return this;
   }
@@ -172,8 +172,8 @@ export class Database extends EventEmitter {
     throw unsupported("interrupt()", "pass deadlineMs to useCluster()");
   }
 
-  #opened(): Connection {
-    if (this.#connection instanceof Connection) return this.#connection;
+  #opened(): Sqlite3Connection {
+    if (this.#connection instanceof Sqlite3Connection) return this.#connection;
     throw this.#connection;
   }
 

@@ -2,13 +2,13 @@
 
 import { EventEmitter } from "node:events";
 import type { Row } from "../../model/value.ts";
-import type { Connection } from "./connection.ts";
+import type { Sqlite3Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
 import { type Bindings, bindingsOf, ParsedStatement } from "./parameters.ts";
 import { type Callback, popCallback, respond, type Scheduler, type Work } from "./scheduler.ts";
 
 /** Parameters, and then a callback; both are optional. */
-export type Call<C> = (C | Value)[];
+export type CallArguments<C> = (C | Value)[];
 
 /** Anything but a function, so that TypeScript infers the parameters of a callback. */
 type Value = string | number | bigint | boolean | null | undefined | object;
@@ -17,11 +17,11 @@ export type RunCallback = (this: Statement, error: Error | null) => void;
 export type ResultCallback<T> = (this: Statement, error: Error | null, result: T) => void;
 
 /** What a statement needs of its database. */
-export interface Owner {
+export interface StatementOwner {
   readonly database: EventEmitter;
   readonly scheduler: Scheduler;
   /** @throws Error if the database is closed or could not be opened */
-  connection(): Connection;
+  connection(): Sqlite3Connection;
 }
 
 /**
@@ -34,7 +34,7 @@ export class Statement extends EventEmitter {
   declare lastID: number;
   /** In the callback of `run`: the rows that the connection's last INSERT, UPDATE or DELETE has changed. */
   declare changes: number;
-  readonly #owner: Owner;
+  readonly #owner: StatementOwner;
   readonly #parsed: ParsedStatement;
   /** Calls that were made before the statement's turn; null after that. */
   #early: Work[] | null = [];
@@ -47,7 +47,7 @@ export class Statement extends EventEmitter {
   #cursor: Iterator<Row, undefined> | null = null;
 
   /** Made by `Database`. @param prepared the arguments of `db.prepare`, which also compiles the statement */
-  constructor(owner: Owner, sql: string, prepared?: unknown[]) {
+  constructor(owner: StatementOwner, sql: string, prepared?: unknown[]) {
     super();
     if (typeof sql !== "string") throw new TypeError("SQL query expected");
     Object.defineProperty(this, "sql", { value: sql });
@@ -72,7 +72,7 @@ export class Statement extends EventEmitter {
   }
 
   /** Sets the parameters for later calls. */
-  bind(...args: Call<RunCallback>): this {
+  bind(...args: CallArguments<RunCallback>): this {
     return this.#bound(args, async () => {
       this.#parsed.values(this.#bindings);
       return [];
@@ -80,7 +80,7 @@ export class Statement extends EventEmitter {
   }
 
   /** Executes it, and sets `lastID` and `changes`. */
-  run(...args: Call<RunCallback>): this {
+  run(...args: CallArguments<RunCallback>): this {
     return this.#bound(args, async (connection) => {
       await this.#execute(connection);
       this.lastID = connection.lastID;
@@ -90,7 +90,7 @@ export class Statement extends EventEmitter {
   }
 
   /** Passes the first row, or nothing. Each further call without parameters passes the next row, until `reset`. */
-  get<T = Row>(...args: Call<ResultCallback<T | undefined>>): this {
+  get<T = Row>(...args: CallArguments<ResultCallback<T | undefined>>): this {
     return this.#bound(args, async (connection) => {
       this.#cursor ??= (await this.#execute(connection)).values();
       const { value } = this.#cursor.next();
@@ -99,12 +99,12 @@ export class Statement extends EventEmitter {
   }
 
   /** Passes all rows. */
-  all<T = Row>(...args: Call<ResultCallback<T[]>>): this {
+  all<T = Row>(...args: CallArguments<ResultCallback<T[]>>): this {
     return this.#bound(args, async (connection) => [await this.#execute(connection)]);
   }
 
   /** Passes an object whose keys are the first column. Its values are the second column, or the rows if there are more. */
-  map<T = unknown>(...args: Call<ResultCallback<Record<string, T>>>): this {
+  map<T = unknown>(...args: CallArguments<ResultCallback<Record<string, T>>>): this {
     return this.#bound(args, async (connection) => {
       const entries = (await this.#execute(connection)).map((row) => {
         const values = Object.values(row);
@@ -115,7 +115,7 @@ export class Statement extends EventEmitter {
   }
 
   /** Calls the callback for each row. A second callback then gets the number of rows. */
-  each<T = Row>(...args: Call<ResultCallback<T>>): this {
+  each<T = Row>(...args: CallArguments<ResultCallback<T>>): this {
     const last = popCallback(args);
     const first = last && popCallback(args);
     const [onRow, onComplete] = first === undefined ? [last, undefined] : [first, last];
@@ -154,12 +154,12 @@ export class Statement extends EventEmitter {
     return this.#owner.database;
   }
 
-  #execute(connection: Connection, onRow?: (row: Row) => void): Promise<Row[]> {
+  #execute(connection: Sqlite3Connection, onRow?: (row: Row) => void): Promise<Row[]> {
     this.#cursor = null;
     return connection.execute(this.#parsed, this.#bindings, onRow);
   }
 
-  #bound(args: unknown[], work: (connection: Connection) => Promise<unknown[]>): this {
+  #bound(args: unknown[], work: (connection: Sqlite3Connection) => Promise<unknown[]>): this {
     const callback = popCallback(args);
     const bindings = bindingsOf(args);
     return this.#call(callback, (connection) => {
@@ -171,7 +171,7 @@ export class Statement extends EventEmitter {
   /** @param work returns the arguments of the callback after the error */
   #call(
     callback: Callback | undefined,
-    work: (connection: Connection) => Promise<unknown[]>,
+    work: (connection: Sqlite3Connection) => Promise<unknown[]>,
   ): this {
     this.#enqueue(async () => {
       try {

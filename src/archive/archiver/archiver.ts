@@ -10,7 +10,7 @@ import { BalsaError } from "../../model/errors.ts";
 import type { Problem } from "../../model/problems.ts";
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log, LogHold } from "../../ports/log.ts";
-import type { NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
 import type { LogIndex, Term } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
@@ -38,7 +38,7 @@ export interface ArchiverParts {
   readonly files: Pick<SnapshotFiles, "offer"> & CopyChecker;
   readonly environment: Environment;
   readonly logger: Logger;
-  status(): NodeStatus;
+  status(): LocalStatus;
   /** The entry as of which this node last fetched its database from another one; 0: never. */
   originIndex(): LogIndex;
   /** Longest time that an entry waits for its upload. */
@@ -333,7 +333,7 @@ export class Archiver {
   }
 
   /** Null while the node has no log of a cluster. A node without a leader still archives what it has applied. */
-  #openView({ role, clusterId, appliedIndex }: NodeStatus): ArchiveView | null {
+  #openView({ role, clusterId, appliedIndex }: LocalStatus): ArchiveView | null {
     const isFit = role === "leader" || role === "follower" || role === "candidate";
     if (!isFit || clusterId === "" || appliedIndex === 0) return null;
     const { status } = this.#parts;
@@ -411,7 +411,7 @@ export class Archiver {
   }
 
   /** Position in the order in which the nodes act: followers by id, the leader last. */
-  #rank({ id, leader, members }: NodeStatus): number {
+  #rank({ id, leader, members }: LocalStatus): number {
     const followers = members
       .filter((member) => member.role === "voter" && member.connected && member.id !== leader)
       .map((member) => member.id)
@@ -566,7 +566,7 @@ export class Archiver {
     return isDue && nowMs - (this.#copyDueSinceMs ?? nowMs) >= rank * takeoverMs;
   }
 
-  #isCopyOutdated(view: ArchiveView, { appliedIndex }: NodeStatus): boolean {
+  #isCopyOutdated(view: ArchiveView, { appliedIndex }: LocalStatus): boolean {
     const { base, isDamaged } = view.copies;
     if (base === null || appliedIndex <= base.index) return false;
     if (this.#isReplaced(base)) return true;
@@ -591,12 +591,12 @@ export class Archiver {
     return isChangedSince || engineDifferences(base, this.#clusterEngine(now)).length > 0;
   }
 
-  #clusterEngine({ engineVersion }: NodeStatus): EngineIdentity {
+  #clusterEngine({ engineVersion }: LocalStatus): EngineIdentity {
     const { engine } = this.#parts;
     return { ...engine, engineVersion: engineVersion || engine.engineVersion };
   }
 
-  #noteEngine(status: NodeStatus): void {
+  #noteEngine(status: LocalStatus): void {
     const { clusterId, engineVersion, term } = status;
     if (this.#noted?.engineVersion === engineVersion || !this.#followsLeader(status)) return;
     const engine = encodeEngine(this.#clusterEngine(status));
@@ -604,7 +604,7 @@ export class Archiver {
   }
 
   /** The node has applied an entry of the current leader, which has this node's platform and extensions. */
-  #followsLeader(status: NodeStatus): boolean {
+  #followsLeader(status: LocalStatus): boolean {
     const { log } = this.#parts;
     const applied = appliedOf(status);
     const hasLeader = status.members.some(({ id }) => id === status.leader);
@@ -660,6 +660,6 @@ export class Archiver {
 }
 
 /** The last entry that is committed and in the node's log. */
-function appliedOf({ appliedIndex, lastIndex }: NodeStatus): LogIndex {
+function appliedOf({ appliedIndex, lastIndex }: LocalStatus): LogIndex {
   return Math.min(appliedIndex, lastIndex);
 }

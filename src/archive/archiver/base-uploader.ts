@@ -1,7 +1,7 @@
 /** Makes copies of the database, checks them and uploads their pieces, in the background. */
 
 import type { Environment, Logger } from "../../ports/environment.ts";
-import type { NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
 import type {
   Completion,
   CopyCheck,
@@ -93,7 +93,7 @@ export class BaseUploader {
   }
 
   /** Only if `mayBegin`. */
-  begin(archive: Archive, status: NodeStatus): void {
+  begin(archive: Archive, status: LocalStatus): void {
     this.#upload = { kind: "copying", done: this.#run(archive, status) };
   }
 
@@ -108,7 +108,7 @@ export class BaseUploader {
     this.#phase = "stopped";
   }
 
-  async #run(archive: Archive, status: NodeStatus): Promise<void> {
+  async #run(archive: Archive, status: LocalStatus): Promise<void> {
     const startedAtMs = this.#parts.environment.monotonicMs();
     try {
       this.#upload = { kind: "uploaded", manifest: await this.#copy(archive, status) };
@@ -137,7 +137,7 @@ export class BaseUploader {
 
   async #copy(
     archive: Archive,
-    { id: node, clusterId: cluster, appliedIndex }: NodeStatus,
+    { id: node, clusterId: cluster, appliedIndex }: LocalStatus,
   ): Promise<BaseManifest> {
     const { files, environment, engine, log } = this.#parts;
     await archive.removeIncomplete(node);

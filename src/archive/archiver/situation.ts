@@ -1,6 +1,6 @@
 /** Derives from a read of the archive whether a node can continue it. */
 
-import type { NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import type { MissingEntries } from "../base-copy.ts";
 import type { ArchiveView, ReadResult } from "./archive-view.ts";
@@ -31,7 +31,7 @@ export interface Observation {
   readonly view: ArchiveView;
   readonly found: ReadResult;
   /** Newer than the read, or the archive could seem to be ahead of the node. */
-  readonly status: NodeStatus;
+  readonly status: LocalStatus;
   /** The first entry in the node's log. */
   readonly firstIndex: LogIndex;
   /** The node has seen a copy in this archive before. */

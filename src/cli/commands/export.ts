@@ -9,7 +9,7 @@ import { resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { exportDatabase } from "../../client/admin/database-export.ts";
 import { type EndpointStatus, ofOneCluster } from "../../client/admin/status.ts";
-import { type Route, routeTo, untilRelayed } from "../../client/admin/survey.ts";
+import { type NodeRoute, routeTo, untilRelayed } from "../../client/admin/survey.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { copyStopped, makePlain } from "../../engine/import-export/export-database.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -138,7 +138,7 @@ async function takeCopy(
   }
 }
 
-async function chooseNode(options: ExportOptions): Promise<{ route: Route; address: string }> {
+async function chooseNode(options: ExportOptions): Promise<{ route: NodeRoute; address: string }> {
   const { node } = options;
   const all = await withAdmin({ ...options, deadlineMs: STATUS_MS_MAX }, (admin) => admin.status());
   const nodes = ofOneCluster(all.nodes, options.endpoints);

@@ -25,10 +25,7 @@ import {
   ofOneCluster,
   summarize,
 } from "./status.ts";
-import { NodeCalls, Pools, type Route, routeTo, survey, untilRelayed } from "./survey.ts";
-
-/** As for `connect`; options of SQL calls have no effect. `deadlineMs` includes the search for the leader. */
-export type ClusterAdminOptions = ConnectOptions;
+import { NodeCalls, type NodeRoute, Pools, routeTo, survey, untilRelayed } from "./survey.ts";
 
 /** A change of the members; several steps take effect together. */
 export interface MemberChange {
@@ -83,7 +80,7 @@ export class ClusterAdmin {
   readonly #pools = new Pools();
 
   /** Connects on the first call. Takes the arguments of `connect`. @throws BalsaError INVALID_ARGUMENT as `connect` */
-  constructor(target: ConnectTarget, options?: ClusterAdminOptions) {
+  constructor(target: ConnectTarget, options?: ConnectOptions) {
     const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
     this.#endpoints = client.endpoints;
     this.#deadlineMs = call.deadlineMs;
@@ -97,7 +94,7 @@ export class ClusterAdmin {
 
   async #statusWithin(timeoutMs: number): Promise<ClusterStatus> {
     const endpoints = this.#endpoints;
-    const ask = (route: Route) => this.#calls.status(route, timeoutMs);
+    const ask = (route: NodeRoute) => this.#calls.status(route, timeoutMs);
     const [known, pools] = [this.#learnt, this.#pools];
     const answers = await survey({ endpoints, known, pools, discover: true, ask });
     const named = answers.flatMap(({ status }) => status?.members ?? []);
@@ -110,7 +107,7 @@ export class ClusterAdmin {
     return (await this.#findLeader()).status;
   }
 
-  async #findLeader(): Promise<{ readonly status: NodeStatus; readonly route: Route }> {
+  async #findLeader(): Promise<{ readonly status: NodeStatus; readonly route: NodeRoute }> {
     const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
       const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
@@ -254,7 +251,7 @@ export class ClusterAdmin {
     const requests: Activity[] = [];
     const missing: { node: number; error: BalsaError }[] = [];
     let omitted = 0;
-    const ask = async ([node, route]: [number, Route | string]) => {
+    const ask = async ([node, route]: [number, NodeRoute | string]) => {
       try {
         if (typeof route === "string") throw silentNode(node);
         const answer = await this.#call(route, CLUSTER_METHODS.activity, {}, this.#deadlineMs);
@@ -293,7 +290,7 @@ export class ClusterAdmin {
   }
 
   /** @throws BalsaError REFUSED if it is no member, UNAVAILABLE if it does not answer */
-  async #routeTo(id: number): Promise<Route> {
+  async #routeTo(id: number): Promise<NodeRoute> {
     const route = (await this.#routesById(Math.min(this.#deadlineMs, BUSY_MS_MAX))).get(id);
     if (typeof route === "string") throw new BalsaError("UNAVAILABLE", route);
     if (route === undefined) throw new BalsaError("REFUSED", `the cluster has no node ${id}`);
@@ -301,7 +298,7 @@ export class ClusterAdmin {
   }
 
   /** The route to each member, or why it does not answer. @throws BalsaError if none answers */
-  async #routesById(timeoutMs = this.#deadlineMs): Promise<Map<number, Route | string>> {
+  async #routesById(timeoutMs = this.#deadlineMs): Promise<Map<number, NodeRoute | string>> {
     // An overloaded node is slow to answer, and its requests are those of interest.
     const status = await this.#statusWithin(timeoutMs);
     const nodes = ofOneCluster(status.nodes, this.#endpoints);
@@ -345,7 +342,12 @@ export class ClusterAdmin {
     }
   }
 
-  async #call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
+  async #call<R, T>(
+    route: NodeRoute,
+    method: Method<R, T>,
+    request: R,
+    timeoutMs: number,
+  ): Promise<T> {
     try {
       return await untilRelayed(() => this.#calls.call(route, method, request, timeoutMs));
     } catch (error) {

@@ -8,9 +8,9 @@ import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
-import type { Route } from "./survey.ts";
+import type { NodeRoute } from "./survey.ts";
 
-export interface ContentDigestOptions extends SecurityOptions, Route {
+export interface ContentDigestOptions extends SecurityOptions, NodeRoute {
   /** Also run SQLite's check of the file. */
   readonly deep: boolean;
   /** Timeout without any message, in milliseconds; a node that reads sends progress every second. */

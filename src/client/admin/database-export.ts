@@ -10,9 +10,9 @@ import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
-import type { Route } from "./survey.ts";
+import type { NodeRoute } from "./survey.ts";
 
-export interface ExportOptions extends SecurityOptions, Route {
+export interface ExportOptions extends SecurityOptions, NodeRoute {
   /** Exports the node's current file, even if it cannot confirm that it is up to date. */
   readonly stale: boolean;
   /** Timeout without any data, including the time to copy the file. Milliseconds. */

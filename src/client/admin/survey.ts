@@ -12,7 +12,7 @@ import { callUnary, openChannel } from "../connection/channel.ts";
 import type { EndpointStatus } from "./status.ts";
 
 /** How a call reaches a node. */
-export interface Route {
+export interface NodeRoute {
   /** HOST:PORT to connect to. */
   readonly endpoint: string;
   /** Id of the node that must answer: any other one relays the call. Absent or `any`: the node at the endpoint. */
@@ -47,7 +47,12 @@ export class NodeCalls {
   }
 
   /** @throws BalsaError */
-  async call<R, T>(route: Route, method: Method<R, T>, request: R, timeoutMs: number): Promise<T> {
+  async call<R, T>(
+    route: NodeRoute,
+    method: Method<R, T>,
+    request: R,
+    timeoutMs: number,
+  ): Promise<T> {
     const outcome = method.path === CLUSTER_METHODS.status.path ? "not-applied" : "unknown";
     const encoded = method.request.encode(request);
     const { endpoint, node, cluster } = route;
@@ -82,7 +87,7 @@ export class NodeCalls {
     }
   }
 
-  async status(route: Route, timeoutMs: number): Promise<EndpointStatus> {
+  async status(route: NodeRoute, timeoutMs: number): Promise<EndpointStatus> {
     const { endpoint } = route;
     try {
       const status = await this.call(route, CLUSTER_METHODS.status, {}, timeoutMs);
@@ -151,13 +156,13 @@ export interface Survey {
   /** Whether to ask the members that the answers name. */
   readonly discover: boolean;
   /** Never rejects. */
-  ask(route: Route): Promise<EndpointStatus>;
+  ask(route: NodeRoute): Promise<EndpointStatus>;
 }
 
 /** Returns the answers of the endpoints in their order, then those of the other nodes, then the conflicts of `pools`. */
 export async function survey(options: Survey): Promise<EndpointStatus[]> {
   const { endpoints, pools } = options;
-  const ask = async (route: Route) => {
+  const ask = async (route: NodeRoute) => {
     const answer = await options.ask(route);
     pools.note(answer);
     return answer;
@@ -198,7 +203,7 @@ async function askAll({ endpoints, known, discover, ask }: Survey): Promise<Endp
 }
 
 /** Whether a load balancer has chosen a node that cannot speak for the cluster, such as a blank or removed one. */
-function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: Route): boolean {
+function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: NodeRoute): boolean {
   if (status === null) return isNotRelayed(error) && error.facts["address"] !== endpoint;
   if (status.address === endpoint || status.id === node) return false;
   return status.clusterId === "" || status.unavailableReason !== "";
@@ -206,7 +211,7 @@ function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: Route
 
 async function askPastOutsiders(
   first: Promise<EndpointStatus>,
-  route: Route,
+  route: NodeRoute,
   ask: Survey["ask"],
 ): Promise<EndpointStatus> {
   let answer = await first;
@@ -269,7 +274,7 @@ function isOf(id: number): (answer: EndpointStatus) => boolean {
 export function routeTo(
   answers: readonly EndpointStatus[],
   { id, address }: Pick<MemberStatus, "id" | "address">,
-): Route {
+): NodeRoute {
   const answer = answers.find(isOf(id)) ?? answers.find(({ endpoint }) => endpoint === address);
   const cluster = answers.find(({ status }) => status?.clusterId)?.status?.clusterId;
   return { endpoint: answer?.via ?? answer?.endpoint ?? address, node: id, cluster };

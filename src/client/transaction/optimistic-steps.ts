@@ -8,7 +8,7 @@ import { nextTurn } from "../../std/timers.ts";
 import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/messages.ts";
 import type { DecodedReplayResult } from "../../wire/replay-codec.ts";
 import { decodeReplayResult, encodeReplay, type ReplayContext } from "../../wire/replay-codec.ts";
-import { Rowids } from "./rowids.ts";
+import { StepRowids } from "./rowids.ts";
 import { NO_NODE, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
 
@@ -21,7 +21,7 @@ class Step implements ReplayStep {
   readonly kind: ReplayStep["kind"];
   readonly batch: Uint8Array;
   checksum: Uint8Array = NOTHING;
-  readonly allRowids = new Rowids();
+  readonly allRowids = new StepRowids();
   readonly resolve: (response: StepResponse) => void;
   readonly reject: (error: BalsaError | SqlError) => void;
 

@@ -7,7 +7,7 @@ import type { Rowid } from "../../wire/result-codec.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 
 /** Values of last_insert_rowid() after a step. Another transaction may change them, unless the function has read one. */
-export class Rowids {
+export class StepRowids {
   #values: readonly Rowid[] = [];
   #isRead = false;
 

@@ -15,7 +15,7 @@ import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options
 import { OpenCalls } from "./open-calls.ts";
 import { OptimisticSteps } from "./optimistic-steps.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
-import { abortedBy, endingError, type StepCall } from "./transaction-call.ts";
+import { abortedBy, endingError, type TransactionStepCall } from "./transaction-call.ts";
 import { refuseInside, warnInside } from "./transaction-scope.ts";
 import { type HeldParts, HeldSteps, type TransactionSteps } from "./transaction-steps.ts";
 
@@ -242,7 +242,7 @@ function share<S extends TransactionSteps>(
 /** Waits for the commit, whose number is that of `numbered`. */
 async function outcomeOf(
   client: Client,
-  commit: StepCall | WriteCall,
+  commit: TransactionStepCall | WriteCall,
   numbered: NumberedCall,
   options: ResolvedCallOptions,
 ): Promise<ExecuteResponse> {

@@ -30,7 +30,7 @@ export interface BeginTerms extends CallTerms {
  * Repeated elsewhere until it is open: nothing has happened before. Then it is pending until it ends, and whatever loses
  * its connection ends it. It keeps its number until its outcome is known.
  */
-export class BeginCall extends NumberedCall {
+export class TransactionBeginCall extends NumberedCall {
   readonly kind = "transaction";
   override readonly keepsNumber = true;
   /** Result of the first step, an encoded balsa.v1.BatchResult; empty: it must be sent as a step of its own. */
@@ -95,17 +95,17 @@ export class BeginCall extends NumberedCall {
 }
 
 /** Never retried: the outcome of a lost step follows from that of its transaction. */
-export class StepCall extends Call {
+export class TransactionStepCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;
-  readonly begin: BeginCall;
+  readonly begin: TransactionBeginCall;
   readonly #step: StepKind;
   readonly #batch: Uint8Array;
   #resolve: (response: ExecuteResponse) => void = ignore;
   #reject: (error: BalsaError | SqlError) => void = ignore;
 
   constructor(
-    begin: BeginCall,
+    begin: TransactionBeginCall,
     terms: CallTerms,
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
   ) {

@@ -5,14 +5,14 @@ import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import type { Client } from "../client.ts";
 import type { Served } from "../connection/served.ts";
 import type { ResolvedTransactionOptions } from "../options.ts";
-import type { Rowids } from "./rowids.ts";
-import type { BeginCall } from "./transaction-call.ts";
+import type { StepRowids } from "./rowids.ts";
+import type { TransactionBeginCall } from "./transaction-call.ts";
 
 export interface StepResponse {
   /** Encoded balsa.v1.BatchResult. */
   readonly result: Uint8Array;
   /** Values of last_insert_rowid() that may still change; null: those of the result are final. */
-  readonly rowids: Rowids | null;
+  readonly rowids: StepRowids | null;
 }
 
 export interface TransactionSteps {
@@ -43,7 +43,7 @@ export interface HeldParts {
 export class HeldSteps implements TransactionSteps {
   readonly #parts: HeldParts;
   /** Null before the first step. */
-  begin: BeginCall | null = null;
+  begin: TransactionBeginCall | null = null;
   /** Why it has ended. */
   #ended: BalsaError | SqlError | null = null;
 
@@ -61,7 +61,7 @@ export class HeldSteps implements TransactionSteps {
   }
 
   /** `batch`: its first step, or empty. */
-  open(batch: Uint8Array): BeginCall {
+  open(batch: Uint8Array): TransactionBeginCall {
     const { client, options, onOpen, onRefusal } = this.#parts;
     onOpen();
     const begin = client.begin(options, batch);

@@ -7,15 +7,15 @@
 import { statSync } from "node:fs";
 import { BalsaError } from "../../model/errors.ts";
 import type { DigestEvents, RunningDigest, SnapshotDigests } from "../../ports/snapshot.ts";
-import type { ChildProcess } from "../ipc/child-process.ts";
+import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { decodeJson, decodeText, FROM_DIGEST, TO_DIGEST } from "../ipc/pipe-messages.ts";
 
 export interface DigestParts {
   readonly supply: ChildSupply;
   readonly walPath: string;
-  started(child: ChildProcess): void;
-  ended(child: ChildProcess): void;
+  started(child: EngineProcess): void;
+  ended(child: EngineProcess): void;
 }
 
 /** Limit of the WAL: what is written while a snapshot is read stays in it. */

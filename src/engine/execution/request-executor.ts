@@ -72,9 +72,9 @@ import {
   explain,
   type Failed,
   isSqlite,
-  type Progress,
   type RequestBounds,
   type RequestOutcome,
+  type RequestProgress,
   readsNodeState,
   resultTooLarge,
   type TransactionProgress,
@@ -264,7 +264,7 @@ export class RequestExecutor {
     }
     const { facts } = this.#schema;
     const { connection } = batch;
-    const progress: Progress = {
+    const progress: RequestProgress = {
       index: 0,
       transaction,
       wrote: false,
@@ -390,7 +390,7 @@ export class RequestExecutor {
 
   #runSteps(
     steps: readonly Step[],
-    progress: Progress,
+    progress: RequestProgress,
     guarded: boolean,
     resultBytesMax: number,
   ): RequestOutcome {
@@ -452,7 +452,7 @@ export class RequestExecutor {
   }
 
   /** Checks that need all statements of the request. */
-  #checkWrite(progress: Progress, resultBytesMax: number): void {
+  #checkWrite(progress: RequestProgress, resultBytesMax: number): void {
     refuseOverShadowTable(this.#schema.facts);
     refuseStoredCurrentTime(this.#schema.facts);
     // Here the request can still fail if SQLite rejects a trigger.
@@ -466,7 +466,7 @@ export class RequestExecutor {
   }
 
   /** A statement that SQLite does not compile. */
-  #skipStep({ classified }: Step, progress: Progress): void {
+  #skipStep({ classified }: Step, progress: RequestProgress): void {
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
       this.keys.defer(isDeferring);
@@ -477,7 +477,7 @@ export class RequestExecutor {
     this.#writer.endResult(null, progress.rowid);
   }
 
-  #runStep(step: Step, progress: Progress): void {
+  #runStep(step: Step, progress: RequestProgress): void {
     const change = columnChangeOf(step.classified.shape);
     if (change !== null) return this.#changeColumn(change, progress);
     const table = droppedTable(step.classified.shape);
@@ -488,7 +488,7 @@ export class RequestExecutor {
   }
 
   /** To the caller it is one statement, which changes no row. */
-  #changeColumn(change: ColumnChange, progress: Progress): void {
+  #changeColumn(change: ColumnChange, progress: RequestProgress): void {
     const { rowid, changes } = progress;
     const { length } = this.#writer;
     try {
@@ -509,7 +509,7 @@ export class RequestExecutor {
     this.#writer.endResult(null, rowid);
   }
 
-  #runStatement(step: Step, progress: Progress): void {
+  #runStatement(step: Step, progress: RequestProgress): void {
     const number = (progress.transaction?.statement ?? 0) + progress.index;
     if (number > 0) this.#functions.beginStatement(number);
     this.#maxRowid.restoreTriggers();
@@ -555,7 +555,7 @@ export class RequestExecutor {
   #execute(
     prepared: PreparedStatement,
     args: readonly unknown[],
-    progress: Progress,
+    progress: RequestProgress,
     facts: SchemaFacts,
   ): number {
     const rule = rowidRule(prepared, facts);
@@ -606,7 +606,7 @@ export class RequestExecutor {
   /** Sets last_insert_rowid() and changes() as far as the statement needs. @returns whether it has set the former */
   #setValues(
     prepared: PreparedStatement,
-    { rowid, isRowidLost, changes, connection, transaction }: Progress,
+    { rowid, isRowidLost, changes, connection, transaction }: RequestProgress,
     facts: SchemaFacts,
     rule: RowidRule,
   ): boolean {
@@ -646,7 +646,7 @@ export class RequestExecutor {
   #runRows(
     prepared: PreparedStatement,
     args: readonly unknown[],
-    { resultBytes }: Progress,
+    { resultBytes }: RequestProgress,
   ): { readonly changes: number } {
     const columns = prepared.columns ?? [];
     this.#writer.beginResult(prepared.header);
@@ -689,7 +689,7 @@ export class RequestExecutor {
 
   #undo(
     error: unknown,
-    { index, changedSchema }: Pick<Progress, "index" | "changedSchema">,
+    { index, changedSchema }: Pick<RequestProgress, "index" | "changedSchema">,
     guarded: boolean,
   ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
@@ -713,7 +713,7 @@ export class RequestExecutor {
 function endStep(
   transaction: TransactionProgress,
   statements: number,
-  progress: Progress,
+  progress: RequestProgress,
   outcome: RequestOutcome,
 ): void {
   transaction.statement += statements;

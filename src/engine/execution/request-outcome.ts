@@ -69,7 +69,7 @@ export interface TransactionProgress extends LastValues {
 }
 
 /** State of the request that is executing. */
-export interface Progress extends LastValues {
+export interface RequestProgress extends LastValues {
   /** The current statement, from 0. */
   index: number;
   /** The transaction that the request is a step of. */

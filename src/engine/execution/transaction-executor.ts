@@ -61,7 +61,7 @@ interface EarlyStep {
 }
 
 /** A transaction that is interrupted by a commit of the writes before it. */
-export interface Interrupted {
+export interface InterruptedTransaction {
   readonly context: WriteContext;
   readonly steps: readonly EarlyStep[];
 }
@@ -69,7 +69,7 @@ export interface Interrupted {
 /** What a replayed transaction did, or how it differs from the leader's. */
 export type ReplayOutcome = { readonly digest: number } | { readonly difference: string };
 
-export interface TransactionParts {
+export interface TransactionExecutorParts {
   readonly requests: RequestExecutor;
   readonly functions: DeterministicFunctions;
   /** Limits of interactive transactions. */
@@ -106,7 +106,7 @@ const NESTED = {
 
 export class TransactionExecutor {
   readonly #database: Database;
-  readonly #parts: TransactionParts;
+  readonly #parts: TransactionExecutorParts;
   readonly #requests: RequestExecutor;
   readonly #results = new BatchResultWriter();
   readonly #savepoint: Statement;
@@ -121,7 +121,7 @@ export class TransactionExecutor {
   /** Steps may take the fast path. */
   #isFast = false;
 
-  constructor(database: Database, parts: TransactionParts) {
+  constructor(database: Database, parts: TransactionExecutorParts) {
     this.#database = database;
     this.#parts = parts;
     this.#requests = parts.requests;
@@ -163,7 +163,7 @@ export class TransactionExecutor {
   }
 
   /** Rolls the interactive transaction back, so that the writes before it can be committed. Null: none is open. */
-  interrupt(): Interrupted | null {
+  interrupt(): InterruptedTransaction | null {
     const [context, steps] = [this.#context, this.#early];
     if (context === null) return null;
     invariant(steps !== null, "SQLite commits before a transaction, or between two");
@@ -173,7 +173,7 @@ export class TransactionExecutor {
   }
 
   /** Repeats its steps, which must have the same results. */
-  resume({ context, steps }: Interrupted): void {
+  resume({ context, steps }: InterruptedTransaction): void {
     this.#start(context, false);
     for (const { batch, timeMs, outcome } of steps) {
       const isSame = isDeepStrictEqual(this.#run(batch, timeMs), outcome);

@@ -6,7 +6,7 @@ import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import type { Logger } from "../../ports/environment.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
-import { ChildProcess } from "../ipc/child-process.ts";
+import { EngineProcess } from "../ipc/child-process.ts";
 import { type ChildArguments, decodeJson, decodeText, encodeJson } from "../ipc/pipe-messages.ts";
 import { learnNames } from "./extension-names.ts";
 
@@ -65,7 +65,7 @@ function learnInChild(
   { logger, loadMsMax = LOAD_MS_MAX, command }: ExtensionCheckParts,
 ): Promise<readonly KnownExtension[]> {
   return new Promise((resolve, reject) => {
-    const child = new ChildProcess({
+    const child = new EngineProcess({
       logger,
       dir: "",
       ...(command === undefined ? {} : { command }),

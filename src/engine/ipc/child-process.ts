@@ -1,6 +1,6 @@
 /** The node's side of a child process: starts and kills it, exchanges frames, and reports its exit with a reason. */
 
-import { type ChildProcess as NodeChild, spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import type { Duplex, Readable } from "node:stream";
 import { fileURLToPath } from "node:url";
 import type { Logger } from "../../ports/environment.ts";
@@ -29,7 +29,7 @@ const V8_FLAGS = ["--max-semi-space-size=8", "--max-old-space-size=1024", "--sta
 /** End of the standard error that is kept to explain an exit. */
 const STDERR_BYTES_KEPT = 4_096;
 
-export class ChildProcess {
+export class EngineProcess {
   readonly #options: ChildOptions;
   /** Null until it has a role. */
   #events: ChildEvents | null = null;
@@ -37,7 +37,7 @@ export class ChildProcess {
   unassigned: (reason: string) => void = () => undefined;
   #role: ChildRole | "reserve" = "reserve";
   readonly #batch = new FrameBatch();
-  #process: NodeChild | null = null;
+  #process: ChildProcess | null = null;
   #pipe: Duplex | null = null;
   #watchdog: Duplex | null = null;
   #flushing = false;

@@ -6,7 +6,7 @@
 
 import type { Logger } from "../../ports/environment.ts";
 import { backoffMs } from "../../std/backoff.ts";
-import { type ChildEvents, ChildProcess } from "./child-process.ts";
+import { type ChildEvents, EngineProcess } from "./child-process.ts";
 import type { ChildArguments, ChildRole, SnapshotTask } from "./pipe-messages.ts";
 
 export interface ChildSupplyOptions {
@@ -25,7 +25,7 @@ const REFILL_MS_MAX = 30_000;
 
 export class ChildSupply {
   readonly #options: ChildSupplyOptions;
-  #reserve: ChildProcess | null = null;
+  #reserve: EngineProcess | null = null;
   #timer: NodeJS.Timeout | null = null;
   #delayMs = 0;
   #closed = false;
@@ -43,7 +43,7 @@ export class ChildSupply {
   }
 
   /** Returns a process with this role. If it cannot start, `exited` follows. */
-  take(role: ChildRole, events: ChildEvents): ChildProcess {
+  take(role: ChildRole, events: ChildEvents): EngineProcess {
     const child = this.#reserve ?? this.#spawn();
     this.#reserve = null;
     child.become({ ...this.#options.given, role }, events);
@@ -53,7 +53,7 @@ export class ChildSupply {
   }
 
   /** Starts a process for one task, without using the reserve. */
-  run(task: SnapshotTask, events: ChildEvents): ChildProcess {
+  run(task: SnapshotTask, events: ChildEvents): EngineProcess {
     const child = this.#spawn();
     child.become({ ...this.#options.given, role: "snapshot", task }, events);
     return child;
@@ -93,9 +93,9 @@ export class ChildSupply {
     };
   }
 
-  #spawn(): ChildProcess {
+  #spawn(): EngineProcess {
     const { command, logger, given } = this.#options;
-    const child = new ChildProcess({
+    const child = new EngineProcess({
       logger,
       dir: given.dir,
       ...(command === undefined ? {} : { command }),

@@ -46,7 +46,7 @@ export interface WriterEngine {
   close(): void;
 }
 
-export interface Chunk {
+export interface ResultChunk {
   readonly bytes: Uint8Array;
   readonly done: boolean;
 }
@@ -55,9 +55,9 @@ export interface Chunk {
 export interface ReaderEngine {
   /** The last log entry in the snapshot of the query that started last. */
   readonly appliedIndex: number;
-  start(statement: Uint8Array): Chunk;
+  start(statement: Uint8Array): ResultChunk;
   /** @param step a batch to execute in the snapshot that an empty statement has opened */
-  next(step?: Uint8Array): Chunk;
+  next(step?: Uint8Array): ResultChunk;
   /** Ends a query that is not done, and its snapshot unless that is held. */
   stop(): void;
   /** Queries until `release` use one snapshot, opened by the first of them. */

@@ -5,7 +5,7 @@
  */
 
 import { invariant } from "../../std/invariant.ts";
-import type { ChildProcess } from "../ipc/child-process.ts";
+import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { POKED } from "../ipc/frames.ts";
 import {
@@ -53,7 +53,7 @@ export interface ReaderEvents {
 export class ReaderClient {
   readonly #supply: ChildSupply;
   readonly #events: ReaderEvents;
-  #child: ChildProcess | null = null;
+  #child: EngineProcess | null = null;
   #nextId = 1;
   readonly #sent: SentQuery[] = [];
   isReady = false;

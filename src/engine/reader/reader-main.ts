@@ -17,7 +17,7 @@ import {
   FROM_READER,
   TO_READER,
 } from "../ipc/pipe-messages.ts";
-import type { Chunk, ReaderEngine } from "../ipc/process-engines.ts";
+import type { ReaderEngine, ResultChunk } from "../ipc/process-engines.ts";
 
 /** After a query of this length the node may have moved the next ones: the reader asks before it continues. */
 const SLOW_MS = 5;
@@ -169,7 +169,7 @@ class ReaderLoop {
   }
 
   /** Computes one chunk and sends it. @returns null if the query failed */
-  #step(query: Query, verb: "start" | "next"): Chunk | null {
+  #step(query: Query, verb: "start" | "next"): ResultChunk | null {
     const engine = this.#engine;
     try {
       const chunk =

@@ -25,7 +25,7 @@ import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { startDigest } from "../content/digest-client.ts";
-import type { ChildProcess } from "../ipc/child-process.ts";
+import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { decodeJson, decodeText, FROM_SNAPSHOT, type SnapshotTask } from "../ipc/pipe-messages.ts";
 import type { SnapshotDirectory } from "./snapshot-directory.ts";
@@ -67,7 +67,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   readonly #copies = new Set<Copy>();
   /** The copy that is being written; concurrent requests wait for it. */
   #making: Promise<Copy> | null = null;
-  readonly #tasks = new Set<ChildProcess>();
+  readonly #tasks = new Set<EngineProcess>();
   #digests = 0;
   #idle: (() => void)[] = [];
   #incoming: IncomingFile | null = null;
@@ -359,7 +359,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     });
   }
 
-  #forget(child: ChildProcess): void {
+  #forget(child: EngineProcess): void {
     this.#tasks.delete(child);
     if (this.#tasks.size > 0) return;
     for (const idle of this.#idle.splice(0)) idle();

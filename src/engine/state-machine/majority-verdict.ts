@@ -8,7 +8,7 @@
 import type {
   ContentCodec,
   DigestMismatch,
-  Effect,
+  EntryEffect,
   Verdict,
   VerdictCodec,
 } from "../../ports/engine.ts";
@@ -60,7 +60,7 @@ export class VerdictState {
 }
 
 /** Without a digest, `detail` says what happened. */
-function isSame(one: Effect, other: Effect): boolean {
+function isSame(one: EntryEffect, other: EntryEffect): boolean {
   return one.digest === other.digest && (one.digest !== 0 || one.detail === other.detail);
 }
 

@@ -36,7 +36,7 @@ const PRAGMAS = [
   "temp_store = FILE",
 ];
 
-export interface ConnectionOptions {
+export interface WriterConnectionOptions {
   readonly path: string;
   readonly limits: Limits;
   readonly sessionLimits: SessionLimits;
@@ -60,7 +60,7 @@ export class WriterConnection {
   readonly space: SpaceGuard;
 
   /** @throws EngineFault if the file cannot be opened, or is not a database. */
-  constructor(options: ConnectionOptions) {
+  constructor(options: WriterConnectionOptions) {
     this.database = openWriterConnection(options.path, options);
     this.meta = new MetaTable(this.database);
     this.settings = new ActiveSettings(this.database);

@@ -16,7 +16,7 @@ import type {
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeConfiguration } from "../../wire/configuration-codec.ts";
-import type { ChildProcess } from "../ipc/child-process.ts";
+import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { POKED } from "../ipc/frames.ts";
 import {
@@ -64,7 +64,7 @@ type State = "open" | "changed" | "closing" | "killed" | "exited";
 
 export class WriterClient implements Writer {
   readonly #supply: ChildSupply;
-  #child: ChildProcess | null = null;
+  #child: EngineProcess | null = null;
   readonly #events: WriterClientEvents;
   #state: State = "open";
   /** Ids of the jobs without an answer, in order; frames contain their lower 32 bits. */

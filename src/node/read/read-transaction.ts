@@ -14,7 +14,7 @@ import type {
   StepCall,
 } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import type { Admission } from "../admission.ts";
+import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { Waiter } from "./read-gate.ts";
@@ -27,7 +27,7 @@ export interface ReadTransactionParts {
   readonly environment: Environment;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
-  readonly admission: Admission;
+  readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
   readonly totalMs: number;

@@ -4,9 +4,9 @@ import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
-import type { QueryCall, QueryCallSink, Served } from "../../ports/node-service.ts";
+import type { QueryCall, QueryCallSink, ServedBy } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import type { Admission } from "../admission.ts";
+import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
@@ -15,7 +15,7 @@ export interface ReadsParts {
   readonly id: NodeId;
   readonly readDeadlineMs: number;
   readonly environment: Environment;
-  readonly admission: Admission;
+  readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
   readonly gate: Pick<ReadGate, "admit">;
   readonly readers: Readers;
@@ -150,7 +150,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
     this.#deliver(bytes, done, { node: this.#parts.id, index, lagMs: this.#lagMs });
   }
 
-  #deliver(bytes: Uint8Array, done: boolean, served: Served): void {
+  #deliver(bytes: Uint8Array, done: boolean, served: ServedBy): void {
     if (this.#ended) return;
     if (done) this.#end(null);
     this.#sink.chunk(bytes, done, served);

@@ -10,8 +10,8 @@
 import { BalsaError } from "../../model/errors.ts";
 import type {
   DigestMismatch,
-  Effect,
   EngineState,
+  EntryEffect,
   Verdict,
   VerdictCodec,
 } from "../../ports/engine.ts";
@@ -64,7 +64,7 @@ interface DivergenceBase {
 interface DigestDivergence extends DivergenceBase, EntryId {
   readonly kind: "digest";
   /** This node's effects; null: they are the leader's, and a majority found others. */
-  readonly found: Effect | null;
+  readonly found: EntryEffect | null;
   /** `confirmed`: a majority found the same as this node. */
   stage: "asking" | "confirmed" | "restoring";
   /** How far the log is committed and durable here, and since when. */
@@ -199,7 +199,7 @@ export class DivergenceRepair {
     return { sinceMs, askedAtMs, leaderlessSinceMs: null, isStandIn: false };
   }
 
-  #digestDivergence({ index, term }: EntryId, found: Effect | null): DigestDivergence {
+  #digestDivergence({ index, term }: EntryId, found: EntryEffect | null): DigestDivergence {
     const base = this.#newDivergence();
     const search = { reached: index, reachedAtMs: base.sinceMs, scanned: index };
     return { ...base, ...search, kind: "digest", index, term, found, stage: "asking" };
@@ -233,7 +233,7 @@ export class DivergenceRepair {
   }
 
   /** This node's finding for an entry. Data that was copied from another node confirms nothing. */
-  #ownFinding(index: LogIndex): Effect & Pick<Finding, "kind"> {
+  #ownFinding(index: LogIndex): EntryEffect & Pick<Finding, "kind"> {
     const none = { digest: 0, detail: "" };
     const current = this.#current;
     if (current?.kind === "externalChange") return { kind: "unknown", digest: 0, detail: CHANGED };
@@ -415,7 +415,7 @@ export class DivergenceRepair {
   }
 
   /** A majority found the same as this node: whichever of them leads logs that digest. */
-  #logVerdict(digest: DigestDivergence, found: Effect): void {
+  #logVerdict(digest: DigestDivergence, found: EntryEffect): void {
     const { logger, setUnavailable, raft, verdicts } = this.#parts;
     const { index } = digest;
     if (digest.stage !== "confirmed") {

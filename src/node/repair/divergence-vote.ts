@@ -1,6 +1,6 @@
 /** Counts what the voters found for one log entry, and determines whether a majority found the same. */
 
-import type { Effect } from "../../ports/engine.ts";
+import type { EntryEffect } from "../../ports/engine.ts";
 import type { Configuration, NodeId } from "../../raft/entry.ts";
 import { quorumTally } from "../../raft/quorum.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
@@ -21,7 +21,7 @@ export type Vote =
   | { readonly kind: "none" };
 
 /** Without a digest the detail is compared. */
-export function keyOf({ digest, detail }: Effect): FindingKey {
+export function keyOf({ digest, detail }: EntryEffect): FindingKey {
   return digest === 0 ? `nothing: ${detail}` : `digest ${digest}`;
 }
 

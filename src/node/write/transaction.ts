@@ -17,7 +17,7 @@ import type {
 } from "../../ports/node-service.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import { Deque } from "../../std/deque.ts";
-import type { Admission } from "../admission.ts";
+import type { AdmissionControl } from "../admission.ts";
 import type { RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import {
@@ -28,11 +28,11 @@ import {
 } from "../writer-driver/write-request.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 
-export interface TransactionParts {
+export interface LeaderTransactionParts {
   readonly id: NodeId;
   readonly environment: Environment;
   readonly driver: Pick<WriterDriver, "submit" | "stepped" | "abandon" | "cancel">;
-  readonly admission: Pick<Admission, "enterWrite" | "leaveWrite">;
+  readonly admission: Pick<AdmissionControl, "enterWrite" | "leaveWrite">;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
   readonly totalMs: number;
@@ -41,10 +41,10 @@ export interface TransactionParts {
   nextId(): number;
 }
 
-export class Transaction implements HoldingTransaction, RunningTransaction {
+export class LeaderTransaction implements HoldingTransaction, RunningTransaction {
   readonly waiting = new Deque<WriteRequest>();
   openedAtMs: number | null = null;
-  readonly #parts: TransactionParts;
+  readonly #parts: LeaderTransactionParts;
   readonly #sink: BeginSink;
   readonly #call: BeginCall;
   readonly #begin: WriteRequest;
@@ -57,7 +57,12 @@ export class Transaction implements HoldingTransaction, RunningTransaction {
   #idle: Timer | null = null;
   #total: Timer | null = null;
 
-  constructor(call: BeginCall, deadlineAtMs: number, sink: BeginSink, parts: TransactionParts) {
+  constructor(
+    call: BeginCall,
+    deadlineAtMs: number,
+    sink: BeginSink,
+    parts: LeaderTransactionParts,
+  ) {
     this.#parts = parts;
     this.#sink = sink;
     this.#call = call;

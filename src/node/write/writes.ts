@@ -11,20 +11,20 @@ import type {
   RunningTransaction,
   SetCall,
 } from "../../ports/node-service.ts";
-import type { Admission } from "../admission.ts";
+import type { AdmissionControl } from "../admission.ts";
 import type { NodeConfig } from "../config.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate } from "../read/read-gate.ts";
 import { ReadTransaction } from "../read/read-transaction.ts";
 import { NO_OWNER, type WriteOwner, WriteRequest } from "../writer-driver/write-request.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
-import { Transaction } from "./transaction.ts";
+import { LeaderTransaction } from "./transaction.ts";
 
 export interface WritesParts {
   readonly config: NodeConfig;
   readonly environment: Environment;
   readonly driver: WriterDriver;
-  readonly admission: Admission;
+  readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
   /** Both for read-only transactions. */
   readonly gate: Pick<ReadGate, "admit">;
@@ -82,7 +82,7 @@ export class Writes {
   begin(call: BeginCall, sink: BeginSink): RunningTransaction {
     if (call.readOnly) return this.#read(call, sink);
     const { config, environment, driver, admission, metrics, refuseWrite } = this.#parts;
-    const transaction = new Transaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
+    const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
       id: config.id,
       environment,
       driver,

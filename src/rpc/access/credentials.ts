@@ -1,6 +1,6 @@
 /** Reads the credentials of a call: a client certificate, or an API token in the header `authorization`. */
 
-import type { Identity } from "../../tls/identity.ts";
+import type { CallerIdentity } from "../../tls/identity.ts";
 import { hashToken } from "../../tls/token.ts";
 
 export type Credentials =
@@ -16,7 +16,10 @@ const BEARER = /^Bearer +(\S+) *$/i;
 const DELEGATION = /^for:(token|certificate|node):(.+)$/;
 
 /** A token takes precedence over a certificate. */
-export function credentialsOf(identity: Identity, authorization: string | undefined): Credentials {
+export function credentialsOf(
+  identity: CallerIdentity,
+  authorization: string | undefined,
+): Credentials {
   const token = BEARER.exec(authorization ?? "")?.[1];
   if (token !== undefined) {
     const client = delegatedBy(token);

@@ -4,7 +4,7 @@
  */
 
 import type { ProblemCode } from "../../model/problems.ts";
-import type { NodeService, NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus, NodeService } from "../../ports/node-service.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 
 export interface HealthCheck {
@@ -16,7 +16,7 @@ export interface HealthCheck {
 /** Deadline of the read that looks for a leader. */
 const READ_MS = 2_000;
 /** Roles of a node that belongs to no running cluster. */
-const OUTSIDE: readonly NodeStatus["role"][] = ["blank", "forming", "halted"];
+const OUTSIDE: readonly LocalStatus["role"][] = ["blank", "forming", "halted"];
 const PREVENTS_READS: readonly string[] = [
   "NOT_SERVING",
   "CERTIFICATE_INVALID",
@@ -73,7 +73,7 @@ export class HealthChecks {
   }
 
   /** The lag alone is not enough: it is unknown for a moment after this node has led. */
-  #observe({ lagMs }: NodeStatus): void {
+  #observe({ lagMs }: LocalStatus): void {
     if (lagMs >= 0) this.#hasCaughtUp = true;
   }
 

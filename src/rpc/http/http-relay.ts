@@ -1,7 +1,7 @@
 /** Relays an HTTP request to the node that has its stream, with the caller's credentials. `../relay.ts` does that for gRPC. */
 
 import { Agent, type IncomingMessage, request } from "node:http";
-import { Agent as TlsAgent } from "node:https";
+import https from "node:https";
 import { text } from "node:stream/consumers";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -24,7 +24,7 @@ export interface HttpRelayParts {
 export class HttpRelay {
   readonly #parts: HttpRelayParts;
   readonly #plain = new Agent(AGENT_OPTIONS);
-  readonly #secure = new TlsAgent(AGENT_OPTIONS);
+  readonly #secure = new https.Agent(AGENT_OPTIONS);
 
   constructor(parts: HttpRelayParts) {
     this.#parts = parts;

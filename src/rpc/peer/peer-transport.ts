@@ -17,7 +17,7 @@ import type {
 import type { NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Histogram } from "../../std/metrics.ts";
-import { type Identity, identityOf, mismatchOf } from "../../tls/identity.ts";
+import { type CallerIdentity, identityOf, mismatchOf } from "../../tls/identity.ts";
 import type { Finding, FormResult, Hello } from "../../wire/generated/messages.ts";
 import type { PeerMessage } from "../../wire/peer-codec.ts";
 import { encodePeerFrame, FRAME_BYTES_MAX, PEER_VERSION } from "../../wire/peer-codec.ts";
@@ -69,7 +69,7 @@ export interface PeerCounts extends PeerLinkCounts {
 interface Incoming {
   readonly connection: PeerConnection;
   /** From the certificate of the peer. */
-  readonly identity: Identity;
+  readonly identity: CallerIdentity;
   /** Null until the peer has identified itself. */
   hello: Hello | null;
   /** False while another process may have its id. */

@@ -2,7 +2,7 @@
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
-import type { NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import type { GetSnapshot } from "../../wire/generated/messages.ts";
 import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
@@ -23,7 +23,7 @@ export interface SnapshotSourceParts {
   readonly files: SnapshotFiles;
   readonly logger: Logger;
   readonly silenceMs: number;
-  status(): NodeStatus;
+  status(): LocalStatus;
   /** False: as many as may be are being sent. */
   mayBegin(): boolean;
   ended(source: SnapshotSource): void;
@@ -181,7 +181,7 @@ export class SnapshotSource {
 }
 
 /** Empty: it may have one. */
-function refuse(want: GetSnapshot, status: NodeStatus): string {
+function refuse(want: GetSnapshot, status: LocalStatus): string {
   if (want.version !== SNAPSHOT_VERSION) return `it speaks version ${SNAPSHOT_VERSION}`;
   if (want.to !== status.id) return `it is node ${status.id}`;
   if (want.clusterId !== status.clusterId) return `it belongs to cluster ${status.clusterId}`;

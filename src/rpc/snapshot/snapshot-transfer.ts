@@ -5,7 +5,7 @@
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
-import type { NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
 import type {
   FetchEvents,
   SnapshotFiles,
@@ -35,7 +35,7 @@ export interface SnapshotTransferOptions {
 
 interface Started {
   readonly files: SnapshotFiles;
-  status(): NodeStatus;
+  status(): LocalStatus;
 }
 
 export class SnapshotTransfer implements SnapshotTransport {
@@ -52,7 +52,7 @@ export class SnapshotTransfer implements SnapshotTransport {
     this.#silenceMs = options.silenceMs ?? 15_000;
   }
 
-  start(files: SnapshotFiles, status: () => NodeStatus): void {
+  start(files: SnapshotFiles, status: () => LocalStatus): void {
     this.#started = { files, status };
   }
 

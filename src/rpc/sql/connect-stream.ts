@@ -16,7 +16,7 @@ import type {
   NodeService,
   QueryCall,
   QueryCallSink,
-  Served,
+  ServedBy,
 } from "../../ports/node-service.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { unreachable } from "../../std/invariant.ts";
@@ -39,7 +39,7 @@ import type { RefusalPace } from "./refusal-pace.ts";
 import { detached, RequestInbox, type TurnBudget } from "./request-inbox.ts";
 import type { StreamBounds } from "./stream-bounds.ts";
 import { StreamTransactions } from "./stream-transactions.ts";
-import { toOpenSession, toWrite, type WriteGate, type WriteRequest } from "./write-gate.ts";
+import { type GatedWrite, toOpenSession, toWrite, type WriteGate } from "./write-gate.ts";
 
 /** Refused requests after which a stream is read more slowly. A stream with fewer is not throttled. */
 const FLOOD = 64;
@@ -77,7 +77,7 @@ class StreamWrite implements ExecuteSink {
 
 /** Events of a read. */
 interface QueryOwner {
-  chunk(query: StreamQuery, rows: Uint8Array, done: boolean, served: Served): void;
+  chunk(query: StreamQuery, rows: Uint8Array, done: boolean, served: ServedBy): void;
   refused(query: StreamQuery, failure: Failure): void;
 }
 
@@ -98,7 +98,7 @@ class StreamQuery implements QueryCallSink {
     this.#owner = owner;
   }
 
-  chunk(rows: Uint8Array, done: boolean, served: Served): void {
+  chunk(rows: Uint8Array, done: boolean, served: ServedBy): void {
     this.#owner.chunk(this, rows, done, served);
   }
 
@@ -282,7 +282,7 @@ export class ConnectStream implements QueryOwner {
     return true;
   }
 
-  #execute(id: number, request: WriteRequest): void {
+  #execute(id: number, request: GatedWrite): void {
     const { node, gate, access, caller } = this.#parts;
     if (!this.#admit(id)) return;
     const refusal = access.writeDenial(caller) ?? node.overloaded("write", caller.user);
@@ -355,7 +355,7 @@ export class ConnectStream implements QueryOwner {
   }
 
   /** Called by a `StreamQuery`. */
-  chunk(query: StreamQuery, chunk: Uint8Array, done: boolean, served: Served): void {
+  chunk(query: StreamQuery, chunk: Uint8Array, done: boolean, served: ServedBy): void {
     const { id } = query;
     if (this.#queries.get(id) !== query) return;
     query.granted -= 1;

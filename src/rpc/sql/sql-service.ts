@@ -25,7 +25,7 @@ import { ConnectStream } from "./connect-stream.ts";
 import { RefusalPace } from "./refusal-pace.ts";
 import { TurnBudget } from "./request-inbox.ts";
 import type { StreamBounds } from "./stream-bounds.ts";
-import { toOpenSession, toWrite, type WriteGate, type WriteRequest } from "./write-gate.ts";
+import { type GatedWrite, toOpenSession, toWrite, type WriteGate } from "./write-gate.ts";
 
 /** Chunks of a unary query that the node may have ready before the client has taken them. */
 const CHUNKS_AHEAD = 4;
@@ -109,7 +109,7 @@ export class SqlService {
 
   #write(
     call: UnaryCall,
-    request: WriteRequest,
+    request: GatedWrite,
     callback: UnaryCallback,
     encode: (result: Uint8Array, index: number) => Buffer,
   ): void {

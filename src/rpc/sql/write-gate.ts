@@ -17,7 +17,7 @@ const ONLY_IN_TRANSACTIONS = failure(
   "foreign_keys can be false only for an interactive transaction; set it in a BeginRequest",
 );
 
-export interface WriteRequest extends ForwardedCall {
+export interface GatedWrite extends ForwardedCall {
   /** Answer NOT_LEADER instead of forwarding it. */
   readonly noForward: boolean;
 }
@@ -27,7 +27,7 @@ export function toWrite(
   request: ExecuteRequest,
   caller: Caller,
   clientAddress = caller.clientAddress,
-): WriteRequest {
+): GatedWrite {
   return {
     action:
       request.resolveTransaction === true
@@ -50,7 +50,7 @@ export function toOpenSession(
   request: OpenSessionRequest,
   caller: Caller,
   clientAddress = caller.clientAddress,
-): WriteRequest {
+): GatedWrite {
   const { timeoutMs, noForward } = request;
   const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0 };
   return {
@@ -81,12 +81,12 @@ export class WriteGate {
   }
 
   /** Why the write would be refused because too many wait for the leader; null if it would not. */
-  overloaded({ noForward, action, user }: WriteRequest): Failure | null {
+  overloaded({ noForward, action, user }: GatedWrite): Failure | null {
     return noForward ? null : this.#parts.forwarder.full(batchBytes(action), user);
   }
 
   /** The sink is called once, never inside this call. */
-  execute(request: WriteRequest, sink: ExecuteSink): RunningWrite {
+  execute(request: GatedWrite, sink: ExecuteSink): RunningWrite {
     const { node, limits, forwarder, defaultTimeoutMs } = this.#parts;
     const excess = checkRequestSize(batchBytes(request.action), limits);
     if (excess !== null) return failSoon(excess, sink);

@@ -4,7 +4,7 @@ import type { ArchiveState } from "../../archive/archiver/archiver.ts";
 import { PROBLEMS, type Problem } from "../../model/problems.ts";
 import { CONSISTENCIES } from "../../model/statement.ts";
 import type { NodeGauges, NodeMetrics, RequestKind } from "../../node/node-metrics.ts";
-import type { NodeStatus } from "../../ports/node-service.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import type { EventCounter, Histogram } from "../../std/metrics.ts";
 import type { ProcessUsage } from "./process-usage.ts";
@@ -12,7 +12,7 @@ import type { MetricFamily, Sample } from "./text-format.ts";
 
 /** Everything from which the metrics are read. */
 export interface MetricSources {
-  readonly status: NodeStatus;
+  readonly status: LocalStatus;
   /** Those of the node, and those of the cluster that it can see. */
   readonly problems: readonly Problem[];
   readonly requests: NodeMetrics;
@@ -241,7 +241,7 @@ function gauge(
   return { ...family("gauge", name, help), read };
 }
 
-function peersOf({ id, members }: NodeStatus): NodeStatus["members"] {
+function peersOf({ id, members }: LocalStatus): LocalStatus["members"] {
   return members.filter((member) => member.id !== id);
 }
 

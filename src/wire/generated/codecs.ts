@@ -2764,7 +2764,7 @@ function FailedStatement$decode(r,l,e,n){
   return m
 }
 
-export const ConnectionStateCodec: Codec<messages.ConnectionState> = new Codec(ConnectionState$encode, ConnectionState$decode);
+export const ConnectionStateCodec: Codec<messages.WireConnectionState> = new Codec(ConnectionState$encode, ConnectionState$decode);
 function ConnectionState$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
@@ -4163,7 +4163,7 @@ function ServerFrame$decode(r,l,e,n){
   return m
 }
 
-export const FailureCodec: Codec<messages.Failure> = new Codec(Failure$encode, Failure$decode);
+export const FailureCodec: Codec<messages.WireFailure> = new Codec(Failure$encode, Failure$decode);
 function Failure$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
@@ -5577,7 +5577,7 @@ function GetSnapshot$decode(r,l,e,n){
   return m
 }
 
-export const SnapshotManifestCodec: Codec<messages.SnapshotManifest> = new Codec(SnapshotManifest$encode, SnapshotManifest$decode);
+export const SnapshotManifestCodec: Codec<messages.WireSnapshotManifest> = new Codec(SnapshotManifest$encode, SnapshotManifest$decode);
 function SnapshotManifest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)

@@ -17,18 +17,18 @@ export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "da
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
 /** What happens when a statement of a batch fails. */
-export type OnError = "stop" | "continue";
+export type WireOnError = "stop" | "continue";
 
 export type ReplayEnd = "open" | "commit" | "rollback";
 
-export type Consistency = "linearizable" | "session" | "stale";
+export type WireConsistency = "linearizable" | "session" | "stale";
 
 export type StepKind = "run" | "savepoint" | "release" | "rollbackTo" | "commit" | "rollback";
 
 /** The steps that do not end a transaction. */
 export type InnerStepKind = "run" | "savepoint" | "release" | "rollbackTo";
 
-export type Outcome = "notApplied" | "applied" | "unknown";
+export type WireOutcome = "notApplied" | "applied" | "unknown";
 
 export type Phase = "blank" | "forming" | "formed" | "lost";
 
@@ -436,7 +436,7 @@ export interface FailedStatement {
 }
 
 /** What SQLite keeps for a connection. Nodes keep none of it: a client that offers connections sends it with each request. */
-export interface ConnectionState {
+export interface WireConnectionState {
   /** The values before the request or transaction. A statement that reads one that is not set is refused. */
   readonly lastInsertRowid?: number | bigint | undefined;
   readonly changes?: number | bigint | undefined;
@@ -526,7 +526,7 @@ export interface OpenSessionResponse {
 export interface QueryRequest {
   /** Encoded balsa.v1.Statement */
   readonly statement: Uint8Array;
-  readonly consistency: Consistency;
+  readonly consistency: WireConsistency;
   /** session: log index that the node must have applied */
   readonly atLeast: number;
   /** stale: 0 for no bound */
@@ -584,7 +584,7 @@ export interface BeginRequest {
   readonly totalMs: number;
   /** Reads one snapshot, on any node. The next three fields apply only to such a transaction. */
   readonly readOnly: boolean;
-  readonly consistency: Consistency;
+  readonly consistency: WireConsistency;
   readonly atLeast: number;
   readonly maxStalenessMs: number;
   readonly writeOptions?: WriteOptions | undefined;
@@ -630,11 +630,11 @@ export interface ServerFrame {
 }
 
 /** Also in the trailing metadata "balsa-failure-bin" of a failed unary call. The gRPC status ABORTED can mean "rolled back" or "may have happened": check `outcome` before you retry a write that has no session. */
-export interface Failure {
+export interface WireFailure {
   /** a code from docs/API.md#errors, or SQLite's, such as SQLITE_BUSY */
   readonly code: string;
   readonly message: string;
-  readonly outcome: Outcome;
+  readonly outcome: WireOutcome;
   readonly statementIndex: number;
   readonly facts: { readonly [key: string]: string };
 }
@@ -810,7 +810,7 @@ export interface LogEntry {
 export interface SnapshotFrame {
   readonly body:
     | { readonly kind: "request"; readonly request: GetSnapshot }
-    | { readonly kind: "manifest"; readonly manifest: SnapshotManifest }
+    | { readonly kind: "manifest"; readonly manifest: WireSnapshotManifest }
     | { readonly kind: "refusal"; readonly refusal: SnapshotRefusal }
     | { readonly kind: "keepAlive"; readonly keepAlive: KeepAlive }
     | { readonly kind: "getHashes"; readonly getHashes: Chunk }
@@ -833,7 +833,7 @@ export interface GetSnapshot {
   readonly begun: string;
 }
 
-export interface SnapshotManifest {
+export interface WireSnapshotManifest {
   /** SHA-256 of the other fields, hex */
   readonly id: string;
   /** the last log entry that the file holds */

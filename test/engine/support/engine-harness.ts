@@ -12,7 +12,7 @@ import type { ConnectionState } from "../../../src/model/connection.ts";
 import type { Failure } from "../../../src/model/errors.ts";
 import type { KnownExtension } from "../../../src/model/extension.ts";
 import type { StatementResult } from "../../../src/model/result.ts";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Row } from "../../../src/model/value.ts";
 import type { WriteAction } from "../../../src/model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
@@ -151,7 +151,7 @@ export class TestLeader {
   }
 
   /** Executes one statement in the transaction. */
-  step(sql: string, args: Statement["args"] = []): ExecuteOutcome {
+  step(sql: string, args: StatementWithArgs["args"] = []): ExecuteOutcome {
     // In the writer process, the memory of a job is reused.
     const batch = Uint8Array.from(encodeBatch([{ sql, args }]));
     const outcome = this.transact({ kind: "run", batch });
@@ -181,7 +181,7 @@ export class TestLeader {
     return outcome;
   }
 
-  batch(statements: readonly Statement[], request: Request = {}): ExecuteOutcome {
+  batch(statements: readonly StatementWithArgs[], request: Request = {}): ExecuteOutcome {
     return this.execute(encodeBatch(statements), request);
   }
 
@@ -190,7 +190,7 @@ export class TestLeader {
   }
 
   /** Executes one statement that must succeed. */
-  run(sql: string, args: Statement["args"] = [], request: Request = {}): StatementResult {
+  run(sql: string, args: StatementWithArgs["args"] = [], request: Request = {}): StatementResult {
     const outcome = this.batch([{ sql, args }], request);
     return onlyResult(outcome);
   }
@@ -201,12 +201,12 @@ export class TestLeader {
   }
 
   /** Returns the rows of one statement in the open transaction. */
-  all(sql: string, args: Statement["args"] = []): readonly Row[] {
+  all(sql: string, args: StatementWithArgs["args"] = []): readonly Row[] {
     return this.run(sql, args).rows;
   }
 
   /** Executes one statement that must fail. */
-  fail(sql: string, args: Statement["args"] = [], request: Request = {}): Failure {
+  fail(sql: string, args: StatementWithArgs["args"] = [], request: Request = {}): Failure {
     return failureOf(this.batch([{ sql, args }], request));
   }
 
@@ -265,7 +265,11 @@ export function failureOf(outcome: ExecuteOutcome): Failure {
 }
 
 /** All rows of a query on a reader. */
-export function readAll(reader: ReadExecutor, sql: string, args: Statement["args"] = []): Row[] {
+export function readAll(
+  reader: ReadExecutor,
+  sql: string,
+  args: StatementWithArgs["args"] = [],
+): Row[] {
   let chunk = reader.start(encodeStatement({ sql, args }));
   const first = decodeRowChunk(chunk.bytes, "auto");
   const rows = [...first.rows];

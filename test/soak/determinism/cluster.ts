@@ -7,7 +7,7 @@ import Database from "better-sqlite3";
 import { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
 import { DEFAULT_LIMITS } from "../../../src/model/limits.ts";
 import type { AutoVacuum, Setting } from "../../../src/model/settings.ts";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { WriteAction } from "../../../src/model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
@@ -155,7 +155,7 @@ export class Leader {
     this.#took(outcome, length, step.covers);
   }
 
-  #failedClause(outcome: ExecuteOutcome, statements: readonly Statement[]): void {
+  #failedClause(outcome: ExecuteOutcome, statements: readonly StatementWithArgs[]): void {
     if (outcome.kind !== "failure" && outcome.kind !== "broken") return;
     const { sql = "" } = statements[outcome.failure.statementIndex] ?? {};
     const [, clause] = /^(?:INSERT|UPDATE) OR (\w+)/.exec(sql) ?? [];

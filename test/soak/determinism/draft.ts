@@ -1,12 +1,12 @@
 /** A statement under construction, with its parameters and covered features. */
 
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { BindValue } from "../../../src/model/value.ts";
 import type { Scope } from "./expressions.ts";
 import type { Position } from "./plan.ts";
 
 export interface Made {
-  readonly statement: Statement;
+  readonly statement: StatementWithArgs;
   readonly covers: readonly string[];
 }
 

@@ -4,13 +4,13 @@
  */
 
 import type { Setting } from "../../../src/model/settings.ts";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 
 /** A step of an interactive transaction. */
 export type Part =
   | {
       readonly kind: "run";
-      readonly statements: readonly Statement[];
+      readonly statements: readonly StatementWithArgs[];
       readonly covers: readonly string[];
     }
   | { readonly kind: "savepoint" | "release" | "rollbackTo" };
@@ -19,7 +19,7 @@ export type Step =
   /** `dtMs`: how far the leader's clock moves before; may be negative. */
   | {
       readonly kind: "request";
-      readonly statements: readonly Statement[];
+      readonly statements: readonly StatementWithArgs[];
       readonly session: boolean;
       /** The batch continues after a failed statement. */
       readonly continuesOnError: boolean;

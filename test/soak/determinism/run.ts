@@ -2,7 +2,7 @@
 
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import { Directory, Divergence, follow, Leader, type Life } from "./cluster.ts";
 import { differences, factsOf, rowsApart } from "./compare.ts";
 import { makePlan } from "./make-plan.ts";
@@ -148,7 +148,7 @@ export function describe(step: Step): string {
   }
 }
 
-export function describeStatements(statements: readonly Statement[]): string {
+export function describeStatements(statements: readonly StatementWithArgs[]): string {
   return statements
     .map(({ sql, args }) => `${sql}${args === undefined ? "" : `  -- ${show(args)}`}`)
     .join("\n   ; ");

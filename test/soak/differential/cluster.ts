@@ -15,7 +15,7 @@ import {
 } from "../../../src/client/index.ts";
 import { routeOf } from "../../../src/client/sql-text.ts";
 import type { EmbeddedNode } from "../../../src/embedded/index.ts";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Args, Row } from "../../../src/model/value.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
@@ -149,7 +149,7 @@ class Cluster {
   // --- writes -----------------------------------------------------------------------------------------------------------
 
   async #request(
-    statements: readonly Statement[],
+    statements: readonly StatementWithArgs[],
     continuesOnError: boolean,
   ): Promise<StatementAnswer[]> {
     const [first] = statements;
@@ -162,7 +162,7 @@ class Cluster {
     });
   }
 
-  async #one({ sql, args }: Statement): Promise<StatementAnswer> {
+  async #one({ sql, args }: StatementWithArgs): Promise<StatementAnswer> {
     const statement = this.#db.prepare(sql);
     const given = argumentsOf(args);
     const ways =
@@ -209,7 +209,7 @@ class Cluster {
   // --- reads ------------------------------------------------------------------------------------------------------------
 
   /** Reads in one way on one node. Returns the difference, or null. */
-  async read({ sql, args }: Statement, expected: string): Promise<string | null> {
+  async read({ sql, args }: StatementWithArgs, expected: string): Promise<string | null> {
     const random = this.#random;
     const { node, client } = random.pick(this.#nodes);
     const consistency = random.pick(["linearizable", "session", "stale"] as const);

@@ -3,7 +3,7 @@
  * test/soak/determinism tests these functions.
  */
 
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { BindValue } from "../../../src/model/value.ts";
 
 const MOMENT = "2024-02-29 10:11:12";
@@ -30,7 +30,10 @@ export function fixedText(sql: string, hasFullText: boolean): string {
   return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), text);
 }
 
-export function fixedStatement({ sql, args }: Statement, hasFullText: boolean): Statement {
+export function fixedStatement(
+  { sql, args }: StatementWithArgs,
+  hasFullText: boolean,
+): StatementWithArgs {
   const text = fixedText(sql, hasFullText);
   if (args === undefined) return { sql: text };
   const fixed = (value: BindValue): BindValue =>

@@ -1,6 +1,6 @@
 /** Generates a run from a seed: a schema with failing constraints, and requests, of which a third fail. */
 
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { BindValue } from "../../../src/model/value.ts";
 import type { Made } from "../determinism/draft.ts";
 import { Expressions } from "../determinism/expressions.ts";
@@ -21,7 +21,7 @@ export type DifferentialStep =
   | Step
   | {
       readonly kind: "read";
-      readonly statement: Statement;
+      readonly statement: StatementWithArgs;
       /** The reader uses a snapshot that it shares with other reads. */
       readonly isShared: boolean;
     };
@@ -139,7 +139,7 @@ function scriptStep(list: readonly Made[]): Step {
 }
 
 function fixed(step: DifferentialStep, hasFullText: boolean): DifferentialStep {
-  const fix = (statement: Statement) => fixedStatement(statement, hasFullText);
+  const fix = (statement: StatementWithArgs) => fixedStatement(statement, hasFullText);
   const fixedPart = (part: Part): Part =>
     part.kind === "run" ? { ...part, statements: part.statements.map(fix) } : part;
   switch (step.kind) {

@@ -3,7 +3,7 @@
  * LIMIT.
  */
 
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { BindValue } from "../../../src/model/value.ts";
 import { type Made, made } from "../determinism/draft.ts";
 import type { RandomChoices } from "../determinism/random-choices.ts";
@@ -61,7 +61,7 @@ export class ReadingMaker {
     return this.#random.chance(0.3) ? made(this.#rows()) : this.#partialIndex();
   }
 
-  make(): Statement {
+  make(): StatementWithArgs {
     const random = this.#random;
     if (this.#kept.length < KEPT || random.chance(0.05)) {
       this.#kept.push(this.#query());

@@ -6,7 +6,7 @@
  */
 
 import Database from "better-sqlite3";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import { scriptStatements } from "../../../src/model/tokenizer.ts";
 import type { Args, BindValue, Value } from "../../../src/model/value.ts";
 import { toRows } from "../../../src/wire/result-codec.ts";
@@ -55,7 +55,7 @@ export class Reference {
   }
 
   /** Unordered rows, or the code of the error. */
-  read({ sql, args }: Statement): string {
+  read({ sql, args }: StatementWithArgs): string {
     try {
       const statement = this.database.prepare(sql);
       const rows = statement.all(...bound(args)) as { [column: string]: Value }[];
@@ -70,7 +70,7 @@ export class Reference {
   }
 
   #request(
-    statements: readonly Statement[],
+    statements: readonly StatementWithArgs[],
     continuesOnError: boolean,
     found: Answer | undefined,
   ): Answer {
@@ -137,7 +137,7 @@ export class Reference {
   }
 
   /** Several statements are a nested transaction. */
-  #step(statements: readonly Statement[], found: Answer | undefined): Answer {
+  #step(statements: readonly StatementWithArgs[], found: Answer | undefined): Answer {
     if (statements.length === 1) return this.#inOrder(statements, found);
     this.database.exec("SAVEPOINT step");
     const answer = this.#inOrder(statements, found);
@@ -147,7 +147,7 @@ export class Reference {
   }
 
   /** Stops at the first failure. */
-  #inOrder(statements: readonly Statement[], found: Answer | undefined): Answer {
+  #inOrder(statements: readonly StatementWithArgs[], found: Answer | undefined): Answer {
     const answers: StatementAnswer[] = [];
     for (const statement of statements) {
       const answer = this.#one(statement, found);
@@ -158,7 +158,7 @@ export class Reference {
     return { kind: "done", statements: answers };
   }
 
-  #each(statements: readonly Statement[], refused: readonly StatementAnswer[]): Answer {
+  #each(statements: readonly StatementWithArgs[], refused: readonly StatementAnswer[]): Answer {
     const answers: StatementAnswer[] = [];
     for (const [at, statement] of statements.entries()) {
       const known = refused[at];
@@ -171,7 +171,7 @@ export class Reference {
     return { kind: "done", statements: answers };
   }
 
-  #one(statement: Statement, found: Answer | StatementAnswer | undefined): StatementAnswer {
+  #one(statement: StatementWithArgs, found: Answer | StatementAnswer | undefined): StatementAnswer {
     // After such an error, SQLite may keep half of a statement in an open transaction. Balsa keeps nothing.
     const isUndone = isExpressionError(found);
     if (isUndone) this.database.exec("SAVEPOINT one");
@@ -198,12 +198,12 @@ export class Reference {
   }
 
   /** Statistics in memory outlive those in the file. Balsa reads them again, so that all nodes choose the same plans. */
-  #reloadAfter(statements: readonly Statement[]): void {
+  #reloadAfter(statements: readonly StatementWithArgs[]): void {
     if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql)))
       this.database.exec(RELOAD);
   }
 
-  #execute({ sql, args }: Statement): StatementAnswer {
+  #execute({ sql, args }: StatementWithArgs): StatementAnswer {
     try {
       const statement = this.database.prepare(sql);
       if (!statement.reader) {

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import Database from "better-sqlite3";
 import { ReadExecutor } from "../../../src/engine/query/read-executor.ts";
 import { BalsaError, SqlError } from "../../../src/model/errors.ts";
-import type { Statement } from "../../../src/model/statement.ts";
+import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Row } from "../../../src/model/value.ts";
 import { decodeRowChunk, toRows } from "../../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../../src/wire/statement-codec.ts";
@@ -191,7 +191,7 @@ class Comparison {
     this.#found = new ContentReader(this.#database);
   }
 
-  #read(statement: Statement, isShared: boolean): void {
+  #read(statement: StatementWithArgs, isShared: boolean): void {
     this.requests += 1;
     this.#leader.commit();
     this.#open();
@@ -201,7 +201,7 @@ class Comparison {
   }
 }
 
-function readWith(reader: ReadExecutor, statement: Statement, isShared: boolean): string {
+function readWith(reader: ReadExecutor, statement: StatementWithArgs, isShared: boolean): string {
   if (isShared) reader.hold();
   try {
     let chunk = reader.start(encodeStatement(statement));

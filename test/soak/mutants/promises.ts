@@ -116,7 +116,7 @@ const OVERLOAD: readonly Mutant[] = [
   {
     guards: ["D13", "P10"],
     effect: "a node accepts any number of requests",
-    function: "Admission.#enter",
+    function: "AdmissionControl.#enter",
     change: { begin: "return null;" },
     killedBy: ["node/admission"],
   },
@@ -175,7 +175,7 @@ const TRANSACTIONS: readonly Mutant[] = [
   {
     guards: ["P13"],
     effect: "an idle transaction keeps the writer",
-    function: "Transaction.#startIdleTimer",
+    function: "LeaderTransaction.#startIdleTimer",
     change: { begin: "return;" },
     killedBy: ["node/transaction"],
   },
