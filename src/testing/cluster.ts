@@ -41,7 +41,7 @@ import { Network } from "./network.ts";
 import type { LinkState } from "./network-thread.ts";
 import { connectRepeating } from "./repeating-database.ts";
 import { dropEverything, Requests, resetSettings } from "./reset.ts";
-import { hasFailed, isUp, type NodeSetup, TestNode } from "./test-node.ts";
+import { hasFailed, issueCertificates, isUp, type NodeSetup, TestNode } from "./test-node.ts";
 import { TestProcess } from "./test-process.ts";
 
 const STOPPED = "the test cluster is stopped";
@@ -118,6 +118,7 @@ export class TestCluster {
     const network = directConnections ? null : new Network();
     for (const id of ids) await network?.add(id, port + id - 1);
     const setup = { dir, isTemporary: options.dir === undefined, args, env, tls, network };
+    await issueCertificates(setup, ids);
     const nodes = [...peers].map(([id, endpoint]) => new TestNode({ id, endpoint, peers }, setup));
     const cluster = new TestCluster(setup, nodes);
     for (const node of nodes) node.start();
@@ -233,6 +234,7 @@ export class TestCluster {
         const cut = network.links((from, to) => isOwn(from, to) && this.#isApart(from, to));
         await network.change(cut, { isCut: true });
       }
+      await issueCertificates(this.#setup, [id]);
       const node = new TestNode({ id, endpoint, peers: null }, this.#setup);
       this.nodes.push(node);
       node.start();

@@ -100,9 +100,19 @@ function withoutSettings(): NodeJS.ProcessEnv {
   return Object.fromEntries(names.map((name) => [name, undefined]));
 }
 
-/** Makes the node's certificate, and the administrator's with the first one. */
+/** Issues the certificates of these nodes and of the administrator, if the cluster uses TLS. */
+export async function issueCertificates(setup: NodeSetup, ids: readonly number[]): Promise<void> {
+  if (!setup.tls) return;
+  const nodes = new Map(ids.map((id) => [id, []]));
+  await writeCertificates({
+    dir: join(setup.dir, "certs"),
+    nodes,
+    clients: [FIRST_ADMIN],
+    days: 30,
+  });
+}
+
 function tlsFlags(dir: string, id: number): string[] {
-  writeCertificates({ dir, nodes: new Map([[id, []]]), clients: [FIRST_ADMIN], days: 30 });
   const { ca, cert, key } = certificateOf(dir, `node-${id}`);
   return ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key];
 }

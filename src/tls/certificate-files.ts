@@ -12,7 +12,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { BalsaError } from "../model/errors.ts";
-import { createAuthority, issueCertificate, type KeyPair } from "./certificate.ts";
+import type { KeyPair } from "./certificate.ts";
 import type { OwnTlsOptions } from "./credentials.ts";
 import { clientRole, hostsOf, nodeRole, roleOf } from "./identity.ts";
 
@@ -45,24 +45,30 @@ const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
  * Writes `ca.pem` unless there is one, then `node-ID.pem` and `client-NAME.pem`, and replaces older ones. Returns them in
  * this order. @throws BalsaError INVALID_ARGUMENT for a CA without its key
  */
-export function writeCertificates({
+export async function writeCertificates({
   dir,
   nodes,
   clients,
   days,
-}: CertificateOrder): CertificateFile[] {
+}: CertificateOrder): Promise<CertificateFile[]> {
+  const { createAuthority, issueCertificate } = await import("./certificate.ts");
   mkdirSync(dir, { recursive: true });
-  const authority = openAuthority(dir);
+  let authority = readAuthority(dir);
+  if (authority === null) {
+    const day = new Date().toISOString().slice(0, 10);
+    authority = await createAuthority(`Balsa CA ${day}`, CA_DAYS);
+    writePair(dir, "ca", authority);
+  }
   const written = [describe(join(dir, "ca.pem"), authority)];
-  const issue = (name: string, hosts: readonly string[], role: string) => {
+  const issue = async (name: string, hosts: readonly string[], role: string) => {
     const isServer = hosts.length > 0;
-    const pair = issueCertificate(authority, { name, hosts, role, isServer, days });
+    const pair = await issueCertificate(authority, { name, hosts, role, isServer, days });
     written.push(writePair(dir, name, pair));
   };
   for (const [id, hosts] of nodes) {
-    issue(`node-${id}`, [...new Set([...hosts, ...LOOPBACK])], nodeRole(id));
+    await issue(`node-${id}`, [...new Set([...hosts, ...LOOPBACK])], nodeRole(id));
   }
-  for (const name of clients) issue(`client-${name}`, [], clientRole(name));
+  for (const name of clients) await issue(`client-${name}`, [], clientRole(name));
   return written;
 }
 
@@ -108,7 +114,7 @@ function parseCertificate(path: string): X509Certificate {
   }
 }
 
-function openAuthority(dir: string): KeyPair {
+function readAuthority(dir: string): KeyPair | null {
   const [cert, key] = [join(dir, "ca.pem"), join(dir, "ca.key")];
   if (existsSync(cert) && existsSync(key)) {
     return { cert: readFileSync(cert, "utf8"), key: readFileSync(key, "utf8") };
@@ -118,10 +124,7 @@ function openAuthority(dir: string): KeyPair {
     const message = `${there} exists without ${missing}: copy that file to it, or make a new CA in another directory`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
-  const day = new Date().toISOString().slice(0, 10);
-  const authority = createAuthority(`Balsa CA ${day}`, CA_DAYS);
-  writePair(dir, "ca", authority);
-  return authority;
+  return null;
 }
 
 function writePair(dir: string, name: string, pair: KeyPair): CertificateFile {

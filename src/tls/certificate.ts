@@ -1,17 +1,20 @@
-/** Creates X.509 certificates: of a CA (certificate authority), and those that it signs. */
+/**
+ * Creates the X.509 certificate of a certificate authority (CA), and the certificates that the CA signs.
+ * Import this file lazily: the X.509 library is slow to load and needs a polyfill of the global `Reflect`.
+ */
 
+import "reflect-metadata";
 import {
   createHash,
   createPrivateKey,
   generateKeyPairSync,
   type KeyObject,
-  randomBytes,
-  sign,
+  webcrypto,
   X509Certificate,
 } from "node:crypto";
 import { isIP } from "node:net";
+import * as x509 from "@peculiar/x509";
 import { BalsaError } from "../model/errors.ts";
-import { bits, integer, object, octets, sequence, set, tagged, time, yes } from "./der.ts";
 
 /** A certificate and its private key, as PEM text. */
 export interface KeyPair {
@@ -20,145 +23,120 @@ export interface KeyPair {
 }
 
 export interface CertificateRequest {
-  /** Common name, for people. */
+  /** The common name, which is only informational. */
   readonly name: string;
-  /** Host names and addresses at which others reach its owner. */
+  /** Host names and IP addresses for which the certificate is valid. */
   readonly hosts: readonly string[];
-  /** URI that says what its owner may do (identity.ts). */
+  /** The URI that identifies the owner as a node or a client (see identity.ts). */
   readonly role: string;
-  /** Whether it is for accepting connections too. */
+  /** Whether the certificate is also valid for accepting connections. */
   readonly isServer: boolean;
   readonly days: number;
 }
 
 const DAY_MS = 86_400_000;
-/** Certificates begin so much earlier: clocks differ. */
+/** Certificates are backdated by this much to allow for clock skew. */
 const SKEW_MS = 3_600_000;
+const CURVE = "P-256";
 
-const ECDSA_SHA256 = sequence(object("1.2.840.10045.4.3.2"));
-const COMMON_NAME = object("2.5.4.3");
-const [BASIC_CONSTRAINTS, KEY_USAGE, EXTENDED_KEY_USAGE] = ["2.5.29.19", "2.5.29.15", "2.5.29.37"];
-const [SUBJECT_KEY_ID, AUTHORITY_KEY_ID, ALTERNATIVE_NAMES] = [
-  "2.5.29.14",
-  "2.5.29.35",
-  "2.5.29.17",
-];
-const SERVER_AUTH = object("1.3.6.1.5.5.7.3.1");
-const CLIENT_AUTH = object("1.3.6.1.5.5.7.3.2");
-const [MAY_SIGN_CERTIFICATES, MAY_SIGN_DATA] = [Buffer.from([1, 0x06]), Buffer.from([7, 0x80])];
-
-export function createAuthority(name: string, days: number): KeyPair {
-  const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
-  return certificate({
-    subject: { name, publicKey, privateKey },
-    issuer: { name, publicKey, privateKey },
-    expiresMs: Date.now() + days * DAY_MS,
-    extensions: [
-      extension(BASIC_CONSTRAINTS, sequence(yes(), integer(Buffer.from([0]))), true),
-      extension(KEY_USAGE, tagged(0x03, MAY_SIGN_CERTIFICATES), true),
-    ],
-  });
+/** Creates a self-signed CA certificate and its key. */
+export function createAuthority(name: string, days: number): Promise<KeyPair> {
+  const authority = createParty(name);
+  const { keyCertSign, cRLSign } = x509.KeyUsageFlags;
+  return sign(authority, authority, Date.now() + days * DAY_MS, [
+    new x509.BasicConstraintsExtension(true, 0, true),
+    new x509.KeyUsagesExtension(keyCertSign | cRLSign, true),
+  ]);
 }
 
-/** It does not outlast the CA. @throws BalsaError INVALID_ARGUMENT unless `createAuthority` has made the CA. */
-export function issueCertificate(authority: KeyPair, request: CertificateRequest): KeyPair {
+/**
+ * Issues a certificate for a node or a client. The certificate expires no later than the CA.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the CA was not created by `createAuthority`, or its key does not match
+ */
+export async function issueCertificate(
+  authority: KeyPair,
+  { name, hosts, role, isServer, days }: CertificateRequest,
+): Promise<KeyPair> {
   const ca = new X509Certificate(authority.cert);
   const issuer = {
     name: ca.subject.replace(/^CN=/, ""),
     publicKey: ca.publicKey,
     privateKey: createPrivateKey(authority.key),
   };
-  const { name, hosts, role, isServer, days } = request;
-  const subject = { name, ...generateKeyPairSync("ec", { namedCurve: "P-256" }) };
-  const names = [...hosts.map(alternativeName), tagged(0x86, Buffer.from(role))];
-  const issued = certificate({
-    subject,
-    issuer,
-    expiresMs: Math.min(Date.now() + days * DAY_MS, Date.parse(ca.validTo)),
-    extensions: [
-      extension(BASIC_CONSTRAINTS, sequence(), true),
-      extension(KEY_USAGE, tagged(0x03, MAY_SIGN_DATA), true),
-      extension(EXTENDED_KEY_USAGE, sequence(...(isServer ? [SERVER_AUTH] : []), CLIENT_AUTH)),
-      extension(ALTERNATIVE_NAMES, sequence(...names)),
-    ],
-  });
-  const check = new X509Certificate(issued.cert);
-  if (!check.checkIssued(ca) || !check.verify(ca.publicKey)) {
-    throw new BalsaError(
-      "INVALID_ARGUMENT",
-      "the CA's key does not fit its certificate, or balsa cert has not made it",
-    );
-  }
+  const isSupported = issuer.privateKey.asymmetricKeyDetails?.namedCurve === "prime256v1";
+  if (!isSupported || !ca.checkPrivateKey(issuer.privateKey)) throw unusableAuthority();
+  const { serverAuth, clientAuth } = x509.ExtendedKeyUsage;
+  const expiresMs = Math.min(Date.now() + days * DAY_MS, Date.parse(ca.validTo));
+  const issued = await sign(createParty(name), issuer, expiresMs, [
+    new x509.BasicConstraintsExtension(false, undefined, true),
+    new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+    new x509.ExtendedKeyUsageExtension(isServer ? [serverAuth, clientAuth] : [clientAuth]),
+    new x509.SubjectAlternativeNameExtension([
+      ...hosts.map(alternativeName),
+      { type: "url", value: role },
+    ]),
+  ]);
+  if (!new X509Certificate(issued.cert).checkIssued(ca)) throw unusableAuthority();
   return issued;
 }
 
+function unusableAuthority(): BalsaError {
+  const message =
+    "the CA key does not match its certificate, or the CA was not created by balsa cert";
+  return new BalsaError("INVALID_ARGUMENT", message);
+}
+
+/** The subject or the issuer of a certificate. */
 interface Party {
   readonly name: string;
   readonly publicKey: KeyObject;
   readonly privateKey: KeyObject;
 }
 
-interface Content {
-  readonly subject: Party;
-  readonly issuer: Party;
-  readonly expiresMs: number;
-  readonly extensions: readonly Buffer[];
+function createParty(name: string): Party {
+  return { name, ...generateKeyPairSync("ec", { namedCurve: CURVE }) };
 }
 
-/** RFC 5280, section 4.1. */
-function certificate({ subject, issuer, expiresMs, extensions }: Content): KeyPair {
-  const spki = subject.publicKey.export({ type: "spki", format: "der" });
-  const content = sequence(
-    tagged(0xa0, integer(Buffer.from([2]))),
-    integer(Buffer.concat([Buffer.from([1]), randomBytes(15)])),
-    ECDSA_SHA256,
-    distinguishedName(issuer.name),
-    sequence(time(Date.now() - SKEW_MS), time(expiresMs)),
-    distinguishedName(subject.name),
-    spki,
-    tagged(
-      0xa3,
-      sequence(
-        ...extensions,
-        extension(SUBJECT_KEY_ID, octets(keyId(subject.publicKey))),
-        extension(AUTHORITY_KEY_ID, sequence(tagged(0x80, keyId(issuer.publicKey)))),
-      ),
-    ),
-  );
-  const signature = sign("sha256", content, issuer.privateKey);
-  const der = sequence(content, ECDSA_SHA256, bits(signature));
-  const lines = der.toString("base64").match(/.{1,64}/g) ?? [];
+async function sign(
+  subject: Party,
+  issuer: Party,
+  expiresMs: number,
+  extensions: readonly x509.Extension[],
+): Promise<KeyPair> {
+  const pkcs8 = issuer.privateKey.export({ type: "pkcs8", format: "der" });
+  const algorithm = { name: "ECDSA", namedCurve: CURVE };
+  const certificate = await x509.X509CertificateGenerator.create({
+    subject: new x509.Name([{ CN: [{ utf8String: subject.name }] }]),
+    issuer: new x509.Name([{ CN: [{ utf8String: issuer.name }] }]),
+    notBefore: new Date(Date.now() - SKEW_MS),
+    // RFC 5280 forbids fractional seconds.
+    notAfter: new Date(expiresMs - (expiresMs % 1_000)),
+    publicKey: publicKeyOf(subject),
+    signingKey: await webcrypto.subtle.importKey("pkcs8", pkcs8, algorithm, false, ["sign"]),
+    extensions: [
+      ...extensions,
+      new x509.SubjectKeyIdentifierExtension(keyIdOf(subject)),
+      new x509.AuthorityKeyIdentifierExtension(keyIdOf(issuer)),
+    ],
+  });
   return {
-    cert: `-----BEGIN CERTIFICATE-----\n${lines.join("\n")}\n-----END CERTIFICATE-----\n`,
+    cert: `${certificate.toString("pem")}\n`,
     key: subject.privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
   };
 }
 
-function distinguishedName(name: string): Buffer {
-  return sequence(set(sequence(COMMON_NAME, tagged(0x0c, Buffer.from(name)))));
+function publicKeyOf({ publicKey }: Party): Buffer {
+  return publicKey.export({ type: "spki", format: "der" });
 }
 
-function extension(id: string, value: Buffer, isCritical = false): Buffer {
-  return sequence(object(id), ...(isCritical ? [yes()] : []), octets(value));
+/** Computes the key identifier. The library's default differs, and would not match the identifier in existing CAs. */
+function keyIdOf(party: Party): string {
+  return createHash("sha1").update(publicKeyOf(party)).digest("hex");
 }
 
-function keyId(key: KeyObject): Buffer {
-  return createHash("sha1")
-    .update(key.export({ type: "spki", format: "der" }))
-    .digest();
-}
-
-function alternativeName(host: string): Buffer {
-  return isIP(host) === 0 ? tagged(0x82, Buffer.from(host)) : tagged(0x87, addressBytes(host));
-}
-
-function addressBytes(address: string): Buffer {
-  if (isIP(address) === 4) return Buffer.from(address.split(".").map(Number));
-  // URL writes every form of an IPv6 address in the same way, in hexadecimal.
-  const [head = "", tail = ""] = new URL(`http://[${address}]`).hostname.slice(1, -1).split("::");
-  const [first, last] = [head, tail].map((part) => part.split(":").filter((group) => group !== ""));
-  const given = [first ?? [], last ?? []] as const;
-  const zeros = new Array<string>(8 - given[0].length - given[1].length).fill("0");
-  const groups = [...given[0], ...zeros, ...given[1]].map((group) => group.padStart(4, "0"));
-  return Buffer.from(groups.join(""), "hex");
+function alternativeName(host: string): x509.JsonGeneralName {
+  if (isIP(host) !== 6) return { type: isIP(host) === 4 ? "ip" : "dns", value: host };
+  // URL converts forms such as ::ffff:10.0.0.1 to plain hexadecimal, which the library requires.
+  return { type: "ip", value: new URL(`http://[${host}]`).hostname.slice(1, -1) };
 }

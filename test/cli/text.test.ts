@@ -3,7 +3,7 @@
 import { describe, expect, test } from "vitest";
 import { cellText, jsonRow, jsonText } from "../../src/cli/cell.ts";
 import { formatTable } from "../../src/cli/table.ts";
-import { formatLogRecord, parseLogRecord } from "../../src/server/logging/log-line.ts";
+import { parseLogRecord, textFormatter } from "../../src/server/logging/log-line.ts";
 
 describe("values", () => {
   test("values are printed as SQL literals, with escaped control characters", () => {
@@ -54,15 +54,15 @@ describe("tables", () => {
 describe("log records", () => {
   test("a log record is printed as a line with its facts", () => {
     const line =
-      '{"level":"warn","time":1700000000123,"a":1,"b":"two words","c":{"d":[]},"msg":"hm"}';
+      '{"level":"warn","time":1700000000123,"a":1,"b":"two words","error":{"d":[]},"msg":"hm"}';
     const record = parseLogRecord(line);
     expect(record).not.toBeNull();
-    expect(record && formatLogRecord(record)).toBe(
-      '22:13:20.123 WARN  hm a=1 b="two words" c="{\\"d\\":[]}"',
+    expect(record && textFormatter()(record)).toBe(
+      '[22:13:20.123] WARN: hm {"a":1,"b":"two words","error":{"d":[]}}\n',
     );
   });
 
-  test.each(["", "plain", "{", '{"level":30,"time":1}', '{"level":"info"}', "{}"])(
+  test.each(["", "plain", "{", '{"level":30,"time":1}', '{"level":"info"}', "{}", "null"])(
     "%j is not parsed as a log record",
     (line) => expect(parseLogRecord(line)).toBeNull(),
   );

@@ -342,7 +342,7 @@ test("a TLS server at an endpoint is named in the error, and others are used", a
 
 test("closing a client ends a TLS handshake that hangs", async () => {
   const dir = mkdtempSync(join(tmpdir(), "balsa-routing-"));
-  writeCertificates({ dir, nodes: new Map(), clients: ["app"], days: 1 });
+  await writeCertificates({ dir, nodes: new Map(), clients: ["app"], days: 1 });
   const server = createTcpServer();
   const db = connect({ endpoints: [await listen(server)], tls: { ca: join(dir, "ca.pem") } });
   const status = db.status();

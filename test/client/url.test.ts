@@ -131,8 +131,8 @@ test("no error shows a secret, wherever it is put", () => {
   }
 });
 
-test("an error does not show a key that is not PEM text", () => {
-  const { cert, key } = createAuthority("CA", 1);
+test("an error does not show a key that is not PEM text", async () => {
+  const { cert, key } = await createAuthority("CA", 1);
   for (const damaged of [
     btoa(key),
     key.replaceAll(" ", "+"),
@@ -144,7 +144,7 @@ test("an error does not show a key that is not PEM text", () => {
 });
 
 test("inspecting a client or its objects shows no token", async () => {
-  const options = { tls: { ca: createAuthority("CA", 1).cert } };
+  const options = { tls: { ca: (await createAuthority("CA", 1)).cert } };
   await using db = connect(`balsa://:${TOKEN}@a`, options);
   const statement = db.prepare("SELECT 1");
   const admin = new ClusterAdmin(`balsa://:${TOKEN}@a`, options);

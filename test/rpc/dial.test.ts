@@ -12,11 +12,11 @@ import { certificateOf, writeCertificates } from "../../src/tls/certificate-file
 import { closeEverything, closeLater, SILENT } from "./loopback.ts";
 
 let dir = "";
-beforeAll(() => {
+beforeAll(async () => {
   dir = mkdtempSync(join(tmpdir(), "balsa-dial-"));
   for (const home of [dir, join(dir, "other")]) {
     const nodes = new Map([1, 2].map((id) => [id, []]));
-    writeCertificates({ dir: home, nodes, clients: [], days: 1 });
+    await writeCertificates({ dir: home, nodes, clients: [], days: 1 });
   }
 });
 afterAll(() => rmSync(dir, { recursive: true, force: true }));

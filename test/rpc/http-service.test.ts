@@ -147,7 +147,7 @@ describe("over TLS", () => {
   test("a client that offers HTTP/2 and HTTP/1.1 gets HTTP/1.1, and gRPC gets HTTP/2", async () => {
     const dir = mkdtempSync(join(tmpdir(), "balsa-http-"));
     closeLater(async () => rmSync(dir, { recursive: true }));
-    writeCertificates({ dir, nodes: new Map([[1, ["127.0.0.1"]]]), clients: [], days: 1 });
+    await writeCertificates({ dir, nodes: new Map([[1, ["127.0.0.1"]]]), clients: [], days: 1 });
     const files = certificateOf(dir, "node-1");
     const tls = new NodeTls({ id: 1, files, allowsPlain: false, logger: SILENT });
     const listen = { host: "127.0.0.1", port: 0 };

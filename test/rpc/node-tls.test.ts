@@ -34,8 +34,8 @@ afterEach(() => {
   rmSync(dir, { recursive: true, force: true });
 });
 
-function write(home: string, days = 365): void {
-  writeCertificates({ dir: home, nodes: new Map([[1, []]]), clients: ["app"], days });
+async function write(home: string, days = 365): Promise<void> {
+  await writeCertificates({ dir: home, nodes: new Map([[1, []]]), clients: ["app"], days });
 }
 
 function open(id = 1, name = "node-1", host = "localhost"): NodeTls {
@@ -43,18 +43,18 @@ function open(id = 1, name = "node-1", host = "localhost"): NodeTls {
 }
 
 describe("the certificate of a node", () => {
-  test("a node does not start with the certificate of another node or of a client", () => {
-    write(dir);
+  test("a node does not start with the certificate of another node or of a client", async () => {
+    await write(dir);
     expect(() => open(2)).toThrow(/node 2 uses the certificate of node 1/);
     expect(() => open(1, "client-app")).toThrow(/not a node's.*balsa cert --nodes/);
   });
 
-  test("a node does not start with a certificate that its CA did not sign, and keeps its own if one replaces it", () => {
-    write(dir);
+  test("a node does not start with a certificate that its CA did not sign, and keeps its own if one replaces it", async () => {
+    await write(dir);
     const tls = open();
     const first = tls.credentials.context;
     const other = join(dir, "other");
-    write(other);
+    await write(other);
     for (const file of ["node-1.pem", "node-1.key"])
       copyFileSync(join(other, file), join(dir, file));
     expect(() => open()).toThrow(/ca\.pem \(--tls-ca\) has not signed .*node-1\.pem/);
@@ -63,19 +63,19 @@ describe("the certificate of a node", () => {
     expect(lines).toEqual([expect.stringMatching(/^warn: cannot load the changed certificates/)]);
   });
 
-  test("a file that is missing, or is no certificate, is named in the error", () => {
-    write(dir);
+  test("a file that is missing, or is no certificate, is named in the error", async () => {
+    await write(dir);
     expect(() => open(1, "node-7")).toThrow(/cannot read the TLS file .*node-7\.pem/);
     copyFileSync(join(dir, "node-1.key"), join(dir, "node-1.pem"));
     expect(() => open()).toThrow(/node-1\.pem is not a certificate/);
   });
 
-  test("changed files are loaded once they fit together", () => {
-    write(dir);
+  test("changed files are loaded once they fit together", async () => {
+    await write(dir);
     const tls = open();
     const first = tls.credentials.context;
     const next = join(dir, "next");
-    write(next);
+    await write(next);
     copyFileSync(join(next, "node-1.key"), join(dir, "node-1.key"));
     vi.advanceTimersByTime(20_000);
     expect(tls.credentials.context).toBe(first);
@@ -95,23 +95,23 @@ describe("the certificate of a node", () => {
     ["is for another host", "db-1", "db-4", 365, /is for db-4, .* not for db-1/],
     ["is for another IP address", "2001:db8::1", "2001:db8::4", 365, /not for 2001:db8::1/],
     ["has expired", "db-1", "db-1", -0.01, /expired at/],
-  ])("a node keeps its certificate if the new one %s", (_what, own, host, days, message) => {
-    writeFor(own);
+  ])("a node keeps its certificate if the new one %s", async (_what, own, host, days, message) => {
+    await writeFor(own);
     const tls = open(1, "node-1", own);
     const first = tls.credentials.context;
     expect(codes(tls)).toEqual([]);
-    writeFor(host, days);
+    await writeFor(host, days);
     vi.advanceTimersByTime(10_000);
     expect(tls.credentials.context).toBe(first);
     const refused = { code: "CERTIFICATE_NOT_LOADED", message: expect.stringMatching(message) };
     expect(tls.problems()).toMatchObject([refused]);
-    writeFor(own);
+    await writeFor(own);
     vi.advanceTimersByTime(10_000);
     expect(codes(tls)).toEqual([]);
   });
 
-  test("a node reports that its certificate is for another host, expires soon, or has expired", () => {
-    writeFor("db-4", 20);
+  test("a node reports that its certificate is for another host, expires soon, or has expired", async () => {
+    await writeFor("db-4", 20);
     const tls = open(1, "node-1", "db-1");
     expect(codes(tls)).toEqual(["CERTIFICATE_WRONG_HOST"]);
     vi.setSystemTime(Date.now() + 10 * DAY_MS);
@@ -120,14 +120,14 @@ describe("the certificate of a node", () => {
     expect(codes(tls)).toEqual(["CERTIFICATE_INVALID", "CERTIFICATE_WRONG_HOST"]);
   });
 
-  test("a certificate is reported each day from 14 days before it expires, until it is renewed", () => {
+  test("a certificate is reported each day from 14 days before it expires, until it is renewed", async () => {
     const start = Date.now();
     /** Moves the wall clock, and lets the node look at its files twice. */
     const atDay = (day: number) => {
       vi.setSystemTime(start + day * DAY_MS);
       vi.advanceTimersByTime(10_000);
     };
-    write(dir, 20);
+    await write(dir, 20);
     open();
     atDay(5.5);
     expect(lines).toEqual([]);
@@ -137,14 +137,14 @@ describe("the certificate of a node", () => {
     expect(lines[0]).toMatch(/^warn: a certificate expires soon.*balsa cert/);
     atDay(20.5);
     expect(lines[2]).toMatch(/^error: a certificate has expired.*balsa cert/);
-    write(dir);
+    await write(dir);
     atDay(21.5);
     expect(lines.slice(3)).toEqual(["info: loaded the changed certificates"]);
   });
 });
 
 test("a flood of broken handshakes is logged once", async () => {
-  write(dir);
+  await write(dir);
   const tls = open();
   const server = createServer((socket) => tls.accept(socket, () => {}));
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
@@ -160,8 +160,8 @@ test("a flood of broken handshakes is logged once", async () => {
 
 test("a connection is closed when the CA of its certificate is removed", async () => {
   const next = join(dir, "next");
-  write(dir);
-  write(next);
+  await write(dir);
+  await write(next);
   const read = (home: string, name: string) => readFileSync(join(home, name), "utf8");
   writeFileSync(join(dir, "ca.pem"), read(dir, "ca.pem") + read(next, "ca.pem"));
   const tls = open();
@@ -187,8 +187,8 @@ test("a connection is closed when the CA of its certificate is removed", async (
 
 test("a connection to another node is closed when the CA of that node's certificate is removed", async () => {
   const next = join(dir, "next");
-  write(dir);
-  write(next);
+  await write(dir);
+  await write(next);
   const tls = open();
   const server = createServer((socket) =>
     tls.accept(socket, (secure) => secure.on("error", () => {})),
@@ -207,8 +207,8 @@ test("a connection to another node is closed when the CA of that node's certific
 
 test("a handshake that began before the removal of its CA does not lead to a connection", async () => {
   const next = join(dir, "next");
-  write(dir);
-  write(next);
+  await write(dir);
+  await write(next);
   const read = (name: string) => readFileSync(join(dir, name));
   const own = { cert: read("client-app.pem"), key: read("client-app.key") };
   const tls = open();

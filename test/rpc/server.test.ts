@@ -157,7 +157,7 @@ describe("one port", () => {
   test("a server that binds its port itself accepts TLS connections only", async () => {
     const dir = mkdtempSync(join(tmpdir(), "balsa-tls-"));
     closeLater(async () => rmSync(dir, { recursive: true }));
-    writeCertificates({ dir, nodes: new Map([[1, []]]), clients: [], days: 1 });
+    await writeCertificates({ dir, nodes: new Map([[1, []]]), clients: [], days: 1 });
     const files = certificateOf(dir, "node-1");
     const tls = new NodeTls({ id: 1, files, allowsPlain: false, logger: SILENT });
     const { address } = await serve(new FakeNode(), { tls });

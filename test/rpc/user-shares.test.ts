@@ -27,7 +27,7 @@ let snapshots: number;
 beforeEach(async () => {
   dir = mkdtempSync(join(tmpdir(), "balsa-shares-"));
   const nodes = new Map([1, 2].map((id) => [id, []]));
-  writeCertificates({ dir, nodes, clients: ["ana", "eva", "admin"], days: 365 });
+  await writeCertificates({ dir, nodes, clients: ["ana", "eva", "admin"], days: 365 });
   const files = certificateOf(dir, "node-1");
   tls = new NodeTls({ id: 1, files, allowsPlain: false, logger: SILENT });
   node = new FakeNode();

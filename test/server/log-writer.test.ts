@@ -55,3 +55,11 @@ test("a closed file descriptor causes no error", async () => {
   expect(await writer.flush(5_000)).toBe(true);
   closeSync(descriptor);
 });
+
+test("a full disk causes no error, and does not delay a flush", { tags: ["linux"] }, async () => {
+  const descriptor = openSync("/dev/full", "w");
+  const writer = new LogWriter(descriptor);
+  for (let i = 0; i < 6_000; i++) writer.write("x".repeat(1024));
+  expect(await writer.flush(5_000)).toBe(true);
+  closeSync(descriptor);
+});

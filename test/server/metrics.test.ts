@@ -1,6 +1,7 @@
 /** The page of metrics, and the alerts and the dashboard that use them. */
 
 import { readFileSync } from "node:fs";
+import { register } from "prom-client";
 import { expect, test } from "vitest";
 import { ALERTS } from "../../cluster/deploy/monitoring/alerts.ts";
 import { PANELS } from "../../cluster/deploy/monitoring/dashboard.ts";
@@ -8,9 +9,9 @@ import { monitoringFiles } from "../../cluster/deploy/monitoring/generate.ts";
 import { failure } from "../../src/model/errors.ts";
 import { PROBLEMS, problem } from "../../src/model/problems.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
+import { renderMetrics } from "../../src/server/metrics/exposition.ts";
 import { METRICS, type MetricSources } from "../../src/server/metrics/metric-list.ts";
 import { ProcessUsageReader } from "../../src/server/metrics/process-usage.ts";
-import { formatMetric } from "../../src/server/metrics/text-format.ts";
 import { EventCounter, Histogram } from "../../src/std/metrics.ts";
 import { Clock } from "../node/fakes.ts";
 import { FakeNode } from "../rpc/fake-node.ts";
@@ -44,13 +45,13 @@ function makeSources(): MetricSources {
   };
 }
 
-function parsed(sources: MetricSources) {
-  return parseMetrics(METRICS.map((metric) => formatMetric(metric, metric.read(sources))).join(""));
+async function parsed(sources: MetricSources) {
+  return parseMetrics(await renderMetrics(sources));
 }
 
 /** Values by labels. */
-function valuesOf(sources: MetricSources, name: string): Record<string, number> {
-  const samples = parsed(sources).get(name)?.samples ?? [];
+async function valuesOf(sources: MetricSources, name: string): Promise<Record<string, number>> {
+  const samples = (await parsed(sources)).get(name)?.samples ?? [];
   return Object.fromEntries(
     samples.map(({ name: series, labels, value }) => {
       const pairs = [...labels].map(([label, text]) => `${label}=${text}`);
@@ -59,14 +60,14 @@ function valuesOf(sources: MetricSources, name: string): Record<string, number> 
   );
 }
 
-test("the page of metrics follows the rules of the text format", () => {
+test("the page of metrics follows the rules of the text format", async () => {
   const sources = makeSources();
-  expect([...parsed(sources).keys()].sort()).toEqual(
+  expect([...(await parsed(sources)).keys()].sort()).toEqual(
     METRICS.map(({ name }) => name)
       .filter((name) => name !== "process_open_fds")
       .sort(),
   );
-  const buckets = valuesOf(sources, "balsa_log_sync_seconds");
+  const buckets = await valuesOf(sources, "balsa_log_sync_seconds");
   expect(buckets).toMatchObject({
     "_bucket le=0.00025": 1,
     "_bucket le=0.0005": 2,
@@ -74,24 +75,24 @@ test("the page of metrics follows the rules of the text format", () => {
     "_bucket le=+Inf": 4,
     _count: 4,
   });
-  expect(valuesOf(sources, "balsa_clock_offset_seconds")).toEqual({ "": -0.25 });
-  expect(valuesOf(sources, "balsa_peer_match_index")).toEqual({ "peer=2": 9 });
+  expect(await valuesOf(sources, "balsa_clock_offset_seconds")).toEqual({ "": -0.25 });
+  expect(await valuesOf(sources, "balsa_peer_match_index")).toEqual({ "peer=2": 9 });
 });
 
-test("requests are counted by kind and code, and measured by consistency", () => {
+test("requests are counted by kind and code, and measured by consistency", async () => {
   const sources = makeSources();
   const { requests } = sources;
   const startedAtMs = requests.nowMs();
   clock.advance(3);
   requests.wrote(startedAtMs, null);
   requests.read(startedAtMs, failure("OVERLOADED", "x"), "stale", new Uint8Array(0));
-  expect(valuesOf(sources, "balsa_requests_total")).toEqual({
+  expect(await valuesOf(sources, "balsa_requests_total")).toEqual({
     "kind=write code=OK": 1,
     "kind=read code=OK": 0,
     "kind=read code=OVERLOADED": 1,
     "kind=transaction code=OK": 0,
   });
-  expect(valuesOf(sources, "balsa_request_seconds")).toMatchObject({
+  expect(await valuesOf(sources, "balsa_request_seconds")).toMatchObject({
     "_sum kind=write": 0.003,
     "_bucket kind=write le=0.002": 0,
     "_bucket kind=write le=0.004": 1,
@@ -100,11 +101,12 @@ test("requests are counted by kind and code, and measured by consistency", () =>
   });
 });
 
-test("the values of labels are escaped", () => {
-  const family = { name: "a", type: "gauge", help: "A." } as const;
-  const text = formatMetric(family, [{ labels: { b: 'c"\\\n' }, value: Number.NaN }]);
-  expect(text).toBe('# HELP a A.\n# TYPE a gauge\na{b="c\\"\\\\\\n"} NaN\n');
-  expect(parseMetrics(text).get("a")?.samples).toHaveLength(1);
+test("nodes in one process share no metrics with each other or with the application", async () => {
+  const scrapes = [1, 2].map((leaderChanges) =>
+    valuesOf({ ...makeSources(), leaderChanges }, "balsa_leader_changes_total"),
+  );
+  expect(await Promise.all(scrapes)).toEqual([{ "": 1 }, { "": 2 }]);
+  expect(register.getMetricsAsArray()).toEqual([]);
 });
 
 test.each([
@@ -129,9 +131,9 @@ test("alerts.yml and dashboard.json are current", () => {
   }
 });
 
-test("balsa_problem is 1 for the current problems, and 0 for all others", () => {
+test("balsa_problem is 1 for the current problems, and 0 for all others", async () => {
   const sources = { ...makeSources(), problems: [problem("DISK_FULL", "", "")] };
-  const values = Object.entries(valuesOf(sources, "balsa_problem"));
+  const values = Object.entries(await valuesOf(sources, "balsa_problem"));
   expect(values).toHaveLength(Object.keys(PROBLEMS).length);
   expect(values.filter(([, value]) => value !== 0)).toEqual([
     ["code=DISK_FULL severity=critical", 1],

@@ -38,14 +38,14 @@ type Callers = Pick<Target, "strangers" | "reader" | "node">;
 async function makeCallers(): Promise<Callers> {
   const { admin } = cluster;
   const dir = join(cluster.dir, "certs");
-  writeCertificates({ dir, nodes: new Map(), clients: ["stranger"], days: 1 });
+  await writeCertificates({ dir, nodes: new Map(), clients: ["stranger"], days: 1 });
   const { ca } = certificateOf(dir, "ca");
   await admin.addUser("reader", "read");
   await admin.addUser("removed", "admin");
   const removed = await admin.addToken("removed");
   await admin.removeUser("removed");
   const role = { name: "admin", hosts: [], role: clientRole("admin"), isServer: false, days: 1 };
-  const foreign = issueCertificate(createAuthority("stranger", 1), role);
+  const foreign = await issueCertificate(await createAuthority("stranger", 1), role);
   return {
     strangers: [
       { tls: { ca } },

@@ -40,7 +40,7 @@ const MESSAGES = "wire/generated/messages.ts";
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
   model: { values: ["std"], types: [MESSAGES], packages: [] },
-  tls: { values: ["std", "model"], types: [], packages: [] },
+  tls: { values: ["std", "model"], types: [], packages: ["@peculiar/x509", "reflect-metadata"] },
   raft: { values: ["std"], types: ["model"], packages: [] },
   ports: { values: [], types: ["raft", "model", MESSAGES], packages: [] },
   wire: {
@@ -113,7 +113,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "libsql",
     ],
     types: [],
-    packages: ["pino", "better-sqlite3"],
+    packages: ["pino", "pino-pretty", "prom-client", "better-sqlite3"],
   },
   embedded: {
     values: ["std", "model", "tls", "wire", "engine", "archive", "node", "rpc", "client", "server"],

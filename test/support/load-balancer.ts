@@ -27,7 +27,7 @@ export async function startBalancer(
   const port = await freePorts(1);
   const endpoint = `127.0.0.1:${port}`;
   const own = join(dir, `${name}-certs`);
-  writeCertificates({ dir: own, nodes: new Map([[1, []]]), clients: [], days: 1 });
+  await writeCertificates({ dir: own, nodes: new Map([[1, []]]), clients: [], days: 1 });
   const { ca, cert, key } = certificateOf(own, "node-1");
   writeFileSync(join(own, "balancer.pem"), readFileSync(cert, "utf8") + readFileSync(key, "utf8"));
   const nodesCa = join(dir, "certs", "ca.pem");

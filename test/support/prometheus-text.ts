@@ -23,6 +23,7 @@ export function parseMetrics(text: string): Map<string, ParsedMetric> {
   let name = "";
   for (let at = 0; at < lines.length; at += 1) {
     const line = lines[at] ?? "";
+    if (line === "") continue;
     const help = /^# HELP (\S+) \S.*$/.exec(line);
     if (help !== null) {
       name = help[1] ?? "";

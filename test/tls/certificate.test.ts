@@ -1,7 +1,7 @@
 /** The certificates that `balsa cert` writes, as node:crypto and openssl read them. */
 
 import { execFileSync } from "node:child_process";
-import { X509Certificate } from "node:crypto";
+import { createHash, X509Certificate } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -19,15 +19,15 @@ afterEach(() => rmSync(dir, { recursive: true, force: true }));
 
 const NODES = new Map([
   [1, ["db-1", "10.0.0.1"]],
-  [2, ["db-2", "2001:db8::7:1"]],
+  [2, ["db-2", "2001:db8::7:1", "::ffff:10.0.0.2", "fe80::"]],
 ]);
 const write = () => writeCertificates({ dir, nodes: NODES, clients: ["app"], days: 90 });
 const read = (name: string) => readFileSync(join(dir, name), "utf8");
 const certificate = (name: string) => new X509Certificate(read(name));
 
 describe("balsa cert", () => {
-  test("each certificate is signed by the CA, fits its key and names its owner", () => {
-    const files = write();
+  test("each certificate is signed by the CA, fits its key and names its owner", async () => {
+    const files = await write();
     const ca = certificate("ca.pem");
     expect(ca.ca).toBe(true);
     expect(files.map(({ path }) => path)).toEqual(
@@ -48,59 +48,67 @@ describe("balsa cert", () => {
     });
   });
 
-  test("a node's certificate covers its names and addresses, and those of the loopback", () => {
-    write();
+  test("a node's certificate covers its names and addresses, and those of the loopback", async () => {
+    await write();
     const [one, two] = [certificate("node-1.pem"), certificate("node-2.pem")];
     for (const name of ["db-1", "localhost"]) expect(one.checkHost(name)).toBe(name);
     expect(one.checkHost("db-2")).toBeUndefined();
     for (const address of ["10.0.0.1", "127.0.0.1", "::1"])
       expect(one.checkIP(address)).toBe(address);
     expect(one.checkIP("10.0.0.2")).toBeUndefined();
-    expect(two.checkIP("2001:db8::7:1")).toBe("2001:db8::7:1");
+    for (const address of NODES.get(2)?.slice(1) ?? []) expect(two.checkIP(address)).toBe(address);
     expect(certificate("client-app.pem").checkHost("localhost")).toBeUndefined();
   });
 
-  test("keys are readable by their owner alone", () => {
-    write();
+  test("keys are readable by their owner alone", async () => {
+    await write();
     const keys = readdirSync(dir).filter((name) => name.endsWith(".key"));
     expect(keys).toHaveLength(4);
     for (const name of keys) expect(statSync(join(dir, name)).mode & 0o777, name).toBe(0o600);
   });
 
-  test("a second run renews the certificates and keeps the CA", () => {
-    write();
+  test("a second run renews the certificates and keeps the CA", async () => {
+    await write();
     const [ca, node] = [read("ca.pem"), read("node-1.pem")];
-    write();
+    await write();
     expect(read("ca.pem")).toBe(ca);
     expect(read("node-1.pem")).not.toBe(node);
     expect(certificate("node-1.pem").checkIssued(certificate("ca.pem"))).toBe(true);
   });
 
-  test("a CA without its key, or with another one, is an error that names the file", () => {
-    write();
+  test("a CA without its key, or with another one, is an error that names the file", async () => {
+    await write();
     rmSync(join(dir, "ca.key"));
-    expect(write).toThrow(/ca\.pem exists without .*ca\.key: copy/);
-    const [one, other] = [createAuthority("one", 10), createAuthority("other", 10)];
+    await expect(write()).rejects.toThrow(/ca\.pem exists without .*ca\.key: copy/);
+    const [one, other] = [await createAuthority("one", 10), await createAuthority("other", 10)];
     const request = { name: "x", hosts: [], role: "balsa://*/client/x", isServer: false, days: 1 };
-    expect(() => issueCertificate({ cert: one.cert, key: other.key }, request)).toThrow(
-      /key does not fit/,
+    await expect(issueCertificate({ cert: one.cert, key: other.key }, request)).rejects.toThrow(
+      /key does not match/,
     );
   });
 
-  test("a certificate does not outlast the CA", () => {
-    const ca = createAuthority("short", 3);
+  test("the key identifier of a CA is the SHA-1 of its public key info, as existing CAs require", async () => {
+    const ca = new X509Certificate((await createAuthority("any", 1)).cert);
+    const info = ca.publicKey.export({ type: "spki", format: "der" });
+    expect(ca.raw.includes(createHash("sha1").update(info).digest())).toBe(true);
+  });
+
+  test("a certificate does not outlast the CA", async () => {
+    const ca = await createAuthority("short", 3);
     const request = { name: "x", hosts: [], role: "balsa://*/client/x", isServer: false, days: 30 };
-    const issued = new X509Certificate(issueCertificate(ca, request).cert);
+    const issued = new X509Certificate((await issueCertificate(ca, request)).cert);
     expect(issued.validTo).toBe(new X509Certificate(ca.cert).validTo);
   });
 
-  test("a certificate may end after 2049, where its dates have another form", () => {
-    const end = new X509Certificate(createAuthority("long", 365 * 40).cert).validTo;
+  test("a certificate may end after 2049, where its dates have another form", async () => {
+    const end = new X509Certificate((await createAuthority("long", 365 * 40)).cert).validTo;
     expect(new Date(end).getUTCFullYear()).toBeGreaterThan(2050);
   });
 
-  test("openssl accepts the certificates under its strict rules", { tags: ["openssl"] }, () => {
-    write();
+  test("openssl accepts the certificates under its strict rules", {
+    tags: ["openssl"],
+  }, async () => {
+    await write();
     const verify = (name: string, purpose: string) =>
       execFileSync(
         "openssl",

@@ -63,16 +63,16 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .option("--replace", "overwrite the existing certificates of these nodes and clients")
     .addHelpText("after", HELP_END)
-    .action((options) => {
+    .action(async (options) => {
       try {
-        finish(makeCertificates(options, output));
+        finish(await makeCertificates(options, output));
       } catch (error) {
         failLocally(error);
       }
     });
 }
 
-function makeCertificates(options: CertOptions, output: Output): ExitCode {
+async function makeCertificates(options: CertOptions, output: Output): Promise<ExitCode> {
   const { dir, days } = options;
   const isNewAuthority = !existsSync(join(dir, "ca.pem")) && !existsSync(join(dir, "ca.key"));
   const wanted = options.renew === true ? allToRenew(dir) : requested(options, isNewAuthority);
@@ -81,7 +81,7 @@ function makeCertificates(options: CertOptions, output: Output): ExitCode {
     const message = `${dir} has certificates, but not their CA: copy ca.pem and ca.key into it, or choose another --dir`;
     throw new CliError(EXIT.usage, message);
   }
-  const files = writeCertificates({ dir, days, ...wanted });
+  const files = await writeCertificates({ dir, days, ...wanted });
   const hosts = new Map([...wanted.nodes].map(([id, all]) => [`node-${id}.pem`, all.join("+")]));
   const rows = files.map(({ path, expires }) => {
     return [path, hosts.get(basename(path)) ?? "", expires.toISOString().slice(0, 10)];

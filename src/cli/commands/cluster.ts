@@ -10,9 +10,9 @@ import type { ExtensionOptions } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import {
-  formatLogRecord,
   LOG_LEVELS,
   parseLogRecord,
+  textFormatter,
   toNodeEvent,
 } from "../../server/logging/log-line.ts";
 import { NodeProcess, serveCommand } from "../../server/node-process.ts";
@@ -94,7 +94,7 @@ async function runCluster(options: ClusterOptions, output: Output): Promise<Exit
   if (options.tls === true) {
     const nodes = new Map(ports.map((_, at) => [at + 1, []]));
     const dir = certificatesOf(options);
-    writeCertificates({ dir, nodes, clients: [FIRST_ADMIN], days: CERTIFICATE_DAYS });
+    await writeCertificates({ dir, nodes, clients: [FIRST_ADMIN], days: CERTIFICATE_DAYS });
   }
   return new Cluster(options, ports, output).run();
 }
@@ -104,6 +104,8 @@ function certificatesOf({ dir }: ClusterOptions): string {
 }
 
 class Cluster {
+  /** Omits the fields that the line's prefix and message already show. */
+  readonly #format = textFormatter(["node", "event"]);
   readonly #output: Output;
   /** Directory of the certificates; null without TLS. */
   readonly #certificates: string | null;
@@ -165,10 +167,9 @@ class Cluster {
   #onLine(id: number, text: string): void {
     const record = parseLogRecord(text);
     if (record === null || isShown(record.level, this.#logLevel)) {
-      const shown = record === null ? text : formatLogRecord(withoutNode(record));
-      this.#output.err(`[${id}] ${shown}\n`);
+      this.#output.err(`[${id}] ${record === null ? `${text}\n` : this.#format(record)}`);
     }
-    const event = record === null ? null : toNodeEvent(record.facts);
+    const event = record === null ? null : toNodeEvent(record);
     if (event?.event === "listening") this.#onListening(id);
     // All nodes report the same election; show it once.
     if (event?.event === "leader" && event.leader !== 0 && event.term > this.#newestTerm) {
@@ -268,10 +269,4 @@ function commandLine(words: readonly string[]): string {
     return /^[\w./:=,@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
   });
   return [PROGRAM, ...quoted].join(" ");
-}
-
-/** Removes facts that the line's prefix already shows. */
-function withoutNode(record: NonNullable<ReturnType<typeof parseLogRecord>>) {
-  const { node: _node, event: _event, ...facts } = record.facts;
-  return { ...record, facts };
 }

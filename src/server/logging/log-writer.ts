@@ -1,81 +1,66 @@
 /**
- * Writes log lines to a file descriptor without ever blocking, even if the reader of a pipe hangs.
- * Waiting lines are bounded; more are dropped and counted.
+ * Writes log lines through pino's asynchronous destination, so that a stalled pipe or a full disk never blocks the node.
+ * The buffer is bounded; lines that do not fit are dropped and counted.
  */
 
-import { write as writeToDescriptor } from "node:fs";
+import pino from "pino";
 
-/** Bytes that may wait. */
-const WAITING_BYTES_MAX = 4 * 1024 * 1024;
-/** Pause after EAGAIN. */
-const RETRY_MS = 50;
+const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 
 export class LogWriter {
-  readonly #descriptor: number;
-  #waiting = "";
-  #piece: Uint8Array | null = null;
+  readonly #destination: ReturnType<typeof pino.destination>;
+  readonly #pendingFlushes: (() => void)[] = [];
   #dropped = 0;
-  #broken = false;
-  #idle: (() => void)[] = [];
+  #isPipeClosed = false;
 
   constructor(descriptor: number) {
-    this.#descriptor = descriptor;
+    const destination = pino.destination({
+      dest: descriptor,
+      sync: false,
+      maxLength: BUFFER_BYTES_MAX,
+    });
+    // pino calls this on exit, where it would retry forever if the pipe is stalled or the disk is full.
+    destination.flushSync = () => {};
+    destination.on("drop", () => {
+      this.#dropped += 1;
+      this.#resume();
+    });
+    destination.on("drain", () => {
+      const dropped = this.#dropped;
+      this.#dropped = 0;
+      if (dropped > 0) this.write(`balsa: ${dropped} log lines dropped\n`);
+      else this.#resolveFlushes();
+    });
+    destination.on("error", (error: NodeJS.ErrnoException) => {
+      this.#isPipeClosed ||= error.code === "EPIPE";
+      this.#resolveFlushes();
+    });
+    this.#destination = destination;
   }
 
   write(line: string): void {
-    if (this.#broken) return;
-    if (this.#waiting.length + line.length > WAITING_BYTES_MAX) {
-      this.#dropped++;
-      return;
-    }
-    this.#waiting += line;
-    this.#next();
+    this.#destination.write(line);
   }
 
-  /** @returns false if lines are still waiting after this time */
-  flush(limitMs: number): Promise<boolean> {
-    if (this.#piece === null) return Promise.resolve(true);
+  /** Waits until the buffered lines are written or writing fails. @returns false on timeout */
+  flush(timeoutMs: number): Promise<boolean> {
+    if (this.#isPipeClosed) return Promise.resolve(true);
     return new Promise((resolve) => {
-      const timer = setTimeout(() => resolve(false), limitMs);
-      this.#idle.push(() => {
+      const timer = setTimeout(() => resolve(false), timeoutMs);
+      this.#pendingFlushes.push(() => {
         clearTimeout(timer);
         resolve(true);
       });
+      this.#resume();
     });
   }
 
-  #next(): void {
-    if (this.#piece !== null) return;
-    if (this.#waiting === "") {
-      for (const notify of this.#idle.splice(0)) notify();
-      return;
-    }
-    const note = this.#dropped === 0 ? "" : `balsa: ${this.#dropped} log lines dropped\n`;
-    this.#piece = Buffer.from(this.#waiting + note);
-    this.#waiting = "";
-    this.#dropped = 0;
-    this.#writePiece();
+  /** Restarts a destination that is idle or stopped by an error, so that it emits `drain` or `error`. */
+  #resume(): void {
+    this.write("");
   }
 
-  #writePiece(): void {
-    const piece = this.#piece ?? new Uint8Array();
-    writeToDescriptor(this.#descriptor, piece, (error, written) => {
-      if (error?.code === "EAGAIN") {
-        setTimeout(() => this.#writePiece(), RETRY_MS);
-        return;
-      }
-      if (error === null && written < piece.byteLength) {
-        this.#piece = piece.subarray(written);
-        this.#writePiece();
-        return;
-      }
-      if (error !== null) {
-        // The reader is gone for good.
-        this.#broken = true;
-        this.#waiting = "";
-      }
-      this.#piece = null;
-      this.#next();
-    });
+  #resolveFlushes(): void {
+    for (const resolve of this.#pendingFlushes.splice(0)) resolve();
   }
 }

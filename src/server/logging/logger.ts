@@ -2,7 +2,7 @@
 
 import { pino } from "pino";
 import type { Logger } from "../../ports/environment.ts";
-import { formatLogRecord, type LOG_LEVELS, parseLogRecord } from "./log-line.ts";
+import { type LOG_LEVELS, textFormatter } from "./log-line.ts";
 import type { LogWriter } from "./log-writer.ts";
 
 export const LOG_FORMATS = ["auto", "text", "json"] as const;
@@ -20,12 +20,8 @@ export interface LogOptions {
 
 export function openLogger({ level, format, base }: LogOptions, writer: LogWriter): Logger {
   const isText = format === "text" || (format === "auto" && process.stderr.isTTY === true);
-  const target = { write: (line: string) => writer.write(isText ? asText(line) : line) };
+  const toText = isText ? textFormatter() : null;
+  const target = toText === null ? writer : { write: (line: string) => writer.write(toText(line)) };
   const formatters = { level: (label: string) => ({ level: label }) };
   return pino({ level, base, formatters }, target);
-}
-
-function asText(line: string): string {
-  const record = parseLogRecord(line);
-  return record === null ? line : `${formatLogRecord(record)}\n`;
 }

@@ -8,7 +8,6 @@ import type { LocalStatus } from "../../ports/node-service.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import type { EventCounter, Histogram } from "../../std/metrics.ts";
 import type { ProcessUsage } from "./process-usage.ts";
-import type { MetricFamily, Sample } from "./text-format.ts";
 
 /** Everything from which the metrics are read. */
 export interface MetricSources {
@@ -35,6 +34,17 @@ export interface MetricSources {
   readonly certificateExpiresMs: number | null;
   readonly processes: readonly ProcessUsage[];
   readonly eventLoopLagMs: number;
+}
+
+export interface Sample {
+  readonly labels?: { readonly [name: string]: string | number };
+  readonly value: number | Histogram;
+}
+
+interface MetricFamily {
+  readonly name: string;
+  readonly type: "counter" | "gauge" | "histogram";
+  readonly help: string;
 }
 
 export interface Metric extends MetricFamily {
@@ -215,7 +225,7 @@ export const METRICS: readonly Metric[] = [
   },
   gauge(
     "nodejs_eventloop_lag_seconds",
-    "Delay of the event loop, measured once for each scrape.",
+    "Longest event loop delay since the previous scrape.",
     ({ eventLoopLagMs }) => eventLoopLagMs / 1_000,
   ),
 ];

@@ -2,6 +2,7 @@
 
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
+import { monitorEventLoopDelay } from "node:perf_hooks";
 import { healthOf } from "../../client/admin/health.ts";
 import type { Failure } from "../../model/errors.ts";
 import { NODE_OVERLOAD_LIMITS } from "../../model/overload.ts";
@@ -10,10 +11,12 @@ import { EventCounter } from "../../std/metrics.ts";
 import type { SlowStatement } from "../../wire/generated/messages.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningNode } from "../open-node.ts";
-import { METRICS, type MetricSources } from "./metric-list.ts";
+import { renderMetrics } from "./exposition.ts";
+import type { MetricSources } from "./metric-list.ts";
 import { ProcessUsageReader } from "./process-usage.ts";
 import { SlowStatements } from "./slow-statements.ts";
-import { formatMetric } from "./text-format.ts";
+
+const EVENT_LOOP_SAMPLE_MS = 20;
 
 export interface NodeMonitorParts {
   readonly dir: string;
@@ -28,11 +31,13 @@ export class NodeMonitor implements Monitor {
   readonly #processes = new ProcessUsageReader();
   readonly #slow = new SlowStatements();
   readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
+  readonly #eventLoop = monitorEventLoopDelay({ resolution: EVENT_LOOP_SAMPLE_MS });
   #leaderChanges = 0;
   #leadership = "";
 
   constructor(parts: NodeMonitorParts) {
     this.#parts = parts;
+    this.#eventLoop.enable();
     const { metrics } = parts.node;
     metrics.onSlow = (request) => this.#slow.add(request, metrics.nowMs());
     parts.node.watch(({ leader, term }) => {
@@ -44,8 +49,7 @@ export class NodeMonitor implements Monitor {
   }
 
   async metrics(): Promise<string> {
-    const sources = await this.#collect();
-    return METRICS.map((metric) => formatMetric(metric, metric.read(sources))).join("");
+    return renderMetrics(await this.#collect());
   }
 
   slowStatements(): readonly SlowStatement[] {
@@ -60,8 +64,7 @@ export class NodeMonitor implements Monitor {
     const { dir, node, roundTrips, freeBytes } = this.#parts;
     const { engine, logSyncs } = node;
     const { pids, restarts: readerRestarts } = engine.readers;
-    const [eventLoopLagMs, processes, wal, log, free] = await Promise.all([
-      eventLoopLag(),
+    const [processes, wal, log, free] = await Promise.all([
       this.#processes.read({ writer: engine.writerPid, readers: pids }),
       sizeOf(join(dir, "main.db-wal")),
       sizeOfFolder(join(dir, "log")),
@@ -83,14 +86,16 @@ export class NodeMonitor implements Monitor {
       archive: node.archiver?.state ?? null,
       certificateExpiresMs: this.#parts.certificateExpiresMs(),
       processes,
-      eventLoopLagMs,
+      eventLoopLagMs: this.#takeEventLoopLagMs(),
     };
   }
-}
 
-function eventLoopLag(): Promise<number> {
-  const startedMs = performance.now();
-  return new Promise((resolve) => setImmediate(() => resolve(performance.now() - startedMs)));
+  /** Returns the longest delay since the previous call. The samples include the sampling interval itself. */
+  #takeEventLoopLagMs(): number {
+    const lagMs = Math.max(0, this.#eventLoop.max / 1e6 - EVENT_LOOP_SAMPLE_MS);
+    this.#eventLoop.reset();
+    return lagMs;
+  }
 }
 
 async function sizeOf(path: string): Promise<number | null> {

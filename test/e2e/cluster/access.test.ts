@@ -123,13 +123,16 @@ describe("a node with certificates", () => {
     const { admin } = cluster;
     const dir = join(cluster.dir, "certs");
     const clients = ["writer", "stranger"];
-    writeCertificates({ dir, nodes: new Map([[2, []]]), clients, days: 1 });
+    await writeCertificates({ dir, nodes: new Map([[2, []]]), clients, days: 1 });
     const own = certificateOf(dir, "node-2");
     const { ca } = own;
     const role = { name: "node-2", hosts: ["localhost"], role: nodeRole(2), isServer: true };
     const read = (name: string) => readFileSync(join(dir, name), "utf8");
     const authority = { cert: read("ca.pem"), key: read("ca.key") };
-    const foreign = issueCertificate(createAuthority("stranger", 1), { ...role, days: 1 });
+    const foreign = await issueCertificate(await createAuthority("stranger", 1), {
+      ...role,
+      days: 1,
+    });
     await admin.addUser("reader", "read");
     await admin.addUser("writer", "write");
     const removed = await admin.addToken("writer");
@@ -138,7 +141,7 @@ describe("a node with certificates", () => {
     callers.set("a plain connection", {});
     callers.set("a certificate of an unknown CA", { tls: { ca, ...foreign } });
     callers.set("an expired certificate", {
-      tls: { ca, ...issueCertificate(authority, { ...role, days: -1 }) },
+      tls: { ca, ...(await issueCertificate(authority, { ...role, days: -1 })) },
     });
     callers.set("no credentials", { tls: { ca } });
     callers.set("a certificate without a user", { tls: certificateOf(dir, "client-stranger") });
@@ -231,7 +234,7 @@ describe("a node with certificates", () => {
   });
 
   test("a client that does not trust the node's CA gets an error, and the node logs it", async () => {
-    const caller = { tls: { ca: createAuthority("stranger", 1).cert } };
+    const caller = { tls: { ca: (await createAuthority("stranger", 1)).cert } };
     const unknown = /node's certificate is not accepted: .*unknown CA/;
     expect(await askRead(address, caller)).toMatch(unknown);
     expect(await askStatus(address, caller)).toMatch(unknown);

@@ -27,7 +27,7 @@ test("a TLS client of a node without certificates gets an error, and the node lo
   const cluster = await TestCluster.start({ nodes: 1 });
   try {
     const { endpoint } = await cluster.ready();
-    const tls = { ca: createAuthority("any", 1).cert };
+    const tls = { ca: (await createAuthority("any", 1)).cert };
     expect(await askRead(endpoint, { tls })).toMatch(
       /the node does not use TLS: connect without tls/,
     );
@@ -47,7 +47,7 @@ test("all certificates and the CA are replaced under load without a failed reque
     const load = await Load.start(cluster);
     const [dir, next] = [join(cluster.dir, "certs"), join(cluster.dir, "next")];
     const nodes = new Map(cluster.nodes.map(({ id }) => [id, []]));
-    writeCertificates({ dir: next, nodes, clients: ["admin"], days: 60 });
+    await writeCertificates({ dir: next, nodes, clients: ["admin"], days: 60 });
     const [before, after] = [read(dir, "ca.pem"), read(next, "ca.pem")];
     const own = readdirSync(next).filter((name) => !name.startsWith("ca."));
     const steps = [
@@ -80,7 +80,7 @@ test("all certificates and the CA are replaced under load without a failed reque
 test("an embedded node joins a cluster with TLS, and reads what was written before", async () => {
   const cluster = await TestCluster.start({ tls: true });
   const [dir, address] = [join(cluster.dir, "certs"), `127.0.0.1:${await freePorts(1)}`];
-  writeCertificates({ dir, nodes: new Map([[4, []]]), clients: [], days: 1 });
+  await writeCertificates({ dir, nodes: new Map([[4, []]]), clients: [], days: 1 });
   const node = await openNode({
     ...{ id: 4, dir: join(cluster.dir, "node4"), listen: address, join: true, logLevel: "error" },
     tls: certificateOf(dir, "node-4"),
@@ -104,7 +104,7 @@ test("a cluster moves to TLS one node at a time without a failed request", async
   try {
     await cluster.ready();
     const dir = join(cluster.dir, "certs");
-    writeCertificates({
+    await writeCertificates({
       dir,
       nodes: new Map(cluster.nodes.map(({ id }) => [id, []])),
       clients: ["admin"],

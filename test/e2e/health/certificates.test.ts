@@ -8,21 +8,21 @@ import { nodeRole } from "../../../src/tls/identity.ts";
 import { balsa, testFaults } from "../../support/fault-table.ts";
 
 /** Overwrites the files of node 3. */
-function issue({ dir }: TestCluster, host: string, days: number): void {
+async function issue({ dir }: TestCluster, host: string, days: number): Promise<void> {
   const path = (name: string) => join(dir, "certs", name);
   const ca = {
     cert: readFileSync(path("ca.pem"), "utf8"),
     key: readFileSync(path("ca.key"), "utf8"),
   };
   const request = { name: "node-3", hosts: [host], role: nodeRole(3), isServer: true, days };
-  const { cert, key } = issueCertificate(ca, request);
+  const { cert, key } = await issueCertificate(ca, request);
   writeFileSync(path("node-3.key"), key);
   writeFileSync(path("node-3.pem"), cert);
 }
 
 async function restartWith(cluster: TestCluster, host: string, days: number): Promise<void> {
   await cluster.node(3).stop();
-  issue(cluster, host, days);
+  await issue(cluster, host, days);
   cluster.node(3).start();
 }
 

@@ -200,7 +200,7 @@ const READS: readonly Mutant[] = [
     guards: ["B7"],
     effect: "a log line waits for the reader of the log",
     function: "LogWriter.write",
-    change: { begin: "this.#waiting += line; this.#next(); return;" },
+    change: { begin: "this.#destination.maxLength = 0;" },
     killedBy: ["server/log-writer"],
   },
 ];
