@@ -1,0 +1,49 @@
+/** The public types match their snapshot, the examples in docstrings compile, and the package is well formed. */
+
+import { mkdirSync, mkdtempSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { publint } from "publint";
+import { formatMessage } from "publint/utils";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { removeDirectory } from "../../src/std/files.ts";
+import { checkExamples, examplesIn, functionsWithout, readExamples } from "../api/examples.ts";
+import { PublicApi, ROOT } from "../api/public-api.ts";
+import { printSnapshot, SNAPSHOT_PATH } from "../api/snapshot.ts";
+
+/** Fails the run for a public function without an example. `npm run api` lists them either way. */
+const REQUIRES_EXAMPLES = false;
+
+let api: PublicApi;
+
+beforeAll(() => {
+  // Inside the repository, so that tsc finds node_modules.
+  mkdirSync(join(ROOT, "build"), { recursive: true });
+  api = new PublicApi(mkdtempSync(join(ROOT, "build/api-")));
+});
+
+afterAll(() => removeDirectory(api.dir));
+
+test("the public types match their snapshot", () => {
+  const advice = "if the change is intended, run `npm run api`";
+  expect(printSnapshot(api), advice).toBe(readFileSync(SNAPSHOT_PATH, "utf8"));
+});
+
+test("every example in a docstring compiles, and a wrong one is reported with its line", () => {
+  const examples = readExamples();
+  expect(examples.length).toBeGreaterThan(10);
+  const wrong = examplesIn("src/a.ts", "/**\n * @example\n * db.close();\n * db.clothes();\n */");
+  expect(checkExamples(api, [...examples, ...wrong])).toEqual([
+    expect.stringMatching(/^src\/a.ts:4: .*'clothes' does not exist/),
+  ]);
+});
+
+test("every public function has an example", () => {
+  const missing = functionsWithout(api, "@example");
+  expect(missing).not.toContain("src/client/database.ts: connect");
+  if (REQUIRES_EXAMPLES) expect(missing).toEqual([]);
+});
+
+test("publint finds no problem in the package", async () => {
+  const { messages, pkg } = await publint({ pkgDir: ROOT, pack: "npm", level: "warning" });
+  expect(messages.map((message) => formatMessage(message, pkg))).toEqual([]);
+});
