@@ -13,21 +13,17 @@ import { type Mutant, mutate } from "./soak/mutants/mutation.ts";
 import { guardFindings, readGuardRows, testFindings, trapIds } from "./support/guard-table.ts";
 import {
   type Finding,
-  fileLength,
-  functionLength,
-  importCycles,
   importMatrix,
   lineLength,
-  namedExports,
   namedFiles,
   noLeftovers,
   noMachinePaths,
   opensWithComment,
-  pureCore,
   type Rule,
+  synchronousCore,
   typeNameClashes,
 } from "./support/house-rules.ts";
-import { importsOf, readSourceFiles, sourceFile } from "./support/source-file.ts";
+import { readSourceFiles, sourceFile } from "./support/source-file.ts";
 
 const ROOT = new URL("..", import.meta.url).pathname;
 
@@ -40,7 +36,6 @@ interface Case {
 
 const SRC = ["src"];
 const ALL = ["src", "test", "cluster", "proto"];
-const long = (count: number, line: string) => `${line}\n`.repeat(count);
 
 const RULES: { readonly [name: string]: Case } = {
   "a module imports only what the matrix allows": {
@@ -57,7 +52,6 @@ const RULES: { readonly [name: string]: Case } = {
         'import { v } from "../model/value.ts";',
         /raft does not import model\/value.ts/,
       ],
-      ["src/raft/a.ts", 'import "node:fs";', /raft is pure: no node:fs/],
       ["src/log/a.ts", 'import { e } from "../raft/effect.ts";', /as types also raft/],
       ["src/node/a.ts", 'export { o } from "../log/b.ts";', /node does not import log/],
       ["src/node/a.ts", 'const log = await import("../log/b.ts");', /node does not import log/],
@@ -71,30 +65,10 @@ const RULES: { readonly [name: string]: Case } = {
       ["src/drawer/a.ts", "", /not in the import matrix/],
     ],
   },
-  "the core is pure": {
-    rule: pureCore,
+  "the Raft core is synchronous": {
+    rule: synchronousCore,
     folders: SRC,
-    broken: [
-      ["src/raft/a.ts", "export const now = () => Date.now();", /no Date in the core.*input/],
-      ["src/raft/a.ts", "export const seed = Math.random();", /no Math.random/],
-      ["src/raft/a.ts", "setTimeout(() => {}, 1);", /no setTimeout.*ticks/],
-      ["src/raft/a.ts", "export async function f() {}", /not async.*effect/],
-      ["src/raft/a.ts", "export function f(): Promise<void> | null { return null; }", /no Promise/],
-    ],
-  },
-  "a file has at most 800 lines": {
-    rule: fileLength,
-    folders: ALL,
-    broken: [["src/model/a.ts", long(801, "//"), /801 lines; split/]],
-  },
-  "a function has at most 70 lines": {
-    rule: functionLength,
-    folders: ALL,
-    broken: [
-      ["src/model/a.ts", `function f() {\n${long(69, ";")}}`, /function of 71 lines/],
-      ["src/model/a.ts", `class C { m() {\n${long(69, ";")}} }`, /function of 71 lines/],
-      ["src/model/a.ts", `const f = () => {\n${long(69, ";")}}`, /function of 71 lines/],
-    ],
+    broken: [["src/raft/a.ts", "export async function f() {}", /not async.*effect/]],
   },
   "a line has at most 130 columns": {
     rule: lineLength,
@@ -113,21 +87,15 @@ const RULES: { readonly [name: string]: Case } = {
     rule: namedFiles,
     folders: ALL,
     broken: [
-      ["src/model/utils.ts", "", /drawer; name the file/],
-      ["src/model/sql-helpers.ts", "", /drawer/],
-      ["src/model/common.ts", "", /drawer/],
-      ["src/model/sqlValue.ts", "", /kebab-case/],
+      ["src/model/utils.ts", "", /too vague; name the file/],
+      ["src/model/sql-helpers.ts", "", /too vague/],
+      ["src/model/common.ts", "", /too vague/],
     ],
   },
   "nothing is left for later": {
     rule: noLeftovers,
     folders: ALL.filter((folder) => folder !== "test"),
     broken: [["src/model/a.ts", `// ${"TO"}DO: the rest`, /left behind; do it/]],
-  },
-  "exports have names": {
-    rule: namedExports,
-    folders: SRC,
-    broken: [["src/model/a.ts", "export default 1;", /export it by its name/]],
   },
   "no path of one machine": {
     rule: noMachinePaths,
@@ -159,15 +127,6 @@ describe("house rules", () => {
     });
   }
 
-  test("no files import each other in a circle", () => {
-    expect(importCycles(files.filter(({ path }) => path.startsWith("src/")))).toEqual([]);
-    const circle = [
-      sourceFile("src/a.ts", 'import { b } from "./model/b.ts";'),
-      sourceFile("src/model/b.ts", 'import type { A } from "../a.ts";'),
-    ];
-    expect(importCycles(circle)).toEqual(["src/a.ts -> src/model/b.ts -> src/a.ts"]);
-  });
-
   test("every exported type has a unique name, and is imported under that name", () => {
     const generated = readFileSync(join(ROOT, "src/wire/generated/messages.ts"), "utf8");
     const own = files.filter(({ path }) => path.startsWith("src/"));
@@ -183,11 +142,9 @@ describe("house rules", () => {
     const root = sourceFile("src/server/open-node.ts", 'import { log } from "../log/log.ts";');
     const types = sourceFile("src/log/a.ts", 'import type { Entry } from "../raft/entry.ts";');
     const named = sourceFile("src/log/a.ts", 'import { type Entry } from "../raft/entry.ts";');
-    const core = sourceFile("src/raft/a.ts", "export const o = { Date: 1 }; o.Date; Math.min(1);");
     const pattern = sourceFile("src/model/a.ts", `//\nconst a =\n  /${"x".repeat(200)}/;`);
     expect(lineLength(pattern)).toEqual([]);
     expect([root, types, named].flatMap(importMatrix)).toEqual([]);
-    expect(pureCore(core)).toEqual([]);
   });
 
   test("each folder in src has an index.ts, or a README.md that says where to start", () => {
@@ -197,18 +154,8 @@ describe("house rules", () => {
     expect(folders.filter((folder) => !hasStart(folder))).toEqual([]);
   });
 
-  test("every dependency is imported, declared and explained in the README", () => {
-    const used = new Set<string>();
-    for (const file of files.filter(({ path }) => /^(src|proto)\//.test(path))) {
-      for (const { specifier } of importsOf(file)) {
-        if (/^(node:|\.)/.test(specifier)) continue;
-        used.add(/^(@[^/]+\/)?[^/]+/.exec(specifier)?.[0] ?? specifier);
-      }
-    }
+  test("the README explains every dependency", () => {
     const declared = Object.keys(manifest.dependencies);
-    // Packages of the user, such as a query builder.
-    const peers = Object.keys(manifest.peerDependencies);
-    expect([...used].sort()).toEqual([...declared, ...peers].sort());
     const readme = readFileSync(join(ROOT, "README.md"), "utf8");
     expect(declared.filter((name) => !readme.includes(name))).toEqual([]);
   });

@@ -1,18 +1,11 @@
 /**
- * The house rules that can be checked automatically.
+ * The house rules that Biome cannot check; biome.json has the others.
  *
  * Each rule takes a source file, and returns what is wrong and what to do instead.
  */
 
 import { posix } from "node:path";
-import {
-  importsOf,
-  isNode,
-  lineAt,
-  type SourceFile,
-  type SyntaxNode,
-  walk,
-} from "./source-file.ts";
+import { importsOf, type SourceFile } from "./source-file.ts";
 
 export interface Finding {
   readonly path: string;
@@ -22,21 +15,20 @@ export interface Finding {
 
 export type Rule = (file: SourceFile) => Finding[];
 
-const FILE_LINES_MAX = 800;
-const FUNCTION_LINES_MAX = 70;
 const LINE_COLUMNS_MAX = 130;
 
 /** What a module may import of the others. `types`: by `import type` only. A path means that one file. */
 interface Arrows {
   readonly values: readonly string[];
   readonly types: readonly string[];
-  /** npm packages; `node:*` is open to all but the pure ones. */
+  /** npm packages. */
   readonly packages: readonly string[];
 }
 
 /** The message types, which import nothing. */
 const MESSAGES = "wire/generated/messages.ts";
 
+// Biome's noRestrictedImports sees only the relative specifier, and cannot allow a folder for types alone.
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
   model: { values: ["std"], types: [MESSAGES], packages: [] },
@@ -169,28 +161,6 @@ export const importMatrix: Rule = (file) => {
   return findings;
 };
 
-/** Groups of files that import each other in a circle, also by types alone. */
-export function importCycles(files: readonly SourceFile[]): string[] {
-  const links = new Map(
-    files.map((file) => {
-      const own = importsOf(file).filter(({ specifier }) => specifier.startsWith("."));
-      const folder = posix.dirname(file.path);
-      return [file.path, own.map(({ specifier }) => posix.join(folder, specifier))];
-    }),
-  );
-  const cycles: string[] = [];
-  const done = new Set<string>();
-  const visit = (path: string, trail: readonly string[]): void => {
-    const start = trail.indexOf(path);
-    if (start >= 0) cycles.push([...trail.slice(start), path].join(" -> "));
-    if (start >= 0 || done.has(path)) return;
-    for (const next of links.get(path) ?? []) visit(next, [...trail, path]);
-    done.add(path);
-  };
-  for (const path of links.keys()) visit(path, []);
-  return cycles;
-}
-
 /** Exported types in src that share a name, and types that are imported under another name. */
 export function typeNameClashes(files: readonly SourceFile[], generated: string): string[] {
   // A drop-in replacement must use the class names of the package that it replaces.
@@ -219,10 +189,7 @@ function moduleOf(path: string): string {
 }
 
 function refusePackage(own: string, specifier: string, arrows: Arrows): string {
-  const isPure = own === "raft" || own === "model";
-  if (specifier.startsWith("node:")) {
-    return isPure ? `${own} is pure: no ${specifier}; let the caller pass what it needs` : "";
-  }
+  if (specifier.startsWith("node:")) return "";
   const parts = specifier.split("/");
   const name = specifier.startsWith("@") ? parts.slice(0, 2).join("/") : (parts[0] ?? "");
   if (arrows.packages.includes(name)) return "";
@@ -239,72 +206,11 @@ function arrowMessage(own: string, target: string, arrows: Arrows, typeOnly: boo
   );
 }
 
-const IMPURE: { readonly [name: string]: string } = {
-  Date: "take the time as an input",
-  performance: "take the time as an input",
-  setTimeout: "count ticks; the caller owns the clock",
-  setInterval: "count ticks; the caller owns the clock",
-  setImmediate: "leave an effect",
-  queueMicrotask: "leave an effect",
-  process: "take it as configuration",
-  console: "leave it to the caller to log",
-  Promise: "leave an effect, take its completion as an input",
-  crypto: "take the number as an input",
-};
-
-/** src/raft is a pure function of its inputs (no clock, random source, promise or I/O). */
-export const pureCore: Rule = (file) => {
+/** src/raft is a pure function of its inputs. Biome keeps clocks, random numbers and I/O out of it. */
+export const synchronousCore: Rule = (file) => {
   if (!file.path.startsWith("src/raft/")) return [];
-  const findings: Finding[] = [];
-  walk(file.program, (node, parent) => {
-    const line = lineAt(file, node.start);
-    if (node.type === "AwaitExpression" || node["async"] === true) {
-      findings.push(finding(file, line, "the core is not async; leave an effect instead"));
-    }
-    if (isMember(node, "Math", "random")) {
-      findings.push(
-        finding(file, line, "no Math.random in the core; take a random source as an input"),
-      );
-    }
-    if (node.type !== "Identifier" || typeof node["name"] !== "string") return;
-    const isProperty =
-      (parent.type === "MemberExpression" && parent["property"] === node && !parent["computed"]) ||
-      parent["key"] === node;
-    const instead = Object.hasOwn(IMPURE, node["name"]) ? IMPURE[node["name"]] : undefined;
-    if (isProperty || instead === undefined) return;
-    findings.push(finding(file, line, `no ${node["name"]} in the core; ${instead}`));
-  });
-  return findings;
-};
-
-function isMember(node: SyntaxNode, object: string, property: string): boolean {
-  if (node.type !== "MemberExpression") return false;
-  const left = node["object"];
-  const right = node["property"];
-  return isNode(left) && left["name"] === object && isNode(right) && right["name"] === property;
-}
-
-export const fileLength: Rule = (file) => {
-  const count = file.lines.length - (file.lines.at(-1) === "" ? 1 : 0);
-  if (count <= FILE_LINES_MAX) return [];
-  const message = `${count} lines; split the file by what it does (${FILE_LINES_MAX} at most)`;
-  return [finding(file, FILE_LINES_MAX + 1, message)];
-};
-
-/** Production code only, because the body of a `describe` may be long. */
-export const functionLength: Rule = (file) => {
-  if (file.path.startsWith("test/")) return [];
-  const findings: Finding[] = [];
-  walk(file.program, (node) => {
-    if (!/^(FunctionDeclaration|FunctionExpression|ArrowFunctionExpression)$/.test(node.type))
-      return;
-    const first = lineAt(file, node.start);
-    const count = lineAt(file, node.end) - first + 1;
-    if (count <= FUNCTION_LINES_MAX) return;
-    const message = `a function of ${count} lines; name its parts (${FUNCTION_LINES_MAX} at most)`;
-    findings.push(finding(file, first, message));
-  });
-  return findings;
+  const at = file.lines.findIndex((line) => /^[^*/]*\b(async|await)\b/.test(line));
+  return at < 0 ? [] : [finding(file, at + 1, "the core is not async; emit an effect instead")];
 };
 
 /**
@@ -328,18 +234,13 @@ export const opensWithComment: Rule = (file) => {
   return [finding(file, 1, "open the file with a comment: what it is for and what it never does")];
 };
 
-const DRAWERS = /(^|[-.])(utils?|helpers?|common|misc|shared|types)(?=[-.])/;
+const VAGUE_NAMES = /(^|[-.])(utils?|helpers?|common|misc|shared|types)(?=[-.])/;
 
 /** Refuses file names without a meaning, such as utils.ts. */
 export const namedFiles: Rule = (file) => {
   const name = posix.basename(file.path);
-  if (DRAWERS.test(name)) {
-    return [finding(file, 1, `${name} is a drawer; name the file after the thing it holds`)];
-  }
-  if (/^[a-z0-9]+([-.][a-z0-9]+)*\.ts$/.test(name)) return [];
-  return [
-    finding(file, 1, `${name} is not kebab-case; rename it to lower-case words with hyphens`),
-  ];
+  if (!VAGUE_NAMES.test(name)) return [];
+  return [finding(file, 1, `${name} is too vague; name the file after what it contains`)];
 };
 
 export const noLeftovers: Rule = (file) => {
@@ -350,18 +251,6 @@ export const noLeftovers: Rule = (file) => {
     const message = `${marker[1]} left behind; do it, or write down the gap in docs/`;
     findings.push(finding(file, at + 1, message));
   }
-  return findings;
-};
-
-export const namedExports: Rule = (file) => {
-  // Applications import the package that it replaces by its default export.
-  if (!file.path.startsWith("src/") || file.path === "src/adapters/sqlite3/index.ts") return [];
-  const findings: Finding[] = [];
-  walk(file.program, (node) => {
-    if (node.type !== "ExportDefaultDeclaration") return;
-    const message = "a default export; export it by its name, so that it has one everywhere";
-    findings.push(finding(file, lineAt(file, node.start), message));
-  });
   return findings;
 };
 
