@@ -83,6 +83,72 @@ test.each(Object.entries(LOSSES))(
   },
 );
 
+test.each(Object.entries(LOSSES))(
+  "after the loss of %s while the node was down, archived() resolves only once the write can be restored",
+  async (_name, lose) => {
+    await begin();
+    const node = cluster.node(1);
+    node.compact();
+    node.restart();
+    lose();
+    const restored = node.archiver.archived(4, 1_000).then(() => {
+      node.archiver.stop();
+      return expectLatestRestores();
+    });
+    await cluster.pass(3_000);
+    await restored;
+  },
+);
+
+/** Archives a base copy and 20 log objects in memory, and restarts the node. @returns the keys of the log objects */
+async function restartWithLongLog(store: MemoryStore): Promise<string[]> {
+  cluster = await ArchivingCluster.open(1, () => store);
+  cluster.write("CREATE TABLE t (a)");
+  await cluster.pass(1_000);
+  for (let count = 0; count < 20; count += 1) {
+    cluster.write("INSERT INTO t VALUES (1)");
+    await cluster.pass(1_500);
+  }
+  await cluster.node(1).archiver.close();
+  cluster.node(1).restart();
+  return [...store.objects.keys()].filter((key) => key.includes("/log/"));
+}
+
+test("a restarted node downloads neither the base copy nor the log objects in its checkpoint", async () => {
+  const keys = await restartWithLongLog(new MemoryStore());
+  const requests = cluster.record();
+  await cluster.node(1).archiver.archived(21, 1_000);
+  const transfers = requests.filter((request) => request.endsWith(".gz"));
+  expect(keys.slice(16).map((key) => `get ${key}`)).toEqual(expect.arrayContaining(transfers));
+});
+
+test("a restarted node detects an overwritten log object that its checkpoint covers", async () => {
+  const store = new MemoryStore();
+  const keys = await restartWithLongLog(store);
+  flipByte(await store.get(keys[3] as string));
+  await cluster.node(1).archiver.archived(21, 1_000);
+  await expectLatestRestores();
+});
+
+test("a node uploads new entries while it verifies a slow archive, and archived() waits for the verification", async () => {
+  await restartWithLongLog(new MemoryStore());
+  rmSync(join(cluster.dir, "known-1.json"));
+  const { archiver, store } = cluster.node(1);
+  const events: string[] = [];
+  store.fault = (operation, stage) => {
+    if (stage === "before" || !operation.endsWith(".gz")) return;
+    events.push(operation.slice(0, 3));
+    cluster.nowMs += 1_000;
+  };
+  const call = archiver.archived(21, 1_000).then(() => events.push("resolved"));
+  await cluster.pass(2_000);
+  cluster.write("INSERT INTO t VALUES (1)");
+  await cluster.pass(60_000);
+  await call;
+  expect(events.join(" ")).toMatch(/^(get )+put (get )+resolved$/);
+  expect(events).toHaveLength(22);
+});
+
 test.each(["a byte of a piece", "the end of a log object"] as const)(
   "after the loss of %s, a node that has never listed the object replaces it",
   async (loss) => {

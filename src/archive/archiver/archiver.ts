@@ -45,7 +45,7 @@ export interface ArchiverParts {
   readonly intervalMs: number;
   /** Payload bytes of the log that are kept until they are archived. */
   readonly holdBytes: number;
-  readonly known: Pick<KnownArchives, "path" | "volumeOf" | "add" | "noteEngine">;
+  readonly known: KnownArchives;
   /** Moments of this time can be restored; 0: all since the beginning. */
   readonly keepMs: number;
   /** Of this node. */
@@ -82,6 +82,8 @@ const BASE_MS = 86_400_000;
 const BASE_ENTRIES = 20_000_000;
 /** Time limit of the last upload of a node that stops. */
 const FLUSH_MS_MAX = 4_000;
+/** Time that a round may spend verifying objects before it lets the next upload run. */
+const VERIFY_MS_MAX = 1_000;
 
 const NO_BASE = "the archive has no complete copy of the database yet";
 const STOPPING = "the node is stopping";
@@ -139,7 +141,10 @@ export class Archiver {
   constructor(parts: ArchiverParts) {
     this.#parts = parts;
     this.#times = timesOf(parts.intervalMs);
-    this.#watched = new WatchedStore(parts.store, parts.logger);
+    const onDamage = (): void => {
+      this.#checkedAtMs = Number.NEGATIVE_INFINITY;
+    };
+    this.#watched = new WatchedStore({ ...parts, onDamage });
     this.#calls = new WaitingCalls(parts.environment);
     const uploaded = (): void => {
       this.#notBeforeMs = 0;
@@ -245,6 +250,8 @@ export class Archiver {
     if (situation.kind === "continuing" && this.#awaitsCopy()) {
       return "the cluster's engine has changed, and the new copy of the database is not archived yet";
     }
+    const { unverified } = this.#watched;
+    if (unverified > 0) return `this node has yet to verify ${unverified} archived objects`;
     if (situation.kind === "continuing" && this.#restorable() === end)
       return "the upload takes longer";
     return "this node's log begins after the end of the archive";
@@ -259,7 +266,8 @@ export class Archiver {
   /** The last entry of this node's history that can be restored. */
   #restorable(): LogIndex {
     const view = this.#view;
-    if (view === null || this.#situation.kind !== "continuing") return 0;
+    if (view === null || this.#situation.kind !== "continuing" || this.#watched.unverified > 0)
+      return 0;
     return Math.min(
       this.#replayable(view),
       view.agreed,
@@ -368,14 +376,20 @@ export class Archiver {
   }
 
   async #work(view: ArchiveView, isDemanded: boolean): Promise<void> {
-    const depth = this.#depthDue(view, isDemanded);
-    if (depth === null && !this.#isUploadDue(view)) return;
+    const { environment } = this.#parts;
+    let depth = this.#depthDue(view, isDemanded);
+    if (depth === null && !this.#isUploadDue(view) && this.#watched.unverified === 0) return;
     // Calls that arrive together share the round.
     await this.#turn();
     const resolveCalls = isDemanded ? this.#calls.select() : null;
-    if (depth !== null) await this.#read(view, depth);
-    if (isDemanded || this.#isUploadDue(view)) await this.#uploadLog(view);
-    if (depth !== null && depth !== "tail") await this.#advanceCopy(view);
+    do {
+      if (depth !== null) await this.#read(view, depth);
+      if (isDemanded || this.#isUploadDue(view)) await this.#uploadLog(view);
+      if (depth !== null && depth !== "tail") await this.#advanceCopy(view);
+      const untilMs = environment.monotonicMs() + VERIFY_MS_MAX;
+      await this.#watched.verify(view.copies.base, () => environment.monotonicMs() < untilMs);
+      depth = "all";
+    } while (this.#checkedAtMs === Number.NEGATIVE_INFINITY);
     resolveCalls?.(this.#restorable());
     const { kind } = this.#situation;
     const { forks } = view.copies;
@@ -467,17 +481,17 @@ export class Archiver {
   async #checkVolume({ archive, copies }: ArchiveView, depth: ReadDepth): Promise<boolean> {
     const { known, store } = this.#parts;
     const name = `${store.name}/${archive.cluster}`;
-    const volume = (await store.volume?.()) ?? "";
+    const volume = (await store.volume?.()) ?? null;
     const before = known.volumeOf(name);
     const isSeen = copies.base !== null && depth !== "tail";
     if (before !== volume && isSeen) known.add(name, volume);
-    else if (before !== volume && before !== null) {
+    else if (before !== volume && before !== undefined) {
       throw new Error(
         `${store.name} is not the directory that held this cluster's archive: is its disk mounted? If it was replaced on ` +
           `purpose, remove ${known.path}, and the node begins a new archive`,
       );
     }
-    return before !== null;
+    return before !== undefined;
   }
 
   // --- log --------------------------------------------------------------------------------------------------------

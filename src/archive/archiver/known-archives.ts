@@ -1,12 +1,22 @@
-/**
- * Remembers in the data directory where the node has seen an archive of its cluster. If that directory is an empty other one
- * later, its disk may not be mounted, and a new archive would grow in its place without anyone noticing.
- * It also remembers the last change of the engine, which no manifest shows if the change was undone before the next copy.
- */
+/** What a node remembers about its archive across restarts, in a JSON file in the data directory. */
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import type { Term } from "../../raft/entry.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
+
+/** A digest of the keys and versions of the first `count` log objects after a base copy, all of which were intact. */
+interface Checkpoint {
+  readonly count: number;
+  readonly digest: string;
+}
+
+interface Contents {
+  /** The volume on which each archive was seen, by archive name; null for a bucket. */
+  readonly volumes?: Readonly<Record<string, string | null>>;
+  /** The cluster's engine, and the term in which it last changed. No manifest shows a change that was reverted before the next copy. */
+  readonly engine?: { readonly cluster: string; readonly identity: string; readonly term: Term };
+  readonly checkpoint?: Checkpoint;
+}
 
 export class KnownArchives {
   readonly path: string;
@@ -15,36 +25,45 @@ export class KnownArchives {
     this.path = path;
   }
 
-  /** The `volume` of the store in which the archive was seen; null: it never was. */
-  volumeOf(archive: string): string | null {
-    return this.#read()[archive] ?? null;
+  /** Returns the volume on which the archive was seen, or undefined if this node has never seen the archive. */
+  volumeOf(archive: string): string | null | undefined {
+    return this.#read().volumes?.[archive];
   }
 
-  add(archive: string, volume: string): void {
-    this.#write({ [archive]: volume });
+  add(archive: string, volume: string | null): void {
+    this.#write({ volumes: { ...this.#read().volumes, [archive]: volume } });
   }
 
-  /** Notes the cluster's engine in this term. @returns the term in which the node saw it change; 0: it never did */
-  noteEngine(cluster: string, engine: string, term: Term): Term {
-    const [engineKey, termKey] = [`engine ${cluster}`, `engine term ${cluster}`];
-    const { [engineKey]: before, [termKey]: beforeTerm = "0" } = this.#read();
-    if (before === engine) return Math.min(term, Number(beforeTerm));
-    const since = before === undefined ? 0 : term;
-    this.#write({ [engineKey]: engine, [termKey]: `${since}` });
-    return since;
+  /** Records the cluster's engine as of `term`. @returns the term in which this node last saw the engine change, or 0 */
+  noteEngine(cluster: string, identity: string, term: Term): Term {
+    const { engine } = this.#read();
+    const isKnown = engine?.cluster === cluster;
+    if (isKnown && engine.identity === identity) return Math.min(term, engine.term);
+    const changedIn = isKnown ? term : 0;
+    this.#write({ engine: { cluster, identity, term: changedIn } });
+    return changedIn;
   }
 
-  #write(changes: { readonly [key: string]: string }): void {
+  checkpoint(): Checkpoint | undefined {
+    return this.#read().checkpoint;
+  }
+
+  saveCheckpoint(checkpoint: Checkpoint): void {
+    this.#write({ checkpoint });
+  }
+
+  #write(changes: Contents): void {
     const text = `${JSON.stringify({ ...this.#read(), ...changes })}\n`;
     try {
-      writeFileSync(this.path, text, { mode: PRIVATE_FILE });
+      writeFileSync(`${this.path}.new`, text, { mode: PRIVATE_FILE });
+      renameSync(`${this.path}.new`, this.path);
     } catch {
-      // A full disk must not stop the archive. The next check tries again.
+      // A full disk must not stop archiving. The next check retries the write.
     }
   }
 
-  /** Read each time, so that removing the file needs no restart. A missing or damaged file means that nothing is known. */
-  #read(): { readonly [key: string]: string } {
+  /** Reads the file on every call, so that deleting it takes effect without a restart. A missing or corrupt file counts as empty. */
+  #read(): Contents {
     try {
       return { ...JSON.parse(readFileSync(this.path, "utf8")) };
     } catch {

@@ -1,144 +1,163 @@
 /**
- * A store that notices objects whose content was changed after their upload, and lists the damaged ones as empty.
+ * A store wrapper that detects objects overwritten after their upload, and lists damaged objects as empty.
  *
- * It remembers the version of each object, and reads one if that changes. Of other nodes' uploads it reads each log object once,
- * and a piece of a copy only if its manifest records another version. Objects that were there at the start are trusted.
+ * An object counts as intact only at a version that this node wrote or verified, or that a manifest records. Listings queue all
+ * other objects for `verify`. A checkpoint in the data directory saves a restarted node from reading the log objects again.
  */
 
+import { hash } from "node:crypto";
 import { posix } from "node:path";
 import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { isLost, MANIFEST } from "../archive.ts";
-import { decodeManifest, decodePiece } from "../base-copy.ts";
-import { decodeLogObject, parseLogObjectName } from "../log-object.ts";
+import { isLost } from "../archive.ts";
+import { type BaseManifest, baseFolder, decodePiece } from "../base-copy.ts";
+import { decodeLogObject, indexText, parseLogObjectName } from "../log-object.ts";
 import type { ObjectStore, StoredObject } from "../store.ts";
+import type { KnownArchives } from "./known-archives.ts";
 
-/** The log index in the key of a piece or of a log object. Manifests are read with every listing anyway. */
+/** Captures the log index in the key of a piece or log object. Manifests are not watched: every listing reads them. */
 const WATCHED = /\/(\d{16})-.*\.gz$/;
+/** The checkpoint is saved once it is out of date by this many objects. */
+const CHECKPOINT_OBJECTS = 16;
 
-const PIECE = /\/base\/.*\.gz$/;
+export interface WatchedStoreParts {
+  readonly store: ObjectStore;
+  readonly logger: Pick<Logger, "error">;
+  readonly known: Pick<KnownArchives, "checkpoint" | "saveCheckpoint">;
+  /** Called for each damaged object. Earlier listings have reported that object as intact. */
+  onDamage(): void;
+}
 
 export class WatchedStore implements ObjectStore {
   readonly name: string;
-  readonly #store: ObjectStore;
-  readonly #logger: Pick<Logger, "error">;
-  readonly #known = new Map<string, { readonly version: string; readonly isIntact: boolean }>();
+  readonly #parts: WatchedStoreParts;
+  readonly #versions = new Map<string, string>();
+  readonly #unverified = new Set<string>();
+  readonly #damaged = new Set<string>();
   #from: LogIndex = 0;
-  #isStarting = true;
 
-  constructor(store: ObjectStore, logger: Pick<Logger, "error">) {
-    this.name = store.name;
-    this.#store = store;
-    this.#logger = logger;
+  constructor(parts: WatchedStoreParts) {
+    this.name = parts.store.name;
+    this.#parts = parts;
+  }
+
+  /** Number of listed objects that are waiting for `verify`. */
+  get unverified(): number {
+    return this.#unverified.size;
   }
 
   /**
-   * Called after each read of the archive. Forgets the objects before the newest copy, so that memory does not grow with age.
-   * @returns whether that copy is older than the watched objects, so that the read has not checked it
+   * Watches only objects from the given base copy onward, so that memory use does not grow with the archive's age.
+   * @returns true if the watched range has grown, so the archive must be listed again
    */
   watchFrom(index: LogIndex = this.#from): boolean {
-    const before = this.#from;
-    this.#isStarting = false;
+    const previous = this.#from;
     this.#from = index;
-    if (index <= before) return index < before;
-    for (const key of this.#known.keys()) if (!this.#isWatched(key)) this.#known.delete(key);
+    if (index <= previous) return index < previous;
+    for (const key of this.#versions.keys()) if (!this.#isWatched(key)) this.#forget(key);
     return false;
   }
 
   async put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string> {
-    const version = await this.#store.put(key, content, mayBegin);
-    if (this.#isWatched(key)) this.#known.set(key, { version, isIntact: true });
+    const version = await this.#parts.store.put(key, content, mayBegin);
+    this.#forget(key);
+    if (this.#isWatched(key)) this.#versions.set(key, version);
     return version;
   }
 
-  async *list(prefix: string, after?: string): AsyncGenerator<StoredObject> {
-    // A manifest sorts after its pieces.
-    const pieces: StoredObject[] = [];
-    for await (const object of this.#store.list(prefix, after)) {
-      if (PIECE.test(object.key)) {
-        pieces.push(object);
-        continue;
+  async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
+    const { store, known } = this.#parts;
+    const checkpoint = known.checkpoint();
+    const isWholeLog = after.endsWith(`/${indexText(this.#from)}~`);
+    const keys: string[] = [];
+    let digest = "0";
+    // The longest run of intact objects at the start of the listing.
+    let intact = { count: 0, digest };
+    for await (const object of store.list(prefix, after)) {
+      const { key, version } = object;
+      if (this.#isWatched(key) && this.#versions.get(key) !== version) {
+        this.#versions.set(key, version);
+        this.#damaged.delete(key);
+        this.#unverified.add(key);
       }
-      const waiting = pieces.splice(0);
-      const isOwn = ({ key }: StoredObject) => object.key === `${posix.dirname(key)}/${MANIFEST}`;
-      yield* waiting.filter((piece) => !isOwn(piece));
-      let manifest: Promise<Buffer> | undefined;
-      const readManifest = () => (manifest ??= this.#read(object.key));
-      for (const piece of waiting.filter(isOwn)) yield await this.#checked(piece, readManifest);
-      yield await this.#checked(object, readManifest);
+      const count = keys.push(key);
+      digest = hash("sha256", `${digest} ${key} ${version}`);
+      const isCheckpoint = digest === checkpoint?.digest;
+      if (isCheckpoint) for (const verified of keys) this.#unverified.delete(verified);
+      if (isCheckpoint || (count === intact.count + 1 && this.#isIntact(key)))
+        intact = { count, digest };
+      yield this.#damaged.has(key) ? { ...object, bytes: 0 } : object;
     }
-    yield* pieces;
+    const isOutdated = Math.abs(intact.count - (checkpoint?.count ?? 0)) >= CHECKPOINT_OBJECTS;
+    if (isWholeLog && isOutdated) known.saveCheckpoint(intact);
   }
 
-  async #checked(object: StoredObject, readManifest: () => Promise<Buffer>): Promise<StoredObject> {
-    const { key, version } = object;
-    let known = this.#known.get(key);
-    if (known?.version !== version && this.#isWatched(key)) {
-      const isTrusted = known === undefined && this.#isStarting;
-      known = { version, isIntact: isTrusted || (await this.#isIntact(object, readManifest)) };
-      this.#known.set(key, known);
+  /**
+   * Verifies the queued objects that a restore from `base` needs, for as long as `mayContinue` returns true.
+   * @throws an error of the store
+   */
+  async verify(base: BaseManifest | null, mayContinue: () => boolean): Promise<void> {
+    for (const key of this.#unverified) {
+      const isNeeded =
+        base !== null && (key.includes("/log/") || key.includes(`/${baseFolder(base)}/`));
+      if (!isNeeded) this.#forget(key);
+      else if (mayContinue()) await this.#verifyObject(key, base);
+      else return;
     }
-    return known?.isIntact === false ? { ...object, bytes: 0 } : object;
+  }
+
+  /** Checks a log object against the digest in its name, or a piece against the manifest. */
+  async #verifyObject(key: string, base: BaseManifest): Promise<void> {
+    const { store, logger, onDamage } = this.#parts;
+    const name = posix.basename(key);
+    const range = parseLogObjectName(name);
+    const piece = Number.parseInt(name, 10) - 1;
+    const version = this.#versions.get(key);
+    if (range !== null || base.pieceVersions?.[piece] !== version) {
+      const content = await store.get(key).catch((error: unknown) => {
+        if (isLost(error)) return Buffer.alloc(0);
+        throw error;
+      });
+      try {
+        if (range === null) await decodePiece(base, piece, content);
+        else await decodeLogObject(base.cluster, range, content);
+      } catch (error) {
+        const facts = { archive: this.name, key, error: messageOf(error) };
+        logger.error(facts, "an archived object is damaged; it will be replaced");
+        this.#damaged.add(key);
+        onDamage();
+      }
+    }
+    // A concurrent listing may have queued a newer version.
+    if (this.#versions.get(key) === version) this.#unverified.delete(key);
   }
 
   get(key: string): Promise<Buffer> {
-    return this.#store.get(key);
+    return this.#parts.store.get(key);
   }
 
   folders(): Promise<string[]> {
-    return this.#store.folders();
+    return this.#parts.store.folders();
   }
 
   remove(key: string): Promise<void> {
-    return this.#store.remove(key);
+    return this.#parts.store.remove(key);
   }
 
   removeLeftovers(prefix: string): Promise<void> {
-    return this.#store.removeLeftovers(prefix);
+    return this.#parts.store.removeLeftovers(prefix);
   }
 
   #isWatched(key: string): boolean {
     return Number(WATCHED.exec(key)?.[1] ?? -1) >= this.#from;
   }
 
-  /** Checks a log object by the digest in its name, and a piece by that in its manifest. @throws an error of the store */
-  async #isIntact(
-    { key, version }: StoredObject,
-    readManifest: () => Promise<Buffer>,
-  ): Promise<boolean> {
-    const [cluster = "", , folder = ""] = key.split("/");
-    const name = posix.basename(key);
-    const range = parseLogObjectName(name);
-    if (range !== null) {
-      const content = await this.#read(key);
-      return (await this.#decoded(key, () => decodeLogObject(cluster, range, content))) !== null;
-    }
-    const text = await readManifest();
-    const manifest = await this.#decoded(key, () => decodeManifest(cluster, folder, text));
-    const at = Number.parseInt(name, 10) - 1;
-    if (manifest === null) return false;
-    if (manifest.pieceVersions?.[at] === version) return true;
-    const content = await this.#read(key);
-    return (await this.#decoded(key, () => decodePiece(manifest, at, content))) !== null;
+  #isIntact(key: string): boolean {
+    return this.#versions.has(key) && !this.#unverified.has(key) && !this.#damaged.has(key);
   }
 
-  /** A lost object is empty. */
-  #read(key: string): Promise<Buffer> {
-    return this.#store.get(key).catch((error: unknown) => {
-      if (isLost(error)) return Buffer.alloc(0);
-      throw error;
-    });
-  }
-
-  /** Logs a failure, and returns null for it. */
-  async #decoded<T>(key: string, decode: () => T | Promise<T>): Promise<T | null> {
-    try {
-      return await decode();
-    } catch (error) {
-      const facts = { archive: this.name, key, error: messageOf(error) };
-      this.#logger.error(facts, "an archived object is damaged; it will be replaced");
-      return null;
-    }
+  #forget(key: string): void {
+    for (const keys of [this.#versions, this.#unverified, this.#damaged]) keys.delete(key);
   }
 }
