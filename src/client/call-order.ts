@@ -1,6 +1,7 @@
 /** Orders the concurrent calls of one SQLite connection. docs/decisions/connections.md has the guarantees. */
 
 import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.ts";
+import { withResolvers } from "../std/with-resolvers.ts";
 import { isInTransaction } from "./transaction/transaction-scope.ts";
 
 /** A snapshot is a read-only transaction. */
@@ -154,11 +155,9 @@ export class IssueQueue {
 
   next(): IssuePlace {
     const ready = this.#last;
-    let onIssued = () => {};
-    this.#last = new Promise((resolve) => {
-      onIssued = resolve;
-      setImmediate(resolve);
-    });
-    return { ready, onIssued };
+    const { promise, resolve } = withResolvers<void>();
+    this.#last = promise;
+    setImmediate(resolve);
+    return { ready, onIssued: resolve };
   }
 }

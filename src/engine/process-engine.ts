@@ -5,7 +5,6 @@
  * the process.
  */
 
-import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
@@ -14,6 +13,7 @@ import type { Engine, FileCheck, Readers, Writer, WriterEvents } from "../ports/
 import type { Logger } from "../ports/environment.ts";
 import type { Compactor, Completion, CopyChecker, SnapshotFiles } from "../ports/snapshot.ts";
 import type { EntryId } from "../raft/entry.ts";
+import { fileSize } from "../std/files.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { ChildSupply, type ChildSupplyOptions } from "./ipc/child-supply.ts";
 import { ReaderPool } from "./reader/reader-pool.ts";
@@ -102,7 +102,7 @@ export class ProcessEngine implements Engine, Compactor {
       waitingMax: pendingReads,
       memoryBytes,
       snapshotMsMax: this.#snapshotMsMax,
-      databaseBytes: () => sizeOf(path) + sizeOf(`${path}-wal`),
+      databaseBytes: () => fileSize(path) + fileSize(`${path}-wal`),
     });
   }
 
@@ -264,8 +264,4 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
   };
   const reserve = options.reserve ?? true;
   return { given, reserve, logger, ...(command === undefined ? {} : { command }) };
-}
-
-function sizeOf(path: string): number {
-  return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }

@@ -62,3 +62,14 @@ export interface Disk {
   /** Changes with each boot of the machine, which empties the page cache; null: not known. */
   bootIdNow(): string | null;
 }
+
+/** Reads a file from its start, blocking. */
+export function readFileNow(disk: Disk, path: string, bytesMax = Infinity): Buffer {
+  const file = disk.openNow(path);
+  try {
+    const bytes = Buffer.alloc(Math.min(file.size(), bytesMax));
+    return bytes.subarray(0, file.readNow(bytes, 0));
+  } finally {
+    file.closeNow();
+  }
+}

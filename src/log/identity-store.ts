@@ -24,7 +24,7 @@ import { join } from "node:path";
 import type { Identity, Phase } from "../ports/log.ts";
 import { checksum } from "../std/crc.ts";
 import { invariant } from "../std/invariant.ts";
-import type { Disk, DiskFile } from "./disk.ts";
+import { type Disk, type DiskFile, readFileNow } from "./disk.ts";
 import { LogCorruptionError, LogOpenError } from "./errors.ts";
 import { isZero } from "./torn.ts";
 
@@ -108,7 +108,7 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
   for (const name of IDENTITY_NAMES) {
     if (!names.has(name)) continue;
     const path = join(directory, name);
-    const bytes = readAll(disk, path);
+    const bytes = readFileNow(disk, path, META_BYTES + 1);
     // A power cut came while the file was created: it has no content yet.
     if (isZero(bytes, 0, bytes.length)) continue;
     const stored = decodeIdentity(bytes, path);
@@ -123,22 +123,12 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
 
 /** Checks one of the two files. @returns null if it is intact */
 export function faultOfIdentityFile(disk: Disk, path: string): string | null {
-  const bytes = readAll(disk, path);
+  const bytes = readFileNow(disk, path, META_BYTES + 1);
   if (isZero(bytes, 0, bytes.length)) return "it is empty, or zeros";
   try {
     return decodeIdentity(bytes, path) === null ? "its bytes do not match its checksum" : null;
   } catch (error) {
     return error instanceof LogOpenError ? error.message : String(error);
-  }
-}
-
-function readAll(disk: Disk, path: string): Buffer {
-  const file = disk.openNow(path);
-  try {
-    const bytes = Buffer.alloc(Math.min(file.size(), META_BYTES + 1));
-    return bytes.subarray(0, file.readNow(bytes, 0));
-  } finally {
-    file.closeNow();
   }
 }
 
@@ -161,7 +151,7 @@ export class IdentityStore {
     const names = new Set(disk.listNow(directory));
     const files = IDENTITY_NAMES.map((name) => {
       const path = join(directory, name);
-      if (names.has(name) && readAll(disk, path).equals(bytes)) {
+      if (names.has(name) && readFileNow(disk, path, META_BYTES + 1).equals(bytes)) {
         // It may only be in the page cache.
         const file = disk.openNow(path);
         file.syncNow();

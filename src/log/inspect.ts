@@ -9,7 +9,7 @@ import type { Identity } from "../ports/log.ts";
 import type { Entry } from "../raft/entry.ts";
 import { checksum } from "../std/crc.ts";
 import { ChainCheck } from "./chain.ts";
-import type { Disk } from "./disk.ts";
+import { type Disk, readFileNow } from "./disk.ts";
 import { LogCorruptionError, LogUntrustedError } from "./errors.ts";
 import {
   BATCH_HEADER_BYTES,
@@ -169,7 +169,7 @@ function scan(
 ): Scan {
   const name = segmentName(number);
   const path = join(directory, name);
-  const content = readSegment(disk, path);
+  const content = readFileNow(disk, path);
   const counts = { batches: 0, usedBytes: 0 };
   const range = { firstIndex: 0, lastIndex: 0, firstTerm: 0, lastTerm: 0 };
   for (const found of records(content)) {
@@ -199,16 +199,6 @@ function scan(
 function ownerOf(content: Buffer): { readonly nodeId?: number; readonly incarnation?: string } {
   const isWhole = content.length >= SEGMENT_HEADER_BYTES && segmentHeaderFault(content, 0) === null;
   return isWhole ? decodeSegmentHeader(content, 0) : {};
-}
-
-function readSegment(disk: Disk, path: string): Buffer {
-  const file = disk.openNow(path);
-  try {
-    const bytes = Buffer.alloc(file.size());
-    return bytes.subarray(0, file.readNow(bytes, 0));
-  } finally {
-    file.closeNow();
-  }
 }
 
 interface FoundRecord {
@@ -259,7 +249,7 @@ export function* readEntries(
 ): Generator<Entry> {
   const numbers = segmentsOf(disk.listNow(directory));
   const contentOf = (number: number): Buffer =>
-    readSegment(disk, join(directory, segmentName(number)));
+    readFileNow(disk, join(directory, segmentName(number)));
   /** The last record of each entry. */
   const places = new Map<number, { readonly number: number; readonly at: number }>();
   let last = 0;

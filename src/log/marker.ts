@@ -7,7 +7,7 @@
  */
 
 import { join } from "node:path";
-import type { Disk, DiskCallback } from "./disk.ts";
+import { type Disk, type DiskCallback, readFileNow } from "./disk.ts";
 import { LogCorruptionError, LogPoisonedError, type LogUntrustedError } from "./errors.ts";
 
 export const MARKER_NAME = "poisoned.json";
@@ -77,7 +77,7 @@ export function readMarkerNow(
 ): { readonly error: LogUntrustedError; readonly isPast: boolean } | null {
   if (!disk.listNow(directory).includes(MARKER_NAME)) return null;
   const path = join(directory, MARKER_NAME);
-  const marker = decodeMarker(readTextNow(disk, path));
+  const marker = decodeMarker(readFileNow(disk, path, MARKER_BYTES_MAX).toString());
   if (marker === null) {
     const reason = `its marker ${path} cannot be read`;
     return { error: new LogPoisonedError(directory, reason), isPast: false };
@@ -99,16 +99,6 @@ export function checkMarkerNow(disk: Disk, directory: string): void {
   if (!found.isPast) throw found.error;
   disk.removeNow(join(directory, MARKER_NAME));
   disk.syncDirectoryNow(directory);
-}
-
-function readTextNow(disk: Disk, path: string): string {
-  const file = disk.openNow(path);
-  try {
-    const bytes = Buffer.alloc(Math.min(file.size(), MARKER_BYTES_MAX));
-    return bytes.toString("utf8", 0, file.readNow(bytes, 0));
-  } finally {
-    file.closeNow();
-  }
 }
 
 /** @returns null if it is incomplete, or of another version */

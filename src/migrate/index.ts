@@ -9,7 +9,7 @@ import type { Database, Transaction } from "../client/index.ts";
 import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
-import { placedStatements, splitStatements } from "../model/tokenizer.ts";
+import { placedStatements, quoteText, splitStatements } from "../model/tokenizer.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
 
 export interface MigrateOptions {
@@ -259,7 +259,7 @@ function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Mi
 /** False if another instance has applied it meanwhile. */
 async function apply(db: Database, migration: Migration): Promise<boolean> {
   // A time is not JSON, so this query fails if the migration has a record.
-  const guard = `SELECT json(applied_at) FROM ${TABLE} WHERE name = ${quoted(migration.name)}`;
+  const guard = `SELECT json(applied_at) FROM ${TABLE} WHERE name = ${quoteText(migration.name)}`;
   const own = splitStatements(migration.sql).map(({ text }) => text);
   // The record comes last, so that it does not set last_insert_rowid() for the migration.
   // With OFF, the request counts orphans, and can run without keys if the migration needs that.
@@ -275,15 +275,11 @@ async function apply(db: Database, migration: Migration): Promise<boolean> {
   }
 }
 
-function quoted(text: string): string {
-  return `'${text.replaceAll("'", "''")}'`;
-}
-
 /** @param migration one that is applied now, or was applied before */
 function recordOf(migration: Migration | Applied, verb = "INSERT"): string {
   const { name, checksum } = migration;
   const at = "appliedAt" in migration ? `'${migration.appliedAt}'` : NOW;
-  return `${verb} INTO ${TABLE} VALUES (${quoted(name)}, '${checksum}', ${at})`;
+  return `${verb} INTO ${TABLE} VALUES (${quoteText(name)}, '${checksum}', ${at})`;
 }
 
 /** The newline ends a comment at the end of the text. */

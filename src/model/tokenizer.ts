@@ -149,6 +149,11 @@ export function quoteName(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
 }
 
+/** Returns `text` as an SQL string literal. */
+export function quoteText(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
+}
+
 /** An unquoted word in lower case; empty for other tokens. */
 export function wordOf(text: string, token: Token | undefined): string {
   return token?.kind === "word" ? nameOf(text, token) : "";

@@ -97,5 +97,3 @@ export type Message =
   | ReadIndexResult
   | TimeoutNow
   | InstallSnapshot;
-
-export type MessageKind = Message["kind"];

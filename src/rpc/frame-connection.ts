@@ -96,7 +96,7 @@ export class FrameConnection<Frame> {
   /** Frames are decoded first: an error that their receiver throws is not the other node's. */
   #receive(chunk: Buffer): void {
     if (this.#over) return;
-    let broken = "";
+    let broken: string | null = null;
     try {
       this.#parser.push(chunk);
     } catch (error) {
@@ -106,7 +106,7 @@ export class FrameConnection<Frame> {
       if (this.#over) return;
       this.#events.frame(frame);
     }
-    if (broken !== "") this.#end(broken);
+    if (broken !== null) this.#end(broken);
   }
 
   #end(reason: string): void {

@@ -45,7 +45,7 @@ export class NodeTls {
   #served: SecureContext;
   /** Days that were left when the expiry was logged last; null: it was not. */
   #warnedDays: number | null = null;
-  #reloadError = "";
+  #reloadError: string | null = null;
 
   /** @throws BalsaError INVALID_ARGUMENT if the files cannot be used, or are another node's */
   constructor({ id, files, host, allowsPlain, logger }: NodeTlsOptions) {
@@ -97,7 +97,7 @@ export class NodeTls {
       const fix = `run balsa cert --replace --nodes ${id}=${this.#host}, and ${copy}`;
       problems.push(problem("CERTIFICATE_WRONG_HOST", `${subject} ${hostFault}`, fix));
     }
-    if (this.#reloadError !== "") {
+    if (this.#reloadError !== null) {
       const message = `node ${id} keeps its former certificates: ${this.#reloadError}`;
       problems.push(problem("CERTIFICATE_NOT_LOADED", message, `before a restart, ${copy}`));
     }
@@ -177,7 +177,7 @@ export class NodeTls {
         const expires = new Date(this.credentials.expiresMs).toISOString();
         this.#logger.info({ expires }, "loaded the changed certificates");
       }
-      this.#reloadError = "";
+      this.#reloadError = null;
     } catch (error) {
       const message = messageOf(error);
       if (message !== this.#reloadError) {

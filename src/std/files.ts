@@ -1,6 +1,6 @@
 /** Private files, complete writes, syncing of files and directories, and their removal. */
 
-import { closeSync, fsyncSync, openSync, rmSync } from "node:fs";
+import { closeSync, fsyncSync, openSync, rmSync, statSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 
 /** Modes of everything that holds data: only its owner may read it. */
@@ -11,6 +11,11 @@ export const PRIVATE_DIRECTORY = 0o700;
 export function createPrivateFile(path: string): void {
   rmSync(path, { force: true });
   closeSync(openSync(path, "wx", PRIVATE_FILE));
+}
+
+/** Returns the size of a file in bytes, or 0 if it does not exist. */
+export function fileSize(path: string): number {
+  return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }
 
 /** Writes all bytes at a position; a single call of `write` may write fewer. */

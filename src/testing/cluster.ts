@@ -55,7 +55,11 @@ const GRACE_MS = 1_000;
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 50;
 
-/** For Balsa's own tests: the proxies of a cluster. @throws Error with `directConnections` */
+/**
+ * The proxies of a cluster, for the fault injection of Balsa's own tests.
+ * @internal
+ * @throws Error with `directConnections`
+ */
 export let networkOf: (cluster: TestCluster) => Network;
 
 export class TestCluster {

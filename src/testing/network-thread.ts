@@ -35,7 +35,7 @@ export interface NetworkAnswer {
   /** Ports of the links, in the order of the request. */
   readonly ports: readonly number[];
   /** Empty if it succeeded. */
-  readonly error: string;
+  readonly error: string | null;
 }
 
 const links = new Map<string, LinkProxy>();
@@ -72,12 +72,12 @@ function change(link: LinkProxy, { isCut, delayMs, stallChance }: LinkState): vo
 }
 
 parentPort?.on("message", async ({ id, links: ends, command }: NetworkRequest) => {
-  const answer = (ports: readonly number[], error: string): void => {
+  const answer = (ports: readonly number[], error: string | null): void => {
     parentPort?.postMessage({ id, ports, error } satisfies NetworkAnswer);
   };
   try {
     // One after the other would leave a partition half done for longer.
-    answer(await Promise.all(ends.map((link) => execute(link, command))), "");
+    answer(await Promise.all(ends.map((link) => execute(link, command))), null);
   } catch (error) {
     answer([], `${error}`);
   }

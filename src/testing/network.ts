@@ -51,7 +51,7 @@ export class Network {
       this.#waiting.delete(id);
       // An idle network does not keep the test's process alive.
       if (this.#waiting.size === 0 && this.#ended === null) this.#thread.unref();
-      if (error === "") waiter?.resolve(ports);
+      if (error === null) waiter?.resolve(ports);
       else waiter?.reject(new Error(error));
     });
     this.#thread.on("error", (error) => this.#end(error));

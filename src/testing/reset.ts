@@ -3,6 +3,7 @@
 import { Client } from "../client/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
 import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../model/settings.ts";
+import { quoteName } from "../model/tokenizer.ts";
 import { FIRST_ADMIN } from "../model/users.ts";
 
 /** Ends the calls and transactions of a cluster's clients. */
@@ -82,7 +83,7 @@ export async function dropEverything(db: Database): Promise<void> {
     // SQLite's own tables cannot be dropped. The statistics of a table are removed with it.
     if (name === "sqlite_sequence") return "DELETE FROM sqlite_sequence";
     if (name.startsWith("sqlite_")) return [];
-    return `DROP ${type} IF EXISTS "${name.replaceAll('"', '""')}"`;
+    return `DROP ${type} IF EXISTS ${quoteName(name)}`;
   });
   statements.push("PRAGMA user_version = 0", "PRAGMA application_id = 0");
   for (let at = 0; at < statements.length; at += DROPS_MAX) {

@@ -81,19 +81,6 @@ export class ClientFrameReader {
   }
 }
 
-export function decodeClientFrame(bytes: Uint8Array): Request[] {
-  const reader = new ClientFrameReader(bytes);
-  const requests: Request[] = [];
-  for (let next = reader.next(); next !== null; next = reader.next()) requests.push(next);
-  return requests;
-}
-
-export function encodeServerFrame(responses: readonly ServerResponse[]): Buffer {
-  writer.start();
-  for (const { id, body } of responses) writeResponse(writer, id, body);
-  return writer.finish();
-}
-
 /** Writes one response of a frame. */
 export function writeResponse(target: MessageWriter, id: number, body: ResponseBody): void {
   const atLeast = encodedBytes(body);

@@ -4,7 +4,13 @@
  */
 
 import { status as Code, Metadata } from "@grpc/grpc-js";
-import { type BalsaCode, type Failure, failure, type Outcome } from "../model/errors.ts";
+import {
+  type BalsaCode,
+  type Failure,
+  failure,
+  isBalsaCode,
+  type Outcome,
+} from "../model/errors.ts";
 import { isError } from "../std/error-message.ts";
 import { explainConnection } from "../tls/explain.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
@@ -81,17 +87,13 @@ const TEXT_MAX = 1000;
 /** Of SQLite's codes: a constraint depends on the data, anything else on the statement. */
 export function grpcStatus(failure: Failure): Code {
   const { code, outcome } = failure;
-  if (!isBalsa(code)) {
+  if (!isBalsaCode(code)) {
     if (code.startsWith("SQLITE_CONSTRAINT")) return Code.FAILED_PRECONDITION;
     return SQLITE_SICK.test(code) ? Code.INTERNAL : Code.INVALID_ARGUMENT;
   }
   const found = GRPC_STATUS[code];
   // Never repeated unasked: it may have happened.
   return found === Code.UNAVAILABLE && outcome !== "not-applied" ? Code.ABORTED : found;
-}
-
-function isBalsa(code: Failure["code"]): code is BalsaCode {
-  return Object.hasOwn(GRPC_STATUS, code);
 }
 
 export interface GrpcStatus {

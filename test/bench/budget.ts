@@ -17,14 +17,10 @@ import type { Message } from "../../src/raft/message.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { decodePeerFrame, encodeRaftFrames } from "../../src/wire/peer-codec.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
-import {
-  decodeClientFrame,
-  decodeServerFrame,
-  encodeClientFrame,
-  encodeServerFrame,
-} from "../../src/wire/sql-codec.ts";
+import { decodeServerFrame, encodeClientFrame } from "../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
+import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
 import { INSERT, SELECT, TEXT } from "./bed.ts";
 import { rounded } from "./measure.ts";
 

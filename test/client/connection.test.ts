@@ -6,13 +6,10 @@ import { Connection } from "../../src/client/connection/connection.ts";
 import { connect } from "../../src/client/index.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
-import {
-  encodeServerFrame,
-  type RequestBody,
-  type ResponseBody,
-} from "../../src/wire/sql-codec.ts";
+import { type RequestBody, type ResponseBody } from "../../src/wire/sql-codec.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
+import { encodeServerFrame } from "../support/sql-frames.ts";
 import { FakeCluster, type FakeNode, type FakeStream, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;

@@ -17,11 +17,7 @@ import type { BalsaCode, Facts, Outcome } from "../../src/model/errors.ts";
 import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Request, StatusResponse } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
-import {
-  decodeClientFrame,
-  encodeServerFrame,
-  type ResponseBody,
-} from "../../src/wire/sql-codec.ts";
+import { type ResponseBody } from "../../src/wire/sql-codec.ts";
 import {
   type BoundStatement,
   decodeBatch,
@@ -30,6 +26,7 @@ import {
 import { CLUSTER_ID_KEY, NODE_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { headerOf } from "../support/header.ts";
+import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
 
 export type Body<K extends Request["body"]["kind"]> = Extract<Request["body"], { kind: K }>;
 

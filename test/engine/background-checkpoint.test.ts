@@ -129,7 +129,7 @@ describe("a background copy of the WAL", () => {
       leader.core.detectChange();
     }
     copy.close();
-    expect(seal.close(leader.core)).toBe("");
+    expect(seal.close(leader.core)).toBeNull();
     expect(existsSync(`${path}-wal`)).toBe(false);
     expect(new FileSeal(path).check()).toEqual({ kind: "intact" });
   });

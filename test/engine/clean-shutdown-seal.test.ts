@@ -38,7 +38,7 @@ function closed(): Closed {
   leader.exec("CREATE TABLE t (n)");
   leader.exec("INSERT INTO t VALUES (1)");
   leader.commit();
-  expect(seal.close(leader.core)).toBe("");
+  expect(seal.close(leader.core)).toBeNull();
   return { path, seal, leader };
 }
 
@@ -212,7 +212,7 @@ describe("closing", () => {
     const { path, seal, leader } = begun();
     // Where the seal is to be written nothing can be.
     mkdirSync(`${path}.seal.new`);
-    expect(seal.close(leader.core)).not.toBe("");
+    expect(seal.close(leader.core)).not.toBeNull();
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 

@@ -8,7 +8,6 @@ import type {
   Heartbeat,
   HeartbeatResult,
   Message,
-  MessageKind,
   RequestVote,
   RequestVoteResult,
 } from "../../src/raft/message.ts";
@@ -136,7 +135,7 @@ export class Subject {
 }
 
 /** Messages of one kind, in order. */
-export function ofKind<K extends MessageKind>(
+export function ofKind<K extends Message["kind"]>(
   messages: readonly Message[],
   kind: K,
 ): Extract<Message, { kind: K }>[] {

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import type { RaftRole } from "../../src/raft/effect.ts";
-import type { Message, MessageKind } from "../../src/raft/message.ts";
+import type { Message } from "../../src/raft/message.ts";
 import {
   aCandidate,
   aFollower,
@@ -27,7 +27,7 @@ const ROLES: Record<RaftRole, () => Subject> = {
   leader: () => aLeader(LOG),
 };
 
-const MESSAGES: Record<MessageKind, (term: number) => Message> = {
+const MESSAGES: Record<Message["kind"], (term: number) => Message> = {
   AppendEntries: (term) =>
     append({ term, prevLogIndex: 2, prevLogTerm: 3, entries: [entry(3, term)], leaderCommit: 2 }),
   AppendEntriesResult: (term) => appended({ term, index: 3 }),
@@ -69,7 +69,7 @@ const HEARD = ": HeartbeatResult>2";
 const ASKS = ": RequestVote>2 RequestVote>3";
 const TWO_LEADERS = "halt: two leaders in term 5: 1 and 2";
 
-const TABLE: Record<RaftRole, Record<MessageKind, Outcomes>> = {
+const TABLE: Record<RaftRole, Record<Message["kind"], Outcomes>> = {
   follower: {
     AppendEntries: [FOLLOWER + ACK, FOLLOWER + ACK, `follower 6 2/0${ACK}`],
     AppendEntriesResult: [FOLLOWER, FOLLOWER, "follower 6 0/0"],
@@ -146,7 +146,7 @@ function outcomeOf(subject: Subject, message: Message): string {
 
 for (const role of Object.keys(TABLE) as RaftRole[]) {
   describe(`a ${role}`, () => {
-    for (const kind of Object.keys(TABLE[role]) as MessageKind[]) {
+    for (const kind of Object.keys(TABLE[role]) as Message["kind"][]) {
       test(`a ${role} handles ${kind} as in the table`, () => {
         const outcomes = [4, 5, 6].map((term) => outcomeOf(ROLES[role](), MESSAGES[kind](term)));
         expect(outcomes).toEqual(TABLE[role][kind]);

@@ -6,7 +6,7 @@ import protobuf from "protobufjs";
 import { describe, expect, test } from "vitest";
 import { BalsaError } from "../../src/model/errors.ts";
 import type { Entry } from "../../src/raft/entry.ts";
-import type { Message, MessageKind } from "../../src/raft/message.ts";
+import type { Message } from "../../src/raft/message.ts";
 import { RaftMessagesCodec } from "../../src/wire/generated/codecs.ts";
 import { MessageReader } from "../../src/wire/message-reader.ts";
 import { MessageWriter } from "../../src/wire/message-writer.ts";
@@ -29,7 +29,7 @@ const entry: fc.Arbitrary<Entry> = fc.record({
 const envelope = { from: uint, to: uint, term: uint };
 
 /** One generator for each kind of message, which the type enforces. */
-const MESSAGES: { readonly [K in MessageKind]: fc.Arbitrary<Extract<Message, { kind: K }>> } = {
+const MESSAGES: { readonly [K in Message["kind"]]: fc.Arbitrary<Extract<Message, { kind: K }>> } = {
   AppendEntries: fc.record({
     ...envelope,
     kind: fc.constant("AppendEntries"),
@@ -106,7 +106,7 @@ function decodeRaftBatch(bytes: Uint8Array): RaftBatch {
 }
 
 describe("Raft messages on the wire", () => {
-  for (const kind of Object.keys(MESSAGES) as MessageKind[]) {
+  for (const kind of Object.keys(MESSAGES) as Message["kind"][]) {
     test(`${kind} comes back as it was sent`, () => {
       fc.assert(
         fc.property(MESSAGES[kind], uint, fc.boolean(), (message, clockMs, lowSpace) => {

@@ -20,10 +20,8 @@ import {
   RowChunkWriter,
 } from "../../src/wire/result-codec.ts";
 import {
-  decodeClientFrame,
   decodeServerFrame,
   encodeClientFrame,
-  encodeServerFrame,
   type ServerResponse,
 } from "../../src/wire/sql-codec.ts";
 import {
@@ -37,6 +35,7 @@ import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { cases } from "../support/cases.ts";
 import { headerOf } from "../support/header.ts";
 import { writeSeed } from "../support/random.ts";
+import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
 import { messageType } from "./schema.ts";
 
 const INT64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });

@@ -6,6 +6,7 @@
 import { createHash } from "node:crypto";
 import { types } from "node:util";
 import { BalsaError } from "../../model/errors.ts";
+import { asBuffer } from "../../std/bytes.ts";
 import type { Client } from "../client.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";
@@ -65,7 +66,7 @@ export async function* readContent(
       const offset = part * chunkBytes;
       const piece = data.subarray(Math.max(0, start - offset), Math.min(data.length, end - offset));
       hash?.update(piece);
-      yield Buffer.from(piece.buffer, piece.byteOffset, piece.length);
+      yield asBuffer(piece);
     }
   }
   if (hash === null || hash.digest("hex") === stored.sha256) return;

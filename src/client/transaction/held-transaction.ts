@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../model/errors.ts";
+import { withResolvers } from "../../std/with-resolvers.ts";
 import type { Database } from "../database.ts";
 import { ROLLED_BACK } from "../diagnostics.ts";
 import type { TransactionOptions } from "../options.ts";
@@ -32,14 +33,8 @@ export class HeldTransaction {
   }
 
   static async begin(db: Database, options: TransactionOptions): Promise<HeldTransaction> {
-    let finish: (end: End) => void = () => {};
-    const end = new Promise<End>((resolve) => {
-      finish = resolve;
-    });
-    let open: (started: Started) => void = () => {};
-    const opened = new Promise<Started>((resolve) => {
-      open = resolve;
-    });
+    const { promise: end, resolve: finish } = withResolvers<End>();
+    const { promise: opened, resolve: open } = withResolvers<Started>();
     const outcome = db.transaction(async (tx) => {
       open({ tx, enter: AsyncLocalStorage.snapshot() });
       if ((await end) === "rollback") throw ROLLED_BACK;

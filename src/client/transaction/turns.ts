@@ -3,6 +3,7 @@
  * of them would run again and again while one commits. Only for the transactions of one client: others may still conflict.
  */
 
+import { asBuffer } from "../../std/bytes.ts";
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import { splitBatch } from "../../wire/statement-codec.ts";
 
@@ -95,5 +96,5 @@ function keyOf(batch: Uint8Array): string {
 }
 
 function latin1(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
+  return asBuffer(bytes).toString("latin1");
 }

@@ -15,7 +15,7 @@
 import { createHash, type Hash } from "node:crypto";
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
-import { quoteName } from "../../model/tokenizer.ts";
+import { quoteName, quoteText } from "../../model/tokenizer.ts";
 import type { ContentDigests } from "../../ports/snapshot.ts";
 import { isFault, isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
@@ -237,7 +237,7 @@ function indexOf(
 ): TableContent {
   const vocabulary = quoteName(`terms of ${name}`);
   database.exec(
-    `CREATE VIRTUAL TABLE temp.${vocabulary} USING fts5vocab('main', ${literal(name)}, 'instance')`,
+    `CREATE VIRTUAL TABLE temp.${vocabulary} USING fts5vocab('main', ${quoteText(name)}, 'instance')`,
   );
   try {
     // The columns that an index with less detail lacks are NULL.
@@ -288,8 +288,4 @@ class RowHash {
     this.bytes.flush();
     return this.#hash.digest("hex");
   }
-}
-
-function literal(text: string): string {
-  return `'${text.replaceAll("'", "''")}'`;
 }

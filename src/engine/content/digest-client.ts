@@ -4,9 +4,9 @@
  * The process opens its snapshot on request. It is killed if the caller cancels, or if the WAL grows too long meanwhile.
  */
 
-import { statSync } from "node:fs";
 import { BalsaError } from "../../model/errors.ts";
 import type { DigestEvents, RunningDigest, SnapshotDigests } from "../../ports/snapshot.ts";
+import { fileSize } from "../../std/files.ts";
 import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { decodeJson, decodeText, FROM_DIGEST, TO_DIGEST } from "../ipc/pipe-messages.ts";
@@ -32,7 +32,7 @@ export function startDigest(
   walBytesMax: number = WAL_BYTES_MAX,
 ): RunningDigest {
   let why: BalsaError | null = null;
-  let reason = "";
+  let reason: string | null = null;
   let digests: SnapshotDigests | null = null;
   let isOpened = false;
   let at = { table: "", rows: 0 };
@@ -56,7 +56,7 @@ export function startDigest(
         clearTimeout(openTimer);
         parts.ended(child);
         if (digests !== null) return events.ended(null, digests);
-        const message = `the content could not be read: ${reason === "" ? how : reason}`;
+        const message = `the content could not be read: ${reason ?? how}`;
         events.ended(why ?? new BalsaError("UNAVAILABLE", message), null);
       },
     },
@@ -67,7 +67,7 @@ export function startDigest(
   };
   const checkTimer = setInterval(() => {
     events.progress(at.table, at.rows);
-    const walBytes = statSync(parts.walPath, { throwIfNoEntry: false })?.size ?? 0;
+    const walBytes = fileSize(parts.walPath);
     if (isOpened && walBytes > walBytesMax) end(tooOld(walBytes));
   }, CHECK_MS).unref();
   const openTimer = setTimeout(() => {

@@ -21,7 +21,7 @@ import {
 import { dirname } from "node:path";
 import type { EngineState, FileCheck, Verdict } from "../../ports/engine.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
+import { fileSize, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
@@ -76,7 +76,7 @@ export class FileSeal {
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
     const what = this.#difference(bytes, modifiedNs);
-    return what === "" ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
+    return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
   /**
@@ -128,10 +128,12 @@ export class FileSeal {
 
   /**
    * Closes the database and seals the file.
-   * @returns why the file has no seal; empty if it has one
+   * @returns why the file has no seal; null if it has one
    * @throws FileChanged if another program has written to it
    */
-  close(engine: Pick<WriterEngine, "emptyWal" | "detectChange" | "state" | "close">): string {
+  close(
+    engine: Pick<WriterEngine, "emptyWal" | "detectChange" | "state" | "close">,
+  ): string | null {
     this.onStep("empty the WAL");
     const isEmpty = engine.emptyWal();
     this.checkSameFile();
@@ -146,13 +148,13 @@ export class FileSeal {
     if (marked === null) return "another program is reading it";
     const { bytes, modifiedNs } = marked;
     const what = this.#difference(String(bytes), String(modifiedNs));
-    if (what !== "") throw new FileChanged(what);
+    if (what !== null) throw new FileChanged(what);
     this.onStep("sync the file");
     try {
       syncPathNow(this.#path);
       const seal = { version: VERSION, bytes: `${bytes}`, modifiedNs: `${modifiedNs}` };
       this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state) }));
-      return "";
+      return null;
     } catch (error) {
       return messageOf(error);
     }
@@ -171,16 +173,16 @@ export class FileSeal {
     return facts;
   }
 
-  /** Describes the difference; empty if there is none. */
-  #difference(bytes: string, modifiedNs: string): string {
+  /** Describes the difference; null if there is none. */
+  #difference(bytes: string, modifiedNs: string): string | null {
     const facts = this.#facts();
     if (facts === null) return "it does not exist";
     if (String(facts.bytes) !== bytes) return `it has ${facts.bytes} bytes instead of ${bytes}`;
     for (const suffix of ["-wal", "-journal"]) {
-      const size = statSync(this.#path + suffix, { throwIfNoEntry: false })?.size ?? 0;
+      const size = fileSize(this.#path + suffix);
       if (size > 0) return `${this.#path}${suffix} has ${size} bytes, and the node left none there`;
     }
-    if (String(facts.modifiedNs) === modifiedNs) return "";
+    if (String(facts.modifiedNs) === modifiedNs) return null;
     return `it was last written at ${time(facts.modifiedNs)}, and not by the node, which left the mark ${time(modifiedNs)}`;
   }
 

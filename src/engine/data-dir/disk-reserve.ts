@@ -5,11 +5,11 @@
  */
 
 import { randomBytes } from "node:crypto";
-import { statfsSync, statSync, truncateSync } from "node:fs";
+import { statfsSync, truncateSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import type { DataDisk, DiskUsage } from "../../ports/environment.ts";
-import { PRIVATE_FILE } from "../../std/files.ts";
+import { fileSize, PRIVATE_FILE } from "../../std/files.ts";
 
 const MIB = 1024 * 1024;
 /** Half of it holds the writer's page cache, which is all that a COMMIT adds to the WAL. */
@@ -39,8 +39,8 @@ export class DiskReserve implements DataDisk {
     if (min === 0) return null;
     try {
       // The file first: if it grows meanwhile, its new part does not count twice.
-      const fileBytes = sizeOf(join(this.#dir, "main.db"));
-      const missingBytes = Math.max(0, this.#bytes - sizeOf(this.#path));
+      const fileBytes = fileSize(join(this.#dir, "main.db"));
+      const missingBytes = Math.max(0, this.#bytes - fileSize(this.#path));
       const { bavail, bsize } = statfsSync(this.#dir);
       const freeBytes = bavail * bsize;
       const spareBytes = freeBytes - missingBytes - min;
@@ -114,12 +114,12 @@ export class DiskReserve implements DataDisk {
 
   /** Releases nothing of the last three quarters, which are for deletions. */
   releaseSome(bytes: number): void {
-    this.#truncate(Math.max(sizeOf(this.#path) - bytes, Math.floor(0.75 * this.#bytes)));
+    this.#truncate(Math.max(fileSize(this.#path) - bytes, Math.floor(0.75 * this.#bytes)));
   }
 
   #truncate(bytes: number): void {
     try {
-      if (sizeOf(this.#path) > bytes) truncateSync(this.#path, bytes);
+      if (fileSize(this.#path) > bytes) truncateSync(this.#path, bytes);
     } catch {
       // The write that needs the space reports that it is missing.
     }
@@ -132,8 +132,4 @@ function isDiskFull(error: unknown): boolean {
     error instanceof Error &&
     DISK_FULL.test(`${(error as NodeJS.ErrnoException).code} ${error.message}`)
   );
-}
-
-function sizeOf(path: string): number {
-  return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }

@@ -42,7 +42,7 @@ export class DateFunctions {
   #helper: Database.Database | null = null;
   readonly #evaluators = new Map<string, Evaluate>();
   #nowMs = -1;
-  #nowText = "";
+  #nowText: string | null = null;
 
   /** The current time was read since `setNow`. */
   hasReadNow = false;
@@ -55,16 +55,14 @@ export class DateFunctions {
     this.hasReadNow = false;
     if (timeMs === this.#nowMs) return;
     this.#nowMs = timeMs;
-    this.#nowText = "";
+    this.#nowText = null;
   }
 
   /** `YYYY-MM-DD HH:MM:SS.SSS`. */
   #now(name: DateFunction): string {
     this.hasReadNow = true;
     this.#noteUse(name);
-    if (this.#nowText === "") {
-      this.#nowText = new Date(this.#nowMs).toISOString().replace("T", " ").slice(0, 23);
-    }
+    this.#nowText ??= new Date(this.#nowMs).toISOString().replace("T", " ").slice(0, 23);
     return this.#nowText;
   }
 

@@ -72,7 +72,7 @@ function learnInChild(
     });
     let loading = "";
     let known: readonly KnownExtension[] | null = null;
-    let fault = "";
+    let fault: string | null = null;
     const timer = setTimeout(() => child.kill(`it took longer than ${loadMsMax} ms`), loadMsMax);
     const given: ChildArguments = {
       role: "extensions",
@@ -93,7 +93,7 @@ function learnInChild(
       exited: (reason) => {
         clearTimeout(timer);
         if (known !== null) return resolve(known);
-        const message = fault || `extension ${loading} cannot be used: ${reason}`;
+        const message = fault ?? `extension ${loading} cannot be used: ${reason}`;
         reject(new BalsaError("INVALID_ARGUMENT", message));
       },
     });

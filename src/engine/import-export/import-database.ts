@@ -15,7 +15,7 @@ import type { ClusterSettings } from "../../model/settings.ts";
 import { quoteName, splitStatements } from "../../model/tokenizer.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
+import { fileSize, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
@@ -100,7 +100,7 @@ async function checkIsDatabase(source: FileHandle, path: string, { size }: Stats
 function checkNotInUse(path: string): void {
   for (const suffix of ["-wal", "-journal"]) {
     const beside = path + suffix;
-    if ((statSync(beside, { throwIfNoEntry: false })?.size ?? 0) === 0) continue;
+    if (fileSize(beside) === 0) continue;
     throw refused(
       path,
       `${beside} exists: a program has the database open, or crashed. Close the program; if the file ` +

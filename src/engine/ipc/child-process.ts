@@ -43,7 +43,7 @@ export class EngineProcess {
   #flushing = false;
   #ended = false;
   /** Reason of the exit, if known. */
-  #why = "";
+  #why: string | null = null;
   #stderr = "";
 
   constructor(options: ChildOptions) {
@@ -78,7 +78,7 @@ export class EngineProcess {
     invariant(this.#events === null, `a process that is a ${this.#role} already`);
     this.#events = events;
     this.#role = given.role;
-    if (this.#ended) setImmediate(() => events.exited(this.#why));
+    if (this.#ended) setImmediate(() => events.exited(this.#why ?? "the process has ended"));
     else this.send(BECOME, 0, encodeJson(given));
   }
 
@@ -100,7 +100,7 @@ export class EngineProcess {
   /** Sends SIGKILL. @param why reason of the exit, unless there is an earlier one */
   kill(why: string): void {
     if (this.#ended) return;
-    if (this.#why === "") this.#why = why;
+    this.#why ??= why;
     this.#process?.kill("SIGKILL");
   }
 
@@ -168,12 +168,12 @@ export class EngineProcess {
 
   #failed(error: unknown): void {
     // "close" may follow with a less useful reason.
-    if (this.#why === "") this.#why = `cannot start a ${this.#role} process: ${messageOf(error)}`;
-    setImmediate(() => this.#end(this.#why));
+    this.#why ??= `cannot start a ${this.#role} process: ${messageOf(error)}`;
+    setImmediate(() => this.#closed(null, null));
   }
 
   #closed(code: number | null, signal: NodeJS.Signals | null): void {
-    if (this.#why !== "") return this.#end(this.#why);
+    if (this.#why !== null) return this.#end(this.#why);
     const how = signal === null ? `exit code ${code}` : `signal ${signal}`;
     const output = this.#stderr.trim();
     const tail = output === "" ? "" : `: ${output.slice(-500)}`;

@@ -17,6 +17,7 @@ import type {
   ExecuteOutcome,
 } from "../../ports/engine.ts";
 import type { Entry, EntryId, EntryKind } from "../../raft/entry.ts";
+import { asBuffer } from "../../std/bytes.ts";
 import { unreachable } from "../../std/invariant.ts";
 import { WriteContextCodec } from "../../wire/generated/codecs.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
@@ -193,11 +194,11 @@ export function encodeJson(value: unknown): Uint8Array {
 }
 
 export function decodeJson(bytes: Uint8Array): unknown {
-  return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString());
+  return JSON.parse(asBuffer(bytes).toString());
 }
 
 export function decodeText(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString();
+  return asBuffer(bytes).toString();
 }
 
 export function decodeFailure(bytes: Uint8Array): Failure {

@@ -341,7 +341,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       if (this.#closed) return reject(new Error("the node is closing"));
       if (this.#suspended) return reject(new Error("the database is being replaced"));
       let answer: unknown = null;
-      let reason = "";
+      let reason: string | null = null;
       const child = supply.run(task, {
         frame: (type, _id, payload) => {
           if (type === FROM_SNAPSHOT.done) answer = decodeJson(payload);
@@ -350,7 +350,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
         exited: (why) => {
           clearTimeout(timer);
           if (answer !== null) resolve(answer);
-          else reject(new Error(reason === "" ? why : reason));
+          else reject(new Error(reason ?? why));
           this.#forget(child);
         },
       });

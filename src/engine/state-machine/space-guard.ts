@@ -3,13 +3,13 @@
  * It counts the database's used pages, so free pages inside the file are usable, and deletions pass unless they add pages.
  */
 
-import { statSync } from "node:fs";
 import { dirname } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { runbookOf } from "../../model/problems.ts";
 import type { SpaceLimit } from "../../ports/engine.ts";
 import type { DiskUsage } from "../../ports/environment.ts";
+import { fileSize } from "../../std/files.ts";
 import { DiskReserve } from "../data-dir/disk-reserve.ts";
 
 const MIB = 1024 * 1024;
@@ -112,7 +112,7 @@ export class SpaceGuard {
   }
 
   #walBytes(): number {
-    return statSync(`${this.#options.path}-wal`, { throwIfNoEntry: false })?.size ?? 0;
+    return fileSize(`${this.#options.path}-wal`);
   }
 
   #isStale(): boolean {

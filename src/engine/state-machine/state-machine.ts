@@ -122,7 +122,7 @@ export class StateMachine {
   /** The last SQL in the log is this writer's, so the log names its engine. */
   #isEngineLogged = false;
   /** Why the open transaction was lost; empty if it was not. */
-  #broken = "";
+  #broken: string | null = null;
   #spaceLimit = NO_SPACE_LIMIT;
 
   readonly space: EngineSpace = {
@@ -420,7 +420,7 @@ export class StateMachine {
   /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
   detectChange(): void {
     // After a full disk SQLite discards its cache, which changes the data version as another program's write does.
-    if (this.#on.database.inTransaction || this.#broken !== "") return;
+    if (this.#on.database.inTransaction || this.#broken !== null) return;
     this.#on.wal.demandSameFiles();
     this.#on.meta.demandUnchanged();
   }
@@ -441,7 +441,7 @@ export class StateMachine {
   // --- the transaction ----------------------------------------------------------------------------------------
 
   #begin(): void {
-    if (this.#broken !== "") throw new EngineFault(`the transaction was lost: ${this.#broken}`);
+    if (this.#broken !== null) throw new EngineFault(`the transaction was lost: ${this.#broken}`);
     if (this.#on.requests.isOpen || this.#on.database.inTransaction) return;
     // If SQLite had ended the transaction, the state in memory would be wrong.
     invariant(!this.#leading, "a leader's transaction ends by commit");

@@ -5,7 +5,7 @@
  */
 
 import type { ColumnDefinition } from "../../model/result.ts";
-import { onlyStatement, type SplitStatement, wordOf } from "../../model/tokenizer.ts";
+import { onlyStatement, quoteText, type SplitStatement, wordOf } from "../../model/tokenizer.ts";
 import { columnChangeOf } from "./alter-column.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
@@ -35,5 +35,5 @@ export function descriptionQuery(columns: readonly ColumnDefinition[]): Statemen
 }
 
 function literalOf(value: string | null): string {
-  return value === null ? "NULL" : `'${value.replaceAll("'", "''")}'`;
+  return value === null ? "NULL" : quoteText(value);
 }

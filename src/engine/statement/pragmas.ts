@@ -8,7 +8,7 @@ import Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { type Pragma, switchValueOf } from "../../model/pragma.ts";
 import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../model/settings.ts";
-import { foldCase } from "../../model/tokenizer.ts";
+import { foldCase, quoteText } from "../../model/tokenizer.ts";
 
 /** See StatementClass in statement-policy.ts. */
 export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
@@ -126,14 +126,14 @@ export function pragmaText(pragma: Pragma): string {
   if (name === "wal_checkpoint") return "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed";
   const target = `PRAGMA ${schema === null ? "" : `${schema}.`}${name}`;
   if (value === null || found === "ignored" || found === "switch") return target;
-  return `${target}(${isNumber ? value : `'${value.replaceAll("'", "''")}'`})`;
+  return `${target}(${isNumber ? value : quoteText(value)})`;
 }
 
 /** As `pragmaText`, but the cluster's settings are read from the file, because a reader's connection does not have them. */
 export function readerPragmaText(pragma: Pragma): string {
   const { name, value } = pragma;
   if (name === LIBSQL_PRAGMA) {
-    const user = `'${(value ?? "").replaceAll("'", "''")}'`;
+    const user = quoteText(value ?? "");
     return `SELECT ${user} NOT IN (SELECT value FROM json_each(settings, '$.libsqlKeysOff')) AS ${name} FROM main.balsa_meta`;
   }
   if (!isSwitch(name)) return pragmaText(pragma);

@@ -207,7 +207,7 @@ class WriterLoop {
       case TO_WRITER.close:
         this.isClosing = true;
         this.#copier?.stop(STOP_MS_MAX);
-        return channel.end(FROM_WRITER.closed, 0, Buffer.from(this.#seal.close(engine)));
+        return channel.end(FROM_WRITER.closed, 0, Buffer.from(this.#seal.close(engine) ?? ""));
       default:
         invariant(false, `a frame of unknown type ${type}`);
     }

@@ -9,8 +9,8 @@ import { encodeStatement } from "../../wire/statement-codec.ts";
 
 export interface HealthCheck {
   readonly name: string;
-  /** Why it failed; empty: it passed. */
-  readonly problem: string;
+  /** Why it failed; null if it passed. */
+  readonly problem: string | null;
 }
 
 /** Deadline of the read that looks for a leader. */
@@ -49,7 +49,7 @@ export class HealthChecks {
     const needsOperator = () =>
       this.#node.problems().some(({ code }) => code === "DIRECTORY_MISSING");
     const isHalted = this.#node.status().role === "halted" && !needsOperator();
-    return [check("process", isHalted ? "this node has halted; see its log" : "")];
+    return [check("process", isHalted ? "this node has halted; see its log" : null)];
   }
 
   /**
@@ -59,8 +59,8 @@ export class HealthChecks {
   ready(): HealthCheck[] {
     this.#observe(this.#node.status());
     return [
-      check("serving", isServing(this.#node) ? "" : "this node does not serve; see balsa status"),
-      check("caught_up", this.#hasCaughtUp ? "" : "not yet since the start of this node"),
+      check("serving", isServing(this.#node) ? null : "this node does not serve; see balsa status"),
+      check("caught_up", this.#hasCaughtUp ? null : "not yet since the start of this node"),
     ];
   }
 
@@ -85,7 +85,7 @@ export class HealthChecks {
         { statement, consistency: "linearizable", ...bounds },
         {
           chunk: (_rows, done) => {
-            if (done) resolve(check("leader", ""));
+            if (done) resolve(check("leader", null));
           },
           failed: ({ code }) => resolve(check("leader", `a linearizable read failed: ${code}`)),
         },
@@ -94,6 +94,6 @@ export class HealthChecks {
   }
 }
 
-function check(name: string, problem: string): HealthCheck {
+function check(name: string, problem: string | null): HealthCheck {
   return { name, problem };
 }

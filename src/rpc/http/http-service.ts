@@ -212,9 +212,9 @@ function roleText(node: NodeService): string {
 /** One line for each check, as Kubernetes and etcd write them. */
 function healthAnswer(checks: readonly HealthCheck[]): Answer {
   const lines = checks.map(({ name, problem }) =>
-    problem === "" ? `[+]${name} ok\n` : `[-]${name} failed: ${problem}\n`,
+    problem === null ? `[+]${name} ok\n` : `[-]${name} failed: ${problem}\n`,
   );
-  const isHealthy = checks.every(({ problem }) => problem === "");
+  const isHealthy = checks.every(({ problem }) => problem === null);
   return { status: isHealthy ? 200 : 503, body: lines.join("") };
 }
 

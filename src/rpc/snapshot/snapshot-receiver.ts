@@ -7,6 +7,7 @@ import { createHash } from "node:crypto";
 import type { Socket } from "node:net";
 import { crc32 } from "node:zlib";
 import type { IncomingSnapshot, SnapshotManifest } from "../../ports/snapshot.ts";
+import { asBuffer } from "../../std/bytes.ts";
 import type { ChunkData, GetSnapshot } from "../../wire/generated/messages.ts";
 import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
@@ -195,7 +196,7 @@ export class SnapshotReceiver {
   }
 
   #complete({ chunk, data }: ChunkData): void {
-    const bytes = Buffer.from(data.buffer, data.byteOffset, data.length);
+    const bytes = asBuffer(data);
     const work = this.#work.get(chunk);
     const manifest = this.#manifest;
     const incoming = this.#incoming;
@@ -267,8 +268,4 @@ function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer |
 /** The same hash as in engine/snapshot/snapshot-main.ts. */
 function hashOf(page: Uint8Array): Buffer {
   return createHash("sha1").update(page).digest().subarray(0, PAGE_HASH_BYTES);
-}
-
-function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

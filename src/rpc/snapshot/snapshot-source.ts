@@ -4,6 +4,7 @@ import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
+import { asBuffer } from "../../std/bytes.ts";
 import type { GetSnapshot } from "../../wire/generated/messages.ts";
 import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
@@ -102,7 +103,7 @@ export class SnapshotSource {
     const { status, mayBegin } = this.#parts;
     const now = status();
     const refusal = refuse(want, now);
-    if (refusal !== "") return this.#refuse(refusal);
+    if (refusal !== null) return this.#refuse(refusal);
     if (now.appliedIndex < want.atLeast) {
       if (performance.now() < untilMs) {
         this.#retryTimer = setTimeout(() => this.#consider(want, untilMs), RETRY_MS);
@@ -180,15 +181,15 @@ export class SnapshotSource {
   }
 }
 
-/** Empty: it may have one. */
-function refuse(want: GetSnapshot, status: LocalStatus): string {
+/** Returns why this node cannot send a snapshot, or null if it can. */
+function refuse(want: GetSnapshot, status: LocalStatus): string | null {
   if (want.version !== SNAPSHOT_VERSION) return `it speaks version ${SNAPSHOT_VERSION}`;
   if (want.to !== status.id) return `it is node ${status.id}`;
   if (want.clusterId !== status.clusterId) return `it belongs to cluster ${status.clusterId}`;
   if (status.unavailableReason !== "") return `it does not serve: ${status.unavailableReason}`;
   const { role } = status;
   const ready = role === "leader" || role === "follower" || role === "candidate";
-  return ready ? "" : `it is ${role}`;
+  return ready ? null : `it is ${role}`;
 }
 
 function pick(chunk: Buffer, pages: readonly number[]): Buffer {
@@ -197,8 +198,4 @@ function pick(chunk: Buffer, pages: readonly number[]): Buffer {
     return chunk.subarray(page * SNAPSHOT_PAGE_BYTES, (page + 1) * SNAPSHOT_PAGE_BYTES);
   });
   return Buffer.concat(parts);
-}
-
-function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

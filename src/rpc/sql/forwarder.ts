@@ -59,7 +59,7 @@ export interface ForwarderParts {
 export class Forwarder {
   readonly #parts: ForwarderParts;
   readonly #connections = new Map<string, Connection>();
-  #leader = "";
+  #leader: string | null = null;
   readonly #count: UserLimit;
   readonly #bytes: UserLimit;
   #closed = false;
