@@ -54,7 +54,7 @@ export class CallOrder {
 
   /** @param prepare is called after earlier pragmas and before later ones, and returns the function that sends the call */
   async run<T>(kind: CallKind, prepare: () => () => Promise<T>): Promise<T> {
-    const turn = this.#currentTurn();
+    const turn = this.currentTurn();
     while (this.#pragma !== null) await this.#pragma;
     this.#running += 1;
     if (kind === "transaction") this.#transactions += 1;
@@ -125,7 +125,7 @@ export class CallOrder {
     return result;
   }
 
-  #currentTurn(): Turn {
+  currentTurn(): Turn {
     if (this.#turn !== null) return this.#turn;
     this.#turn = { reads: new Pending(), writes: new Pending() };
     // A tick that a microtask requests runs after all microtasks.

@@ -1,7 +1,8 @@
 /** Writes through the outer client of Kysely and Prisma while a transaction is open. docs/guides/prisma.md runs Prisma itself. */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Kysely, sql } from "kysely";
-import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../src/adapters/prisma/index.ts";
 import { connect } from "../../src/client/index.ts";
@@ -21,7 +22,16 @@ afterEach(() => cluster.stop());
 
 interface Orm {
   send(text: string): Promise<unknown>;
-  transaction(run: () => Promise<void>): Promise<void>;
+  /** With Prisma, `expire` ends the transaction as its timeout would. */
+  transaction(run: (expire?: () => Promise<void>) => Promise<void>): Promise<void>;
+}
+
+const outsideTransactions = AsyncLocalStorage.snapshot();
+
+/** Hides the awaiting code from V8's async stack trace, which stops at a promise with two reactions. */
+function indirectly<T>(promise: Promise<T>): Promise<T> {
+  promise.catch(() => {});
+  return promise;
 }
 
 async function kysely(): Promise<Orm> {
@@ -30,7 +40,7 @@ async function kysely(): Promise<Orm> {
   onTestFinished(() => database.close());
   return {
     send: (text) => sql.raw(text).execute(db),
-    transaction: (run) => db.transaction().execute(run),
+    transaction: (run) => db.transaction().execute(() => run()),
   };
 }
 
@@ -43,12 +53,13 @@ async function prisma(): Promise<Orm> {
     return await adapter.startTransaction();
   };
   const engine = { transaction: async () => await start() };
-  async function _transactionWithCallback(run: () => Promise<void>) {
+  async function _transactionWithCallback(run: Parameters<Orm["transaction"]>[0]) {
     const started = await engine.transaction();
+    let expired: Promise<void> | undefined;
     try {
-      await run();
+      await run(() => (expired = started.rollback()));
     } finally {
-      await started.commit();
+      await (expired ?? started.commit());
     }
   }
   async function send(text: string) {
@@ -172,25 +183,89 @@ test("a read through Prisma waits for a write of its turn while another request 
   expect(order).toEqual(["write", "read"]);
 });
 
-test("a read in Prisma's function does not wait for a write of the same turn", async () => {
-  const orm = await prisma();
-  await orm.send(WRITE);
-  const node = cluster.node(0);
-  const held: (() => void)[] = [];
-  node.script = (request, stream) => {
-    if (request.body.kind !== "execute") return cluster.serveTransactions(request, stream);
-    held.push(() => stream.fail(request.id, "REFUSED"));
-    return true;
-  };
-  const shared = gate();
-  const write = shared.opened.then(() => orm.send(WRITE)).catch(() => {});
+test.each([
+  ["directly", <T>(read: Promise<T>) => read],
+  ["indirectly", indirectly],
+])(
+  "a read that Prisma's callback awaits %s does not wait for another request's write",
+  async (_how, wrap) => {
+    const orm = await prisma();
+    await orm.send(WRITE);
+    const node = cluster.node(0);
+    const held: (() => void)[] = [];
+    node.script = (request, stream) => {
+      if (request.body.kind !== "execute") return cluster.serveTransactions(request, stream);
+      held.push(() => stream.fail(request.id, "REFUSED"));
+      return true;
+    };
+    const shared = gate();
+    const write = shared.opened.then(() => orm.send(WRITE)).catch(() => {});
+    await orm.transaction(async () => {
+      await nextTurn();
+      shared.open();
+      await shared.opened;
+      await wrap(orm.send("SELECT 1"));
+    });
+    await expect.poll(() => held).toHaveLength(1);
+    held[0]?.();
+    await write;
+  },
+);
+
+test.each(ORMS)(
+  "%s rejects an outer write even if another client's transaction is in between",
+  async (_name, open) => {
+    const [orm, other] = [await open(), await open()];
+    const transaction = orm.transaction(async () => {
+      await other.transaction(async () => void (await orm.send(WRITE)));
+    });
+    await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
+  },
+);
+
+test("Prisma accepts an outer write from another client's transaction that the callback does not await", async () => {
+  const [orm, other] = [await prisma(), await prisma()];
   await orm.transaction(async () => {
-    await nextTurn();
-    shared.open();
-    await shared.opened;
-    await orm.send("SELECT 1");
+    await indirectly(other.transaction(async () => void (await orm.send(WRITE))));
   });
-  await expect.poll(() => held).toHaveLength(1);
-  held[0]?.();
-  await write;
+  expect(cluster.executed).toEqual([WRITE]);
+});
+
+test("an indirectly awaited read in Prisma's callback fails if it follows the callback's own outer write", async () => {
+  const orm = await prisma();
+  await orm.transaction(async () => {
+    const write = orm.send(WRITE);
+    await expect(indirectly(orm.send("SELECT 1"))).rejects.toMatchObject({ code: "NESTED_CALL" });
+    await indirectly(write);
+    await indirectly(orm.send("SELECT 1"));
+  });
+});
+
+test("a read through Prisma does not wait for a transaction that is queued behind another", async () => {
+  const orm = await prisma();
+  const read = gate();
+  let queued: Promise<void> | undefined;
+  await orm.transaction(async () => {
+    // Issue both calls from outside the callback's async context, as Prisma's batching may.
+    await outsideTransactions(() => {
+      queued = orm.transaction(() => read.opened);
+      return indirectly(Promise.resolve().then(() => orm.send("SELECT 1")));
+    });
+    read.open();
+  });
+  await queued;
+});
+
+test.each([
+  ["warns if a transaction expires", true, 1],
+  ["does not warn if a transaction ends normally", false, 0],
+])("Prisma %s while it blocks its own outer write", async (_title, expires, warnings) => {
+  const emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => emitWarning.mockRestore());
+  const orm = await prisma();
+  await orm.transaction(async (expire) => {
+    await indirectly(orm.send(WRITE));
+    if (expires) await indirectly(nextTurn().then(expire));
+  });
+  expect(emitWarning).toHaveBeenCalledTimes(warnings);
 });

@@ -1,8 +1,8 @@
 /**
- * Detects that the function of an open `$transaction` has started the calling code, and awaits it.
+ * Detects queries through the outer client that would deadlock with the `$transaction` callback they come from.
  *
- * The asynchronous context says whose function it is, and V8's asynchronous stack says that a function awaits it. If Prisma
- * renames its method, nothing is detected. See docs/decisions/adapters.md.
+ * The async context shows which callbacks started a query, and V8's async stack trace shows whether they await it.
+ * If Prisma renames its private method, nothing is detected. See docs/decisions/adapters.md.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -10,79 +10,132 @@ import { promiseHooks } from "node:v8";
 import { BalsaError } from "../../model/errors.ts";
 import { nextTick, nextTurn } from "../../std/timers.ts";
 
-/** Prisma's method that awaits ENGINE_METHOD for the start of a transaction, and then calls and awaits its function. */
+/** Prisma's private method that awaits ENGINE_METHOD to start a transaction, then calls and awaits the callback. */
 const METHOD = "_transactionWithCallback";
 const ENGINE_METHOD = "transaction";
 const FRAMES_MAX = 200;
+const ADVICE = "use the tx passed to the callback";
 
-/** The transaction in whose function the code was started. */
-const context = new AsyncLocalStorage<object>();
-// Before Node 24, only promises that are made after the first use have a context of their own.
-context.run({}, () => {});
+/** The callback of an interactive transaction. */
+interface Callback {
+  isOpen: boolean;
+  /** Whether it has started a write or a transaction through the outer client, which is now blocked. */
+  hasBlockedWrite: boolean;
+  /** The event loop turn of its most recent write through the outer client. */
+  writeTurn: object | null;
+}
 
-/** For the transactions of one Prisma client. */
+/** The callbacks that started the running code, innermost first. They may belong to different Prisma clients. */
+const context = new AsyncLocalStorage<readonly Callback[]>();
+// Before Node 24, promises created before the first use of the storage all share one context.
+context.run([], () => {});
+
+/** Tracks the interactive transactions of one Prisma client. */
 export class CallbackDetector {
-  /** The open transactions that have a function. */
-  readonly #open = new Set<object | undefined>();
+  /** The callbacks of open transactions, by transaction. */
+  readonly #open = new Map<object, Callback>();
 
   get hasOpen(): boolean {
     return this.#open.size > 0;
   }
 
-  /** Begins a transaction. Return the result to Prisma without waiting for anything else. @throws as `refuseInside` */
+  /**
+   * Begins a transaction. The caller must return the result to Prisma without awaiting anything else.
+   *
+   * @throws BalsaError NESTED_CALL if the callback of an open transaction awaits the calling code
+   */
   async start<T extends object>(begin: () => Promise<T>): Promise<T> {
-    this.refuseInside();
-    const hasFunction = awaitedByMethod()[0] === ENGINE_METHOD;
+    this.checkWrite();
+    const hasCallback = awaitedByMethod()[0] === ENGINE_METHOD;
+    const enclosing = openCallbacks();
+    // As with Prisma's own adapter, the reads of this turn do not wait for a transaction that is queued behind another.
+    if (this.hasOpen) await nextTurn();
     const transaction = await begin();
-    if (!hasFunction) return transaction;
+    if (!hasCallback) return transaction;
     await nextTurn();
-    this.#open.add(transaction);
-    passToFunction(transaction);
+    const callback = { isOpen: true, hasBlockedWrite: false, writeTurn: null };
+    this.#open.set(transaction, callback);
+    passToCallback([callback, ...enclosing]);
     return transaction;
   }
 
+  /** Forgets a transaction. Warns if it timed out while blocking its own write, because Prisma's error gives no cause. */
   end(transaction: object): void {
+    const callback = this.#open.get(transaction);
+    if (callback === undefined) return;
     this.#open.delete(transaction);
+    callback.isOpen = false;
+    if (!callback.hasBlockedWrite || awaitedByMethod().length > 0) return;
+    const message =
+      "prisma.$transaction expired while a write through prisma in its callback was waiting for it to end, " +
+      `which is a deadlock if the callback awaits that write: ${ADVICE}`;
+    process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_WRITE_OUTSIDE_TRANSACTION" });
   }
 
-  /** @throws BalsaError NESTED_CALL if the function of an open transaction awaits the calling code */
-  refuseInside(): void {
-    if (!this.#open.has(context.getStore())) return;
-    // The context also reaches writes that are not awaited, and those of other requests that Prisma sends in the same tick.
-    if (!isAwaitedByFunction()) return;
+  /** @throws BalsaError NESTED_CALL if the callback of an open transaction awaits the calling code */
+  checkWrite(turn?: object): void {
+    const callback = this.#caller();
+    if (callback === undefined) return;
+    // The context alone is not enough: it also covers unawaited writes, and batches that Prisma sends for other requests.
+    if (countAwaitingCallbacks() > openCallbacks().indexOf(callback)) {
+      const message = `a write through prisma inside prisma.$transaction would deadlock, because it waits for the transaction to end: ${ADVICE}`;
+      throw new BalsaError("NESTED_CALL", message);
+    }
+    callback.hasBlockedWrite = true;
+    if (turn !== undefined) callback.writeTurn = turn;
+  }
+
+  /**
+   * Returns whether a read comes from a callback, and therefore must not wait for the writes that the transaction blocks.
+   *
+   * @throws BalsaError NESTED_CALL if the read could either deadlock or miss a write that the same code has just issued
+   */
+  isCallbackRead(turn: object): boolean {
+    if (countAwaitingCallbacks() > 0) return true;
+    const callback = this.#caller();
+    if (callback?.writeTurn !== turn) return callback !== undefined;
     const message =
-      "a write through prisma inside prisma.$transaction would cause a deadlock, because it waits for the transaction " +
-      "to end: use the tx that the function receives";
+      "a read through prisma inside prisma.$transaction could deadlock, because it waits for the preceding write " +
+      `through prisma, which waits for the transaction to end: ${ADVICE}, or write after the transaction`;
     throw new BalsaError("NESTED_CALL", message);
+  }
+
+  /** The innermost open callback of this client that started the running code. */
+  #caller(): Callback | undefined {
+    return openCallbacks().find((callback) => [...this.#open.values()].includes(callback));
   }
 }
 
-/** Whether the function of any `$transaction` awaits the calling code. */
-export function isAwaitedByFunction(): boolean {
-  return awaitedByMethod().some((name) => name !== ENGINE_METHOD);
+function openCallbacks(): Callback[] {
+  return context.getStore()?.filter(({ isOpen }) => isOpen) ?? [];
+}
+
+/** Counts the `$transaction` callbacks, of any client, that await the calling code. */
+function countAwaitingCallbacks(): number {
+  return awaitedByMethod().filter((name) => name !== ENGINE_METHOD).length;
 }
 
 /**
- * Sets the context of each promise reaction until Prisma has called the function.
- * Call it in a turn of its own: these reactions are then only those that pass the transaction up to METHOD.
+ * Sets the async context of every promise reaction until Prisma has called the callback.
+ * Call this in a fresh event loop turn, so that the only reactions are those that return the transaction to METHOD.
  */
-function passToFunction(transaction: object): void {
+function passToCallback(callbacks: readonly Callback[]): void {
   let isCalled = false;
   const stop = promiseHooks.createHook({
-    before: () => (isCalled ? stop() : context.enterWith(transaction)),
-    // Node 24 does not call `before` for what was awaited without a hook, and Prisma's promises restore their own context.
+    before: () => (isCalled ? stop() : context.enterWith(callbacks)),
+    // Node 24 skips `before` for promises awaited before the hook was installed, and Prisma's promises restore their own context.
     init: () => {
       if (callSites().some((site) => site.getFunctionName() === METHOD && !site.isAsync())) {
         isCalled = true;
-        context.enterWith(transaction);
+        context.enterWith(callbacks);
       } else if (isCalled) stop();
     },
   });
-  // Prisma does not call the function if it has given up waiting.
+  // Prisma never calls the callback if `maxWait` has expired.
   nextTick(() => stop());
 }
 
-/** For each call of METHOD that awaits the calling code, innermost first: the name of the function that it awaits. */
+/** Returns the name of the function that each METHOD frame on the async stack awaits, innermost first. */
 function awaitedByMethod(): (string | null)[] {
   const names = callSites().map((site) => site.getFunctionName());
   return names.filter((_name, at) => names[at + 1] === METHOD);

@@ -1,12 +1,12 @@
-/** Converts errors to those that Prisma recognizes, so that a unique violation has the code P2002. */
+/** Converts errors to the form that Prisma recognizes, so that a unique violation gets the code P2002, for example. */
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
 
-/** What Prisma's client looks for: an error with this name, and its kind in `cause`. */
+/** A driver error, which Prisma identifies by its name and classifies by `cause.kind`. */
 class DriverAdapterError extends Error {
   override readonly name = "DriverAdapterError";
   override readonly cause: object;
-  /** Prisma derives its code from `cause`, but not when a commit has failed. */
+  /** The Prisma error code. Prisma normally derives it from `cause`, but not for a failed commit. */
   readonly code: string | undefined;
 
   constructor({ code, message }: SqlError | BalsaError, cause: object, prismaCode?: string) {
@@ -16,7 +16,7 @@ class DriverAdapterError extends Error {
   }
 }
 
-/** Errors of the cluster stay as they are, unless Prisma has a code for them. */
+/** Converts an error for Prisma. Cluster errors pass through unchanged unless Prisma has a matching code. */
 export function toPrismaError(error: unknown): unknown {
   if (error instanceof SqlError) return new DriverAdapterError(error, causeOf(error));
   if (error instanceof BalsaError && error.code === "TRANSACTION_ABORTED") {
@@ -29,9 +29,9 @@ function causeOf({ code, message }: SqlError): object {
   switch (code) {
     case "SQLITE_CONSTRAINT_UNIQUE":
     case "SQLITE_CONSTRAINT_PRIMARYKEY":
-      return { kind: "UniqueConstraintViolation", ...placeOf(message) };
+      return { kind: "UniqueConstraintViolation", ...parseConstraint(message) };
     case "SQLITE_CONSTRAINT_NOTNULL":
-      return { kind: "NullConstraintViolation", constraint: placeOf(message).constraint };
+      return { kind: "NullConstraintViolation", constraint: parseConstraint(message).constraint };
     // RESTRICT is enforced by a trigger.
     case "SQLITE_CONSTRAINT_FOREIGNKEY":
     case "SQLITE_CONSTRAINT_TRIGGER":
@@ -44,13 +44,13 @@ function causeOf({ code, message }: SqlError): object {
   return { kind: "sqlite", extendedCode: 1, message };
 }
 
-/** Parses "UNIQUE constraint failed: User.email, User.name". An index on an expression is one field: "index 'lower_email'". */
-function placeOf(message: string): {
+/** Parses "UNIQUE constraint failed: User.email, User.name". An expression index yields a single field: "index 'lower_email'". */
+function parseConstraint(message: string): {
   readonly constraint: object;
   readonly table: string | undefined;
 } {
-  const place = message.split("constraint failed: ")[1] ?? "";
-  const columns = place.split(", ").map((column) => column.split("."));
+  const target = message.split("constraint failed: ")[1] ?? "";
+  const columns = target.split(", ").map((column) => column.split("."));
   return {
     constraint: { fields: columns.map((parts) => parts.at(-1)) },
     table: columns[0]?.slice(0, -1).join(".") || undefined,

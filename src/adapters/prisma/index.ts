@@ -1,4 +1,4 @@
-/** The package's entry "balsa/prisma": a driver adapter for the ORM Prisma. */
+/** Entry point "balsa/prisma": a driver adapter for Prisma ORM. */
 
 import { ConnectionTracker } from "../../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../../client/index.ts";
@@ -11,7 +11,7 @@ import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import { checkNames } from "../../model/option-names.ts";
 import type { StatementResult } from "../../model/result.ts";
 import type { BindValue, Value } from "../../model/value.ts";
-import { CallbackDetector, isAwaitedByFunction } from "./callback-detector.ts";
+import { CallbackDetector } from "./callback-detector.ts";
 import { toPrismaError } from "./errors.ts";
 import {
   type ResultSet,
@@ -27,21 +27,21 @@ interface Query {
   readonly argTypes: readonly { readonly scalarType: string }[];
 }
 
-/** The options of Prisma's own adapters for SQLite. */
+/** Options for `PrismaBalsa`, the same as for Prisma's own SQLite adapters. */
 export interface PrismaBalsaOptions {
   /**
    * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds (`unixepoch-ms`). It must match
-   * the existing data: without an adapter, Prisma 6 and earlier stored milliseconds.
+   * existing data: Prisma 6 and earlier stored milliseconds when used without an adapter.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
-  /** Not used, because `prisma migrate` does not run through an adapter. */
+  /** Ignored, because `prisma migrate` does not run through an adapter. */
   readonly shadowDatabaseUrl?: string | undefined;
 }
 
 type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
 
 /**
- * The `adapter` for Prisma's options. Prisma's `$disconnect` closes its connections.
+ * A Prisma driver adapter that connects to a Balsa cluster. Prisma's `$disconnect` closes its connections.
  *
  * @example
  * new PrismaClient({ adapter: new PrismaBalsa(process.env.DATABASE_URL, { timestampFormat: "unixepoch-ms" }) });
@@ -52,7 +52,10 @@ export class PrismaBalsa {
   readonly #cluster: ConnectOptions;
   readonly #format: TimestampFormat;
 
-  /** @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or option */
+  /**
+   * @param cluster a connection URL, or the options of `connect`
+   * @throws BalsaError INVALID_ARGUMENT if the URL or an option is invalid
+   */
   constructor(cluster: ConnectTarget, options: PrismaBalsaOptions = {}) {
     checkNames("PrismaBalsa", options, ["timestampFormat", "shadowDatabaseUrl"]);
     const { timestampFormat = "iso8601" } = options;
@@ -64,7 +67,7 @@ export class PrismaBalsa {
     this.#format = timestampFormat;
   }
 
-  /** Called by Prisma at the first query, and at the first one after `$disconnect`. */
+  /** Opens a connection. Prisma calls this before the first query, and again after `$disconnect`. */
   async connect(): Promise<PrismaConnection> {
     return new PrismaConnection(connect(this.#cluster).with({ integers: "bigint" }), this.#format);
   }
@@ -91,13 +94,13 @@ class Queryable {
 
   #run({ sql, args, argTypes }: Query): Promise<StatementResult<Value[]>> {
     const values = args.map((value, at) => toValue(value, argTypes[at]?.scalarType, this.format));
-    return mapped(this.#execute(sql, values));
+    return mapErrors(this.#execute(sql, values));
   }
 }
 
 class PrismaConnection extends Queryable {
   readonly #db: Database;
-  /** On SQLite, Prisma's adapter is one connection. */
+  /** Shared by all queries, because Prisma's SQLite adapter uses a single connection. */
   readonly #tracker: ConnectionTracker;
   readonly #callbacks: CallbackDetector;
 
@@ -105,11 +108,11 @@ class PrismaConnection extends Queryable {
     const tracker = new ConnectionTracker();
     const callbacks = new CallbackDetector();
     super((sql, args) => {
-      const execute = () => executeAlone(new SqlConnection(db, { tracker }), sql, args);
+      const execute = () => executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
       if (!callbacks.hasOpen) return execute();
-      if (routeOf(sql) !== "read") callbacks.refuseInside();
-      // Such a read must not wait for the writes behind the transaction.
-      else if (isAwaitedByFunction()) return runInScope(callbacks, execute);
+      const turn = tracker.order.currentTurn();
+      if (routeOf(sql) !== "read") callbacks.checkWrite(turn);
+      else if (callbacks.isCallbackRead(turn)) return runInScope(callbacks, execute);
       return execute();
     }, format);
     this.#callbacks = callbacks;
@@ -117,23 +120,23 @@ class PrismaConnection extends Queryable {
     this.#tracker = tracker;
   }
 
-  /** Otherwise Prisma splits a statement of more than 999 parameters, or refuses it. */
+  /** Reports Balsa's parameter limit. By default, Prisma splits or rejects statements with more than 999 parameters. */
   getConnectionInfo() {
     return { maxBindValues: DEFAULT_LIMITS.parameters, supportsRelationJoins: false };
   }
 
   async executeScript(script: string): Promise<void> {
-    await mapped(new SqlConnection(this.#db, { tracker: this.#tracker }).exec(script));
+    await mapErrors(new SqlConnection(this.#db, { tracker: this.#tracker }).exec(script));
   }
 
-  /** SQLite's transactions are serializable, and Prisma offers no other level for it. */
+  /** Begins a transaction. Serializable is the only isolation level that Prisma offers for SQLite. */
   startTransaction(): Promise<PrismaTransaction> {
     return this.#callbacks.start(async () => {
       const connection = new SqlConnection(this.#db, {
         isForOneTransaction: true,
         tracker: this.#tracker,
       });
-      await mapped(connection.query("BEGIN"));
+      await mapErrors(connection.query("BEGIN"));
       return new PrismaTransaction(connection, this.format, this.#callbacks);
     });
   }
@@ -145,7 +148,7 @@ class PrismaConnection extends Queryable {
 }
 
 class PrismaTransaction extends Queryable {
-  /** Prisma calls `commit` and `rollback` instead of sending SQL. */
+  /** Makes Prisma call `commit` and `rollback` instead of sending them as SQL. */
   readonly options = { usePhantomQuery: true };
   readonly #connection: SqlConnection;
   readonly #callbacks: CallbackDetector;
@@ -161,7 +164,7 @@ class PrismaTransaction extends Queryable {
     return this.#send("COMMIT");
   }
 
-  /** Also called after a commit that failed, which has rolled back. */
+  /** Rolls back the transaction, if it is still open. Prisma also calls this after a failed commit. */
   async rollback(): Promise<void> {
     this.#callbacks.end(this);
     if (this.#connection.isInTransaction) await this.#send("ROLLBACK");
@@ -180,12 +183,12 @@ class PrismaTransaction extends Queryable {
   }
 
   async #send(sql: string): Promise<void> {
-    await mapped(this.#connection.query(sql));
+    await mapErrors(this.#connection.query(sql));
   }
 }
 
-/** @throws BalsaError REFUSED for a statement that begins a transaction */
-async function executeAlone(
+/** Executes a statement outside a transaction. @throws BalsaError REFUSED if the statement begins one */
+async function executeAutocommit(
   connection: SqlConnection,
   sql: string,
   args: readonly BindValue[],
@@ -200,7 +203,7 @@ async function executeAlone(
   }
 }
 
-async function mapped<T>(result: Promise<T>): Promise<T> {
+async function mapErrors<T>(result: Promise<T>): Promise<T> {
   try {
     return await result;
   } catch (error) {

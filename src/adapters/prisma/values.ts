@@ -1,4 +1,4 @@
-/** Converts parameters and results as Prisma's adapter for better-sqlite3 does, so that a database can be moved. */
+/** Converts parameters and results exactly like Prisma's better-sqlite3 adapter, so that existing databases keep working. */
 
 import { types } from "node:util";
 import { toParameter } from "../../client/better-sqlite3.ts";
@@ -8,13 +8,13 @@ import type { BindValue, Value } from "../../model/value.ts";
 export const TIMESTAMP_FORMATS = ["iso8601", "unixepoch-ms"] as const;
 export type TimestampFormat = (typeof TIMESTAMP_FORMATS)[number];
 
-/** Prisma's numbers for the types of columns. */
+/** Prisma's numeric column type codes. */
 const COLUMN = {
   ...{ int32: 0, int64: 1, float: 2, double: 3, numeric: 4, boolean: 5, text: 7, date: 8 },
   ...{ time: 9, dateTime: 10, json: 11, bytes: 13, unknownNumber: 128 },
 } as const;
 
-/** The declared types that Prisma knows. For any other, such as VARCHAR(10), the first value decides. */
+/** The declared types that Prisma recognizes. Any other type, such as VARCHAR(10), is inferred from the first non-null value. */
 const DECLARED: readonly (readonly [RegExp, number])[] = [
   [/^(?:(?:tiny|small|medium)?int|integer|serial|int2)$/i, COLUMN.int32],
   [/^(?:bigint|unsigned big int|int8)$/i, COLUMN.int64],
@@ -37,7 +37,7 @@ export interface ResultSet {
   rows: unknown[][];
 }
 
-/** @param type Prisma's `scalarType`, which says what a string stands for */
+/** Converts a query argument to a bind value. @param type Prisma's `scalarType`, which determines how a string is parsed */
 export function toValue(
   given: unknown,
   type: string | undefined,
@@ -67,7 +67,7 @@ function parse(text: string, type: string | undefined): unknown {
   }
 }
 
-/** @param result with every INTEGER as a bigint */
+/** Converts a statement result, in which every INTEGER must be a bigint, to Prisma's format. */
 export function toResultSet({ columns, types, rows }: StatementResult<Value[]>): ResultSet {
   const columnTypes = columns.map((_, at) => {
     const declared = DECLARED.find(([names]) => names.test(types[at] ?? ""));
