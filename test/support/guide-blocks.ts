@@ -20,7 +20,7 @@ const MARKERS = {
   numbersVary: "numbers vary",
   afterCtrlC: "after Ctrl-C",
   repeat: "repeat until it works",
-  killLeader: "kill the leader meanwhile",
+  killLeader: "kill the leader while this runs",
   server: "keeps running after TEXT",
 } as const;
 
