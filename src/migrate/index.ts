@@ -1,8 +1,8 @@
 /**
- * The package's entry "balsa/migrate": applies migrations, each once, and all of it or nothing.
+ * Entry point "balsa/migrate": applies each migration atomically and exactly once.
  *
- * A migration and the row that records it are one script, and so one log entry. If two instances of an app run the same one, the
- * script of the second finds that row and fails. So there is no lock that could stay locked.
+ * A migration and the row that records it are sent as one script, and therefore form one log entry. If two application
+ * instances run the same migration, the second script finds that row and fails. No lock is needed, so none can be left held.
  */
 
 import type { Database, Transaction } from "../client/index.ts";
@@ -12,18 +12,20 @@ import { BalsaError, SqlError } from "../model/errors.ts";
 import { placedStatements, quoteText, splitStatements } from "../model/tokenizer.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
 
+/** Options for `migrate`. */
 export interface MigrateOptions {
-  /** Time limit for each migration, in milliseconds. Default 60,000. The nodes have a limit too (`--write-deadline-ms`). */
+  /** Time limit for each migration, in milliseconds. Default 60,000. The nodes also enforce their own limit (`--write-deadline-ms`). */
   readonly deadlineMs?: number | undefined;
-  /** Called after each migration that this call has applied. */
+  /** Called after each migration that this call applies. */
   readonly onApplied?: ((name: string) => void) | undefined;
 }
 
+/** The state of one migration, as returned by `migrationStatus`. */
 export interface MigrationStatus {
   readonly name: string;
-  /** ISO 8601; null: it is pending. */
+  /** When the migration was applied, in ISO 8601 format, or null if it is pending. */
   readonly appliedAt: string | null;
-  /** `missing`: it was applied, and the folder has no such file. `changed`: its statements are not those that were applied. */
+  /** The state of the file: `missing` or `changed` if it was removed or its statements were edited after it was applied. */
   readonly file: "present" | "missing" | "changed";
 }
 
@@ -39,23 +41,23 @@ const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE}(
      name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`;
 const NOW = "strftime('%Y-%m-%dT%H:%M:%SZ', 'now')";
 const DEADLINE_MS = 60_000;
-/** What Drizzle and Prisma have applied, for example to a file before `balsa import`. */
-const FOREIGN = [
+/** Queries for the migrations that Drizzle or Prisma applied, for example to a database file before `balsa import`. */
+const EXTERNAL_HISTORY = [
   "SELECT hash, created_at AS at FROM __drizzle_migrations ORDER BY created_at",
   `SELECT checksum AS hash, finished_at AS at FROM _prisma_migrations
      WHERE finished_at IS NOT NULL AND rolled_back_at IS NULL ORDER BY finished_at`,
 ];
 
 /**
- * Applies all migrations in the folder that the database does not have yet, in the order of their names. Call it when the app
- * starts: if several instances do, one applies them, and the others wait.
+ * Applies the pending migrations in a folder, in name order. It is safe to call at application startup:
+ * if several instances call it at once, one applies each migration while the others wait.
  *
- * `PRAGMA foreign_keys` in a file applies as in `db.exec`. A migration that leaves new rows without a parent fails.
+ * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates orphaned rows.
  *
- * @param database a client, or a connection URL for a client that is closed at the end; the same in the other functions
- * @returns the names of those that this call has applied
- * @throws SqlError with the file and line of a statement that failed: nothing of its migration took effect. BalsaError
- * INVALID_ARGUMENT if the folder cannot be read, a file has changed since it was applied, or a new one has no statement.
+ * @param database a client, or a connection URL from which a temporary client is created
+ * @returns the names of the migrations that this call applied
+ * @throws SqlError with the file and line of the failed statement; that migration is rolled back
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read, an applied file has changed, or a pending file is empty
  */
 export function migrate(
   database: DatabaseOrUrl,
@@ -71,8 +73,8 @@ async function applyPending(
   { deadlineMs = DEADLINE_MS, onApplied = () => {} }: MigrateOptions,
 ): Promise<string[]> {
   const migrations = await readMigrations(folder);
-  const foreign = await readForeign(db, migrations, await readApplied(db));
-  const records = foreign.map((each) => recordOf(each, "INSERT OR IGNORE"));
+  const external = await readExternal(db, migrations, await readApplied(db));
+  const records = external.map((each) => recordOf(each, "INSERT OR IGNORE"));
   if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));
   const done: string[] = [];
   for (;;) {
@@ -82,16 +84,17 @@ async function applyPending(
     done.push(next.name);
     onApplied(next.name);
   }
-  // With `node.db`, this waits until the node also has the migrations that another instance has applied.
+  // With `node.db`, this waits until the node also has the migrations applied by other instances.
   await db.ready({ deadlineMs });
   return done;
 }
 
 /**
- * Runs all pending migrations in one transaction and undoes them. Other writes wait meanwhile.
- * Foreign keys are off throughout if one of them turns them off.
+ * Dry-runs all pending migrations in one transaction, then rolls it back. Other writes are blocked until it finishes.
+ * If any migration turns foreign keys off, they are off for the whole run.
  *
- * @returns their names @throws as `migrate`
+ * @returns the names of the pending migrations
+ * @throws the same errors as `migrate`
  */
 export function tryMigrations(
   database: DatabaseOrUrl,
@@ -111,9 +114,9 @@ async function tryPending(db: Database, folder: string, deadlineMs: number): Pro
     for (const migration of pending) {
       const before = hasKeys ? await countOrphans(tx) : Number.POSITIVE_INFINITY;
       await tx.exec(migration.sql).catch((error) => {
-        throw isOfStatement(error) ? placed(error, migration, 0) : error;
+        throw isStatementError(error) ? withLocation(error, migration, 0) : error;
       });
-      if (hasKeys && (await countOrphans(tx)) > before) throw leavesOrphans(migration);
+      if (hasKeys && (await countOrphans(tx)) > before) throw orphanError(migration);
     }
     throw undo;
   };
@@ -135,7 +138,7 @@ function turnsKeysOff({ sql }: Migration): boolean {
   });
 }
 
-/** Rows without a parent. A key that does not fit the columns of its parent counts as one. */
+/** Counts orphaned rows. A foreign key that does not match its parent's columns counts as one orphan. */
 async function countOrphans(tx: Transaction): Promise<number> {
   const check = tx.prepare("SELECT count(*) FROM pragma_foreign_key_check").raw();
   try {
@@ -146,12 +149,17 @@ async function countOrphans(tx: Transaction): Promise<number> {
   }
 }
 
-function leavesOrphans({ path }: Migration): SqlError {
-  const message = `${path}: FOREIGN KEY constraint failed: it leaves more rows without a parent than there were`;
+function orphanError({ path }: Migration): SqlError {
+  const message = `${path}: FOREIGN KEY constraint failed: the migration leaves additional rows without a parent`;
   return new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
 }
 
-/** Records all pending migrations as applied without running them. @returns their names @throws as `migrate` */
+/**
+ * Records all pending migrations as applied, without running them.
+ *
+ * @returns the names of the recorded migrations
+ * @throws the same errors as `migrate`
+ */
 export function recordMigrations(database: DatabaseOrUrl, folder: string): Promise<string[]> {
   return withClient(database, EXAMPLE, (db) => recordPending(db, folder));
 }
@@ -163,7 +171,11 @@ async function recordPending(db: Database, folder: string): Promise<string[]> {
   return pending.map(({ name }) => name);
 }
 
-/** Those that were applied, and then the others of the folder, each in their order. @throws BalsaError INVALID_ARGUMENT */
+/**
+ * Lists the applied migrations in the order they were applied, followed by the pending ones.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read
+ */
 export function migrationStatus(
   database: DatabaseOrUrl,
   folder: string,
@@ -193,24 +205,26 @@ async function readApplied(db: Database): Promise<AppliedByName> {
   return new Map((await readTable<Applied>(db, text)).map((row) => [row.name, row]));
 }
 
-/** Also those that other tools have applied. */
+/** Reads all applied migrations, including those applied by Drizzle or Prisma. */
 async function readAll(db: Database, migrations: readonly Migration[]): Promise<AppliedByName> {
   const applied = await readApplied(db);
-  const foreign = await readForeign(db, migrations, applied);
-  return new Map([...foreign.map((each) => [each.name, each] as const), ...applied]);
+  const external = await readExternal(db, migrations, applied);
+  return new Map([...external.map((each) => [each.name, each] as const), ...applied]);
 }
 
-/** The migrations that Drizzle or Prisma has applied, and this module does not know yet. */
-async function readForeign(
+/** Finds the migrations that Drizzle or Prisma applied and that are not yet recorded in Balsa's table. */
+async function readExternal(
   db: Database,
   migrations: readonly Migration[],
   applied: AppliedByName,
 ): Promise<Applied[]> {
   if (migrations.every(({ name }) => applied.has(name))) return [];
-  const tables = await Promise.all(FOREIGN.map((text) => readTable<ForeignRow>(db, text)));
+  const tables = await Promise.all(
+    EXTERNAL_HISTORY.map((text) => readTable<ExternalRow>(db, text)),
+  );
   const rows = tables.flat();
   return migrations.flatMap(({ name, checksum, fileHash }) => {
-    // Two files may have the same content, so each row counts once, also for those that are known.
+    // Two files may have the same content, so each row is consumed once, even by a migration that is already recorded.
     const at = rows.findIndex(({ hash }) => hash === fileHash);
     const [row] = at < 0 ? [] : rows.splice(at, 1);
     if (row === undefined || applied.has(name)) return [];
@@ -219,13 +233,13 @@ async function readForeign(
   });
 }
 
-interface ForeignRow {
+interface ExternalRow {
   readonly hash: string;
-  /** In milliseconds, or as text. */
+  /** When the migration was applied, as epoch milliseconds or text. */
   readonly at: number | string;
 }
 
-/** Returns no rows if the table does not exist. */
+/** Runs a query, treating a missing table as empty. */
 async function readTable<R extends object>(db: Database, sql: string): Promise<R[]> {
   try {
     return await db.with({ raw: false, consistency: "linearizable" }).prepare<R>(sql).all();
@@ -239,7 +253,7 @@ function isSame(migration: Migration, applied: Applied): boolean {
   return migration.checksum === applied.checksum;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if the file of an applied migration has changed, or that of a pending one is empty */
+/** Returns the pending migrations. @throws BalsaError INVALID_ARGUMENT if an applied file has changed or a pending file is empty */
 function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Migration[] {
   return migrations.filter((migration) => {
     const record = applied.get(migration.name);
@@ -251,52 +265,56 @@ function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Mi
     if (isSame(migration, record)) return false;
     const message =
       `${migration.path} has changed since it was applied at ${record.appliedAt}: ` +
-      "restore it, and put the change into a new migration";
+      "restore it, and put the change in a new migration";
     throw new BalsaError("INVALID_ARGUMENT", message);
   });
 }
 
-/** False if another instance has applied it meanwhile. */
+/** Applies a migration. Returns false if another instance applied it first. */
 async function apply(db: Database, migration: Migration): Promise<boolean> {
-  // A time is not JSON, so this query fails if the migration has a record.
+  // A timestamp is not valid JSON, so this query fails if the migration is already recorded.
   const guard = `SELECT json(applied_at) FROM ${TABLE} WHERE name = ${quoteText(migration.name)}`;
   const own = splitStatements(migration.sql).map(({ text }) => text);
   // The record comes last, so that it does not set last_insert_rowid() for the migration.
-  // With OFF, the request counts orphans, and can run without keys if the migration needs that.
+  // The pragma makes the request check for new orphans, and lets it run with foreign keys off if the migration requires it.
   const script = [CREATE, guard, ...own, "PRAGMA foreign_keys = OFF", recordOf(migration)];
   try {
     await db.exec(script.map(terminated).join(""));
     return true;
   } catch (error) {
-    if (!isOfStatement(error)) throw error;
+    if (!isStatementError(error)) throw error;
     if (error.statementIndex === script.indexOf(guard) && error.message === "malformed JSON")
       return false;
-    throw placed(error, migration, script.indexOf(guard) + 1);
+    throw withLocation(error, migration, script.indexOf(guard) + 1);
   }
 }
 
-/** @param migration one that is applied now, or was applied before */
+/** Builds the statement that records a migration, keeping its original timestamp if it was applied earlier. */
 function recordOf(migration: Migration | Applied, verb = "INSERT"): string {
   const { name, checksum } = migration;
   const at = "appliedAt" in migration ? `'${migration.appliedAt}'` : NOW;
   return `${verb} INTO ${TABLE} VALUES (${quoteText(name)}, '${checksum}', ${at})`;
 }
 
-/** The newline ends a comment at the end of the text. */
+/** Appends a semicolon on a new line, in case the SQL ends with a line comment. */
 function terminated(sql: string): string {
   return `${sql}\n;`;
 }
 
 type StatementError = SqlError | BalsaError;
 
-/** Whether a statement caused the error, not the cluster. */
-function isOfStatement(error: unknown): error is StatementError {
+/** Whether the error was caused by a statement rather than by the cluster. */
+function isStatementError(error: unknown): error is StatementError {
   if (error instanceof SqlError) return true;
   return error instanceof BalsaError && ["REFUSED", "LIMIT_EXCEEDED"].includes(error.code);
 }
 
-/** The error with the file and line of its statement. `first`: position of the migration's first statement in the script. */
-function placed(error: StatementError, { path, sql }: Migration, first: number): StatementError {
+/** Adds the statement's file and line to an error. `first` is the index of the migration's first statement in the script. */
+function withLocation(
+  error: StatementError,
+  { path, sql }: Migration,
+  first: number,
+): StatementError {
   const statementIndex = error.statementIndex - first;
   const start = [...placedStatements(sql)][statementIndex]?.start;
   const line = start === undefined ? "" : `:${sql.slice(0, start).split("\n").length}`;

@@ -9,26 +9,26 @@ import { messageOf } from "../std/error-message.ts";
 import { decodeUtf8 } from "../std/utf8.ts";
 
 export interface Migration {
-  /** Name of the file or folder, without `.sql`. */
+  /** The name of the file or folder, without `.sql`. */
   readonly name: string;
   readonly path: string;
   readonly sql: string;
-  /** Of the statements. Comments and white space do not count, so they can be changed later. */
+  /** A checksum of the statements. It ignores comments and whitespace, so those can be edited later. */
   readonly checksum: string;
-  /** SHA-256 of the file, by which Drizzle and Prisma know it. */
+  /** The SHA-256 of the file, which Drizzle and Prisma use to identify it. */
   readonly fileHash: string;
-  /** It has no statement yet. Drizzle and Prisma create such files on purpose, so theirs do not count. */
+  /** Whether the file has no statements yet. Always false for Drizzle and Prisma, which create empty migrations on purpose. */
   readonly isUnwritten: boolean;
 }
 
 const IN_FOLDER = "migration.sql";
-/** Some tools write `0001_name.down.sql` beside each migration, which would undo it. */
+/** Matches SQL files, except the `0001_name.down.sql` rollback scripts that some tools write next to each migration. */
 const SQL = /(?<!\.down)\.sql$/;
-/** Drizzle's list of its migrations. Their names have no order if they have no prefix. */
+/** Drizzle's ordered list of migrations, needed because names without a prefix do not sort correctly. */
 const JOURNAL = "meta/_journal.json";
 
 /**
- * In the order of Drizzle's journal if there is one, and then of their names.
+ * Reads the migrations in a folder, ordered by Drizzle's journal if there is one, and otherwise by name.
  *
  * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read
  */
@@ -42,7 +42,7 @@ export async function readMigrations(folder: string): Promise<Migration[]> {
   } catch (error) {
     const message =
       (error as NodeJS.ErrnoException).code === "ENOENT"
-        ? `there is no folder ${folder}; balsa migrate new creates one, and --dir names another`
+        ? `the folder ${folder} does not exist: create it with balsa migrate new, or choose another with --dir`
         : `cannot read the migrations in ${folder}: ${messageOf(error)}`;
     throw new BalsaError("INVALID_ARGUMENT", message, { cause: error });
   }
@@ -52,17 +52,17 @@ export async function readMigrations(folder: string): Promise<Migration[]> {
     return file === IN_FOLDER && deeper.length === 0 ? { name, entry } : [];
   });
   const tags = entries.includes(JOURNAL) ? await readJournal(join(folder, JOURNAL)) : [];
-  const placeOf = (name: string) => (tags.includes(name) ? tags.indexOf(name) : tags.length);
+  const rankOf = (name: string) => (tags.includes(name) ? tags.indexOf(name) : tags.length);
   migrations.sort((one, other) => {
-    return placeOf(one.name) - placeOf(other.name) || (one.name < other.name ? -1 : 1);
+    return rankOf(one.name) - rankOf(other.name) || (one.name < other.name ? -1 : 1);
   });
   return Promise.all(
     migrations.map(async ({ name, entry }) => {
       const path = join(folder, entry);
       const sql = decodeUtf8(await readFile(path), path);
       const fileHash = createHash("sha256").update(sql).digest("hex");
-      const isOfTool = entry.includes("/") || tags.includes(name);
-      const isUnwritten = !isOfTool && splitStatements(sql).length === 0;
+      const isGenerated = entry.includes("/") || tags.includes(name);
+      const isUnwritten = !isGenerated && splitStatements(sql).length === 0;
       return { name, path, sql, checksum: checksumOf(sql), fileHash, isUnwritten };
     }),
   );

@@ -1,4 +1,4 @@
-/** What Drizzle's tests for libSQL import, with Balsa's own driver and client. */
+/** Replaces the imports of Drizzle's libSQL tests with Balsa's driver and client. */
 
 import { connect, type Database } from "../../src/client/index.ts";
 

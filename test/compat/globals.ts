@@ -1,4 +1,4 @@
-/** What tests for Mocha and Jest expect in Vitest: Mocha's names of hooks, and `this` in them. */
+/** Lets Mocha and Jest tests run in Vitest by providing Mocha's hook names and their `this` context. */
 
 import { afterAll, beforeAll } from "vitest";
 

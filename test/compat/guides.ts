@@ -1,7 +1,7 @@
 /**
- * Runs the blocks of the guides that have the marker `make compat`: a section at a time, with the unmarked blocks before it.
+ * Runs the guide blocks marked `make compat`, one section at a time, each preceded by the guide's earlier unmarked blocks.
  *
- * A section whose program is missing is named and skipped. Packages and compiled code stay in the user's cache directory.
+ * A section is reported as skipped if its program is missing. Packages and build output are kept in the user's cache directory.
  */
 
 import { execSync } from "node:child_process";
@@ -23,7 +23,7 @@ const ENV = {
   CARGO_PROFILE_DEV_DEBUG: "false",
 };
 
-/** Programs that are installed into the cache: their path there, and the command that installs them. */
+/** Programs installed into the cache, each with its path in the cache and its install command. */
 const CACHED: Readonly<Record<string, readonly [path: string, command: string]>> = {
   pip: ["python/bin/pip", `python3 -m venv "${join(CACHE, "python")}"`],
   grpcurl: ["bin/grpcurl", "go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3"],
@@ -35,7 +35,7 @@ interface Section {
   readonly blocks: readonly Block[];
 }
 
-/** @param only runs the sections whose heading contains this text */
+/** Runs the sections whose heading contains `only`, ignoring case. */
 export async function runGuides(only = ""): Promise<Tally> {
   const tally = { passed: 0, failed: 0, skipped: 0 };
   const sections = GUIDES.flatMap(sectionsOf);

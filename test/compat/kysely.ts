@@ -1,4 +1,4 @@
-/** Kysely as its tests import it, with Balsa's dialect in place of the one for SQLite. */
+/** Re-exports Kysely for its own tests, with Balsa's dialect in place of the SQLite dialect. */
 
 import type { Driver } from "kysely";
 import { BalsaDialect } from "../../src/adapters/kysely/index.ts";

@@ -1,7 +1,7 @@
 /**
- * `make compat`: runs applications from npm and the clients of other languages on three nodes; see docs/COMPATIBILITY.md.
+ * `make compat`: runs npm applications and clients in other languages against a three-node cluster; see docs/COMPATIBILITY.md.
  *
- * SUITES=DIR adds the test suites of other projects, and ONLY=name picks what has this text in its name.
+ * SUITES=DIR adds other projects' test suites, and ONLY=text selects the tests whose name contains the text.
  */
 
 import { runApplications } from "./applications/applications.ts";
@@ -15,5 +15,5 @@ if (suites !== "") tallies.push(await runSuites(suites, only));
 
 const total = addTallies(tallies);
 const isEmpty = total.passed + total.failed + total.skipped === 0;
-console.log(isEmpty ? `nothing has "${only}" in its name` : `\n${formatTally(total)}`);
+console.log(isEmpty ? `no test name contains "${only}"` : `\n${formatTally(total)}`);
 process.exit(isEmpty || total.failed > 0 ? 1 : 0);

@@ -1,7 +1,7 @@
 /**
- * Runs the test suites of other projects on three nodes: `make compat SUITES=DIR`, with their checkouts in DIR.
+ * Runs other projects' test suites against a three-node cluster: `make compat SUITES=DIR`, with their checkouts in DIR.
  *
- * Fails if a test fails that docs/COMPATIBILITY.md does not list.
+ * Any failure that is not listed in docs/COMPATIBILITY.md fails the run.
  */
 
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -17,13 +17,13 @@ import { addTallies, formatTally, type Tally } from "./tally.ts";
 const HERE = import.meta.dirname;
 const PAGE = join(HERE, "../../docs/COMPATIBILITY.md");
 
-/** Names of tests that are known to fail, or parts of them: the first cells of the suite's table. */
+/** Returns the full or partial names of known failures, from the first column of the suite's table. */
 function differencesOf({ name }: Suite): string[] {
   const section = readFileSync(PAGE, "utf8").split(`\n## ${name}\n`)[1]?.split("\n## ")[0] ?? "";
   return [...section.matchAll(/^\| `(.+?)` \|/gm)].map(([, test = ""]) => test);
 }
 
-/** Runs the suite's files, with `modules` as the folder in which its packages are installed. */
+/** Runs the suite's files, resolving its packages from the `modules` folder. */
 async function runFiles(suite: Suite, root: string, modules: string): Promise<Vitest> {
   const replacement = (source: string): string | undefined => {
     const match = (end: string) => source === end || (end.startsWith("/") && source.endsWith(end));
@@ -63,7 +63,7 @@ async function runFiles(suite: Suite, root: string, modules: string): Promise<Vi
 }
 
 async function runSuite(suite: Suite, checkouts: string, cluster: TestCluster): Promise<Tally> {
-  console.log(`\n--- ${suite.name}: installing what its tests import`);
+  console.log(`\n--- ${suite.name}: installing test dependencies`);
   const modules = mkdtempSync(join(tmpdir(), "balsa-compat-"));
   const root = join(checkouts, suite.checkout, suite.root);
   const [endpoint = ""] = cluster.endpoints;
@@ -77,15 +77,15 @@ async function runSuite(suite: Suite, checkouts: string, cluster: TestCluster): 
     const vitest = await runFiles(suite, root, modules);
     const tests = vitest.state.getTestModules().flatMap((file) => [...file.children.allTests()]);
     await vitest.close();
-    return judge(suite, tests);
+    return countResults(suite, tests);
   } finally {
     process.chdir(HERE);
     rmSync(modules, { recursive: true, force: true });
   }
 }
 
-/** Failures that the page lists count as skipped. */
-function judge(suite: Suite, tests: readonly TestCase[]): Tally {
+/** Counts the results. Known failures count as skipped. */
+function countResults(suite: Suite, tests: readonly TestCase[]): Tally {
   const listed = differencesOf(suite);
   const found = new Set<string>();
   const tally = { passed: 0, failed: 0, skipped: 0 };
@@ -110,13 +110,13 @@ function judge(suite: Suite, tests: readonly TestCase[]): Tally {
   return tally;
 }
 
-/** Runs those whose name contains `only`, and whose checkout is in the folder. */
+/** Runs the suites that are checked out in the folder and whose name contains `only`. */
 export async function runSuites(folder: string, only: string): Promise<Tally> {
   const checkouts = resolve(folder);
   const present = SUITES.filter(({ checkout }) => existsSync(join(checkouts, checkout)));
   if (present.length === 0) {
     const names = [...new Set(SUITES.map(({ checkout }) => checkout))].join(", ");
-    throw new Error(`${folder} must contain git checkouts of some of these: ${names}`);
+    throw new Error(`${folder} must contain a git checkout of at least one of these: ${names}`);
   }
   const chosen = present.filter(({ name }) => name.toLowerCase().includes(only.toLowerCase()));
   const cluster = await TestCluster.start();

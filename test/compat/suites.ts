@@ -1,18 +1,18 @@
-/** How the test suites of other projects run on a cluster. */
+/** Configuration for running other projects' test suites against a cluster. */
 
 export interface Suite {
-  /** Also its heading in docs/COMPATIBILITY.md. */
+  /** The suite's name, which is also its heading in docs/COMPATIBILITY.md. */
   readonly name: string;
-  /** Folder of the checkout, named like its repository. */
+  /** The checkout folder, named after the repository. */
   readonly checkout: string;
-  /** Folder in the checkout in which the tests run. */
+  /** The working directory of the tests, relative to the checkout. */
   readonly root: string;
-  /** Test files, from `root`. */
+  /** Test files, relative to `root`. */
   readonly files: readonly string[];
   /** Packages that the tests import, besides this project's own. */
   readonly packages: readonly string[];
   readonly env: (endpoint: string) => Readonly<Record<string, string>>;
-  /** Imports, or the ends of them, with what the tests get instead: a file in this folder or `root`, or a package. */
+  /** Maps import specifiers, or their suffixes, to replacements: a file in this folder or `root`, or a package. */
   readonly replaced: Readonly<Record<string, string>>;
 }
 
@@ -39,7 +39,7 @@ export const SUITES: readonly Suite[] = [
     root: "packages/libsql-client",
     files: ["src/__tests__/client.test.ts"],
     packages: ["@libsql/client@0.18.0"],
-    // Without tests of WebSockets, which the third version has.
+    // "test_v2" skips the WebSocket tests, which the suite runs for version 3.
     env: (endpoint) => ({ URL: `http://${endpoint}`, SERVER: "test_v2" }),
     replaced: { "@jest/globals": "globals.ts", "../node.js": "@libsql/client" },
   },

@@ -1,4 +1,4 @@
-/** Which files of a folder are migrations. */
+/** Tests which files in a folder count as migrations. */
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,14 +26,14 @@ afterEach(() => {
   rmSync(folder, { recursive: true });
 });
 
-test("SQL files and Prisma's folders are migrations, wherever the command runs", async () => {
+test("SQL files and Prisma folders are found as migrations regardless of the working directory", async () => {
   for (const given of [folder, `${folder}/`, ".", "./"]) {
     const names = (await readMigrations(given)).map(({ name }) => name);
     expect(names, given).toEqual(["0001_first", "0002_prisma"]);
   }
 });
 
-test("a file without a statement counts as unwritten, unless Drizzle or Prisma has created it", async () => {
+test("an empty migration counts as unwritten unless Drizzle or Prisma generated it", async () => {
   const empty = "-- add city\n ;";
   for (const name of ["0001_first.sql", "0002_prisma/migration.sql", "0003_drizzle.sql"]) {
     writeFileSync(join(folder, name), empty);

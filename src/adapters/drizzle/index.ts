@@ -1,7 +1,7 @@
 /**
- * The package's entry "balsa/drizzle": Drizzle ORM on a cluster.
+ * Entry point "balsa/drizzle": a driver for Drizzle ORM.
  *
- * Drizzle's own classes build the queries and map the rows. This file sends them, and has the transactions and batches.
+ * Drizzle's own classes build the queries and map the rows. This file executes the queries and implements transactions and batches.
  */
 
 import {
@@ -46,13 +46,13 @@ import { checkNames } from "../../model/option-names.ts";
 
 type Tables = Record<string, unknown>;
 
-/** Options of `drizzle`, as of Drizzle's other drivers. */
+/** Options for `drizzle`, the same as for Drizzle's other drivers except for `cache`. */
 export type DrizzleOptions<T extends Tables> = Omit<DrizzleConfig<T>, "cache">;
 
-/** `behavior` has no effect: a transaction that writes is always "immediate". */
+/** Options for a Drizzle transaction. `behavior` is ignored: write transactions are always "immediate". */
 export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTransactionConfig {}
 
-/** What a transaction's function is given. */
+/** The transaction object passed to the callback of `transaction`. */
 export class DrizzleTransaction<T extends Tables = Record<string, never>> extends SQLiteTransaction<
   "async",
   RunResult,
@@ -60,19 +60,19 @@ export class DrizzleTransaction<T extends Tables = Record<string, never>> extend
   ExtractTablesWithRelations<T>
 > {}
 
-/** What `drizzle` returns. */
+/** A Drizzle database backed by a Balsa cluster, as returned by `drizzle`. */
 export class DrizzleDatabase<T extends Tables = Record<string, never>> extends BaseSQLiteDatabase<
   "async",
   RunResult,
   T
 > {
-  /** The client that it was made of. */
+  /** The underlying Balsa client. */
   readonly $client: Database;
   readonly #session: Session<T>;
 
-  /** Made by `drizzle`. */
+  /** Use `drizzle` to create an instance. */
   constructor(client: Database, parts: Parts<T>) {
-    // Drizzle maps numbers: a timestamp cannot be a bigint.
+    // Drizzle's column mappers expect numbers: a timestamp, for example, cannot be a bigint.
     const session = new Session(
       client.with({ raw: false, integers: "auto", ...trackedBy(parts.tracker) }),
       parts,
@@ -82,7 +82,7 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
     this.#session = session;
   }
 
-  /** Executes queries in one round trip, all of them or none, and returns a result each. */
+  /** Executes the queries atomically in one round trip, and returns one result per query. */
   batch<U extends BatchItem<"sqlite">, Q extends Readonly<[U, ...U[]]>>(
     queries: Q,
   ): Promise<BatchResponse<Q>> {
@@ -90,7 +90,7 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
     return this.#session.batch(prepared) as Promise<BatchResponse<Q>>;
   }
 
-  /** Runs the function in `db.transaction`, whose options it takes. */
+  /** Runs the callback in a transaction. Accepts the same options as `db.transaction`. */
   override transaction<R>(
     run: (tx: DrizzleTransaction<T>) => Promise<R>,
     options?: DrizzleTransactionOptions,
@@ -100,9 +100,9 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
 }
 
 /**
- * Drizzle on a connection URL or a client from `connect`. Closing the client, which is also its `$client`, ends it.
+ * Creates a Drizzle database from a connection URL or a Balsa client. Call `$client.close()` to disconnect.
  *
- * @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option
+ * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option is unknown
  * @example
  * const orm = drizzle(process.env.DATABASE_URL, { schema });
  */
@@ -130,20 +130,20 @@ interface Parts<T extends Tables> {
   readonly dialect: SQLiteAsyncDialect;
   readonly schema: RelationalSchemaConfig<ExtractTablesWithRelations<T>> | undefined;
   readonly logger: Logger;
-  /** On SQLite, an instance of Drizzle is one connection. */
+  /** Shared by all queries, because on SQLite a Drizzle instance uses a single connection. */
   readonly tracker: ConnectionTracker;
   /** Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`. */
   readonly toRow: <R extends object>(row: R) => R;
 }
 
-/** A query of Drizzle's builders; its types do not show this method. */
+/** A Drizzle query builder, with a method that Drizzle's type declarations omit. */
 interface Preparable {
   _prepare(): PreparedQuery;
 }
 
 type Prepare = SQLiteSession<"async", RunResult, Tables, TablesRelationalConfig>["prepareQuery"];
 
-/** Executes what Drizzle's builders have made, on the database or in a transaction. */
+/** Executes Drizzle's queries, either directly on the database or in a transaction. */
 class Session<T extends Tables> extends SQLiteSession<
   "async",
   RunResult,
@@ -164,7 +164,7 @@ class Session<T extends Tables> extends SQLiteSession<
   ) {
     const isMapped = fields !== undefined || mapper !== undefined;
     return new Query(
-      sender(this.#on, this.#parts, isMapped),
+      createExecutor(this.#on, this.#parts, isMapped),
       query,
       this.#parts.logger,
       new NoopCache(),
@@ -185,12 +185,12 @@ class Session<T extends Tables> extends SQLiteSession<
     const inside = (tx: Transaction): Promise<R> => {
       return run(new DrizzleTransaction("async", dialect, new Session(tx, this.#parts), schema));
     };
-    // A nested transaction refuses options.
+    // A nested transaction rejects any options argument, even an empty one.
     const given = Object.keys(options).length === 0 ? [] : [options];
     return this.#on.transaction(inside, ...(given as never[]));
   }
 
-  /** Only the session of the database has batches. */
+  /** Executes a batch. Only called on the top-level session, never in a transaction. */
   async batch(queries: readonly PreparedQuery[]): Promise<unknown[]> {
     const client = this.#on as Database;
     const statements = queries.map((query) => query.getQuery());
@@ -210,9 +210,9 @@ class Session<T extends Tables> extends SQLiteSession<
   }
 }
 
-/** Drizzle's query for asynchronous drivers, whose errors also have the `code` that they have with better-sqlite3. */
+/** Drizzle's prepared query for async drivers, extended so that errors carry the same `code` as with better-sqlite3. */
 class Query extends RemotePreparedQuery {
-  /** Every execution passes through this method, which Drizzle's types do not show. */
+  /** Every execution passes through this method, which Drizzle's type declarations omit. */
   queryWithCache(...args: unknown[]): Promise<unknown> {
     // @ts-expect-error See above.
     return super.queryWithCache(...args).catch(throwWithCode);
@@ -223,8 +223,8 @@ function throwWithCode(error: Error): never {
   throw Object.assign(error, { code: (error.cause as { code?: string } | undefined)?.code });
 }
 
-/** Rows are lists of values where Drizzle maps them, and objects for a query in plain SQL. */
-function sender(
+/** Creates the callback that executes queries. It returns rows as arrays if Drizzle maps them, and as objects for raw SQL. */
+function createExecutor(
   on: Database | Transaction,
   { tracker, toRow }: Pick<Parts<Tables>, "tracker" | "toRow">,
   isMapped: boolean,
@@ -240,7 +240,7 @@ function sender(
       return toRow(result) as unknown as { rows: [] };
     }
     const statement = on.prepare(sql);
-    // Drizzle returns this result as it is.
+    // Drizzle passes this result through unchanged.
     if (method === "run") return toRow(await statement.run(params)) as unknown as { rows: [] };
     const shaped = isMapped || method === "values" ? statement.raw() : statement;
     if (method !== "get") return { rows: (await shaped.all(params)).map(toRow) };
@@ -250,7 +250,7 @@ function sender(
   return (...args) => send(...args).catch(throwAsSqliteError);
 }
 
-/** A query's result in a batch, in the form that the query alone would give. */
+/** Converts a batch result to the form that the query returns when it runs on its own. */
 function resultOf(query: PreparedQuery, result: BatchStatementResult<Value[]>): unknown {
   const { method } = query.getQuery() as { readonly method?: string };
   const { columns, rows, changes, lastInsertRowid, index } = result;

@@ -1,4 +1,4 @@
-/** The package's entry "balsa/knex": a client for the query builder Knex. */
+/** Entry point "balsa/knex": a client for the Knex query builder. */
 
 import type { Duplex } from "node:stream";
 import { pipeline } from "node:stream/promises";
@@ -16,19 +16,19 @@ import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError } from "../../model/errors.ts";
 
-/** A compiled query of Knex, which also receives its result. */
+/** A compiled Knex query. The result is stored on the same object. */
 interface Query {
   readonly sql: string;
   readonly bindings?: readonly unknown[];
-  /** `raw` for `knex.raw`; schema changes have none. */
+  /** The builder method: `raw` for `knex.raw`, and undefined for schema changes. */
   readonly method?: string;
-  /** From `.options()` of the query. */
+  /** Set by the query's `.options()`. */
   readonly options?: { readonly safeIntegers?: boolean };
   response?: unknown;
   context?: { readonly lastID: number | bigint; readonly changes: number };
 }
 
-/** Knex stores the id of the open transaction in it. */
+/** A connection, on which Knex stores the ID of the open transaction. */
 interface Connection extends SqlConnection {
   readonly __knexTxId?: string;
 }
@@ -39,16 +39,16 @@ interface TransactionConfig {
   readonly enforceForeignCheck?: boolean | null;
 }
 
-/** What a transaction's function is given. */
+/** The `trx` object passed to a transaction callback. */
 interface Transactor {
   commit: (value?: unknown) => Promise<unknown>;
   /** Rejects if the commit fails. */
   readonly executionPromise: Promise<unknown>;
 }
 
-/** What Knex's class has beyond its types. */
+/** Members of Knex's client class that its type declarations omit. */
 interface SqliteMembers {
-  /** Whether this is the client of an open transaction. */
+  /** Whether this client belongs to an open transaction. */
   readonly transacting?: boolean;
 }
 
@@ -58,19 +58,19 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
   ) => Knex.Client & SqliteMembers);
 
 /**
- * The `client` for Knex's options, as in `knex({ client: knexClient(db) })`.
+ * Creates a Knex client class that connects to a Balsa cluster, for use as `knex({ client: knexClient(db) })`.
  *
- * Each query and each transaction has a connection of its own, and all share those of `db` to the nodes. So there is no pool.
- * Knex also makes clients without the constructor, from the prototype: they have no fields.
+ * There is no pool: each query or transaction gets a logical connection, and all of them share the network connections of `db`.
+ * The class has no instance fields, because Knex also creates clients from the prototype without calling the constructor.
  *
  * @param database a connection URL, or a client from `connect`. Knex's `destroy` closes it.
- * @throws BalsaError INVALID_ARGUMENT without a valid URL or a client
+ * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client
  */
 export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
   const db = toDatabase(database, 'knexClient("balsa://127.0.0.1:4001")');
-  // On SQLite, the pool of Knex has one connection.
+  // Shared by all queries, because on SQLite Knex's pool has a single connection.
   const tracker = new ConnectionTracker();
-  // Any query may ask for exact integers.
+  // Always fetch bigints, because any query can set `safeIntegers`.
   const exact = db.integers === "auto" ? db.with({ integers: "bigint" }) : db;
   const toRow = <R extends object>({ options }: Query, row: R): R => {
     return (options?.safeIntegers ?? db.integers === "bigint") ? row : withNumbers(row);
@@ -79,7 +79,7 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
   const open = (options: SqlConnectionOptions) => enqueue(queue, exact, { ...options, tracker });
   class BalsaClient extends Sqlite {
     constructor(config: Knex.Config) {
-      refuseOptions(config);
+      rejectUnusedOptions(config);
       super({ useNullAsDefault: true, ...config });
     }
 
@@ -117,7 +117,7 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
     }
 
     async _query(connection: Connection, query: Query): Promise<Query> {
-      if (query.method === "raw" && connection.__knexTxId === undefined) refuseLost(query.sql);
+      if (query.method === "raw" && connection.__knexTxId === undefined) rejectRawBegin(query.sql);
       const send = () => connection.query(query.sql, toValues(query.bindings));
       const result = await inOrder(connection, send).catch(throwAsSqliteError);
       const { columns, rows, changes, lastInsertRowid } = result;
@@ -131,12 +131,12 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
       return pipeRows(connection, rowsOf(connection, query, toRow), stream);
     }
   }
-  // Libraries such as Feathers choose their SQL by this name.
+  // Libraries such as Feathers select their SQL dialect by this name.
   Object.assign(BalsaClient.prototype, { driverName: "better-sqlite3" });
   return BalsaClient;
 }
 
-/** Of the connections that have not issued a statement. */
+/** The queue positions of connections that have not issued a statement yet. */
 const places = new WeakMap<SqlConnection, IssuePlace>();
 
 function enqueue(queue: IssueQueue, db: Database, options: SqlConnectionOptions): SqlConnection {
@@ -160,7 +160,7 @@ async function pipeRows(
   rows: AsyncGenerator<object, void>,
   stream: Duplex,
 ) {
-  // The stream would ask for it in a later turn, after later writes.
+  // Fetch the first row now. The stream would only request it in a later event loop turn, after subsequent writes.
   const first = inOrder(connection, () => rows.next());
   const all = async function* () {
     const { done, value } = await first;
@@ -184,8 +184,8 @@ async function* rowsOf(
   }
 }
 
-/** @throws BalsaError INVALID_ARGUMENT for an option that would have no effect */
-function refuseOptions(config: Knex.Config): void {
+/** Rejects Knex options that would have no effect. @throws BalsaError INVALID_ARGUMENT */
+function rejectUnusedOptions(config: Knex.Config): void {
   for (const name of ["connection", "connectionPool", "pool"] as const) {
     if (config[name] === undefined) continue;
     const message = `Knex's option "${name}" has no effect with knexClient(db): remove it, and pass a URL to knexClient()`;
@@ -193,7 +193,7 @@ function refuseOptions(config: Knex.Config): void {
   }
 }
 
-/** Makes `trx.commit` reject if the commit has failed. Knex's own resolves even then. */
+/** Makes `trx.commit` reject if the commit fails. Knex's implementation resolves regardless. */
 function reportFailedCommit(trx: Transactor): void {
   const { commit } = trx;
   trx.commit = async (value) => {
@@ -202,8 +202,8 @@ function reportFailedCommit(trx: Transactor): void {
   };
 }
 
-/** @throws BalsaError REFUSED for a statement that begins a transaction */
-function refuseLost(sql: string): void {
+/** Rejects raw SQL that begins a transaction. @throws BalsaError REFUSED */
+function rejectRawBegin(sql: string): void {
   if (controlOf(sql).kind !== "begin" && !opensSavepoint(sql)) return;
   const message =
     `${sql.trim()} has no effect here, because the next query would not be part of its transaction: ` +
@@ -211,7 +211,7 @@ function refuseLost(sql: string): void {
   throw new BalsaError("REFUSED", message);
 }
 
-/** As Knex does for better-sqlite3: a Date becomes its milliseconds, and a boolean 0 or 1. */
+/** Converts bindings as Knex does for better-sqlite3: dates to epoch milliseconds, and booleans to 0 or 1. */
 function toValues(bindings: readonly unknown[] = []): unknown[] {
   return bindings.map((value) => {
     return toParameter(types.isDate(value) || typeof value === "boolean" ? Number(value) : value);

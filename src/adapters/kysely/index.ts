@@ -1,4 +1,4 @@
-/** The package's entry "balsa/kysely": a dialect for the query builder Kysely. */
+/** Entry point "balsa/kysely": a dialect for the Kysely query builder. */
 
 import {
   CompiledQuery,
@@ -23,15 +23,17 @@ import { checkNames } from "../../model/option-names.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { MigrationLock } from "./migration-lock.ts";
 
+/** Options for `BalsaDialect`. */
 export interface BalsaDialectConfig {
   /** A connection URL, or a client from `connect`. Kysely's `destroy` closes it. */
   readonly database: DatabaseOrUrl;
 }
 
+/** A Kysely dialect that connects to a Balsa cluster. */
 export class BalsaDialect implements Dialect {
   readonly #database: Database;
 
-  /** @throws BalsaError INVALID_ARGUMENT without a valid URL or a client, or for an unknown option */
+  /** @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option is unknown */
   constructor(config: BalsaDialectConfig) {
     const example = 'new BalsaDialect({ database: "balsa://127.0.0.1:4001" })';
     const given: Partial<BalsaDialectConfig> = config ?? {};
@@ -56,7 +58,7 @@ export class BalsaDialect implements Dialect {
   }
 }
 
-/** As on SQLite, migrations run without a transaction, in which `PRAGMA foreign_keys` would have no effect. */
+/** Adds a migration lock. As on SQLite, migrations run outside a transaction so that `PRAGMA foreign_keys` takes effect. */
 class BalsaAdapter extends SqliteAdapter {
   readonly #lock: MigrationLock;
 
@@ -65,7 +67,7 @@ class BalsaAdapter extends SqliteAdapter {
     this.#lock = new MigrationLock(database);
   }
 
-  /** Otherwise Kysely 0.29 holds back every query while a transaction is open, also one that the transaction waits for. */
+  /** Stops Kysely 0.29 from blocking all queries while a transaction is open, including queries that the transaction awaits. */
   get supportsMultipleConnections(): boolean {
     return true;
   }
@@ -85,7 +87,7 @@ const send = (sql: string) => async (connection: DatabaseConnection) => {
 
 class BalsaDriver implements Driver {
   readonly #database: Database;
-  /** On SQLite, an instance of Kysely is one connection. */
+  /** Shared by all queries, because on SQLite a Kysely instance uses a single connection. */
   readonly #tracker = new ConnectionTracker();
   readonly #queue = new IssueQueue();
   readonly commitTransaction = send("commit");
@@ -98,14 +100,14 @@ class BalsaDriver implements Driver {
 
   async init(): Promise<void> {}
 
-  /** Each has its own transaction, and all share the client's connections to the nodes. */
+  /** Creates a logical connection with its own transaction state. All of them share the client's network connections. */
   async acquireConnection(): Promise<DatabaseConnection> {
     const { ready, onIssued } = this.#queue.next();
     await ready;
     return new Connection(this.#database, this.#tracker, onIssued);
   }
 
-  /** Kysely's code that calls this goes on to call the function, in which a write through `db` is then refused. */
+  /** Begins a transaction and marks the async context, so that writes through the outer `db` are rejected in the callback. */
   async beginTransaction(connection: DatabaseConnection): Promise<void> {
     const begun = send("begin")(connection);
     const join = reserveScope();
@@ -150,14 +152,14 @@ class Connection implements DatabaseConnection {
     this.#connection.enter(run);
   }
 
-  /** @throws BalsaError REFUSED if a BEGIN or SAVEPOINT in plain SQL has left a transaction open */
+  /** Releases the connection. @throws BalsaError REFUSED if a raw BEGIN or SAVEPOINT left a transaction open */
   async release(): Promise<void> {
     const wasOpen = this.#connection.isOpen;
     await this.#connection.release();
     if (!wasOpen) return;
     const message =
-      "a transaction that was begun in plain SQL was rolled back, because the next query would not be part of it: " +
-      "use db.transaction(), or begin and end it within one db.connection()";
+      "a transaction started with raw SQL was rolled back, because the next query would not be part of it: " +
+      "use db.transaction(), or begin and end it within a single db.connection()";
     throw new BalsaError("REFUSED", message);
   }
 
@@ -166,7 +168,7 @@ class Connection implements DatabaseConnection {
     const { columns, rows, changes, lastInsertRowid } = await this.#connection
       .query(sql, parameters.map(toParameter))
       .catch(throwAsSqliteError);
-    // Kysely expects these only from statements that return no rows.
+    // Kysely expects numAffectedRows and insertId only from statements that return no rows.
     if (columns.length > 0) return { rows: rows.map(this.#toRow) as R[] };
     return { rows: [], numAffectedRows: BigInt(changes), insertId: BigInt(lastInsertRowid) };
   }

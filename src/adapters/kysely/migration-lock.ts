@@ -1,4 +1,4 @@
-/** Makes instances of an app migrate one after the other. The row of Kysely's lock table holds the end of a lease. */
+/** A lease that serializes migrations across application instances. The row in Kysely's lock table stores its expiry time. */
 
 import type { MigrationLockOptions } from "kysely";
 import type { Database } from "../../client/index.ts";
@@ -6,7 +6,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { clearTimeout, setInterval, sleep } from "../../std/timers.ts";
 
-/** The lock of a process that has crashed ends after this. Above the longest time for which a write delays the renewal. */
+/** How long a crashed process keeps the lock. Must exceed the longest time that another write can delay a renewal. */
 const LEASE_SECONDS = 60;
 const RENEW_MS = 10_000;
 const POLL_MS = 200;
@@ -14,19 +14,19 @@ const ATTEMPTS_MAX = 3_000;
 
 export class MigrationLock {
   readonly #db: Database;
-  /** Null unless this instance has the lock. */
+  /** The timer that renews the lease, or null if this instance does not hold the lock. */
   #renewal: NodeJS.Timeout | null = null;
 
   constructor(db: Database) {
     this.#db = db.with({ deadlineMs: LEASE_SECONDS * 1000 });
   }
 
-  /** @throws BalsaError DEADLINE_EXCEEDED if another instance has the lock for more than ten minutes */
+  /** Acquires the lock. @throws BalsaError DEADLINE_EXCEEDED if another instance holds it for more than ten minutes */
   async acquire(lock: MigrationLockOptions): Promise<void> {
     const lease = `unixepoch() + ${LEASE_SECONDS}`;
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt += 1) {
       if (await this.#set(lock, lease, "is_locked < unixepoch()")) {
-        // After a failure, the next renewal is still in time.
+        // A failed renewal is harmless: the next one still comes before the lease expires.
         const renew = () => void this.#set(lock, lease, "is_locked > 0").catch(() => {});
         this.#renewal = setInterval(renew, RENEW_MS).unref();
         return;
@@ -38,7 +38,7 @@ export class MigrationLock {
     throw new BalsaError("DEADLINE_EXCEEDED", message);
   }
 
-  /** Kysely also calls it after `acquire` has failed. */
+  /** Releases the lock if it is held. Kysely calls this even if `acquire` failed. */
   async release(lock: MigrationLockOptions): Promise<void> {
     if (this.#renewal === null) return;
     clearTimeout(this.#renewal);

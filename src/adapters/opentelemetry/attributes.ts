@@ -1,4 +1,4 @@
-/** Names and attributes of spans. Without `captureValues` they contain nothing that may be a value of the application. */
+/** Builds span names and attributes. Unless `captureValues` is set, they never contain application data. */
 
 import { types } from "node:util";
 import type { Attributes } from "@opentelemetry/api";
@@ -8,22 +8,22 @@ import { tokenize } from "../../model/tokenizer.ts";
 import { Real } from "../../model/value.ts";
 
 const SUMMARY_LENGTH_MAX = 255;
-/** Characters of a captured SQL text or parameter. */
+/** Maximum length of a captured SQL text or parameter, in characters. */
 const CAPTURED_LENGTH_MAX = 4_000;
 
 const OPERATION = /^(?:select|insert|update|delete|replace)$/i;
-/** Keywords that a table follows. */
+/** Keywords that precede a table name. */
 const BEFORE_TARGET = /^(?:from|join|into|update)$/i;
-/** What CREATE, DROP and ALTER change. */
+/** The object types in CREATE, DROP and ALTER statements. */
 const SCHEMA_OBJECT = /^(?:table|index|view|trigger)$/i;
-/** Keywords between those and the name, as in UPDATE OR IGNORE. */
+/** Keywords that can appear just before the name, as in UPDATE OR IGNORE. */
 const MODIFIER = /^(?:if|not|exists|or|abort|fail|ignore|replace|rollback)$/i;
 /** Keywords that end a list of tables. */
 const AFTER_TABLES = /^(?:where|group|order|limit|window|returning|set|union|except|intersect)$/i;
 
-/** Errors whose messages contain only names of the schema. Others may quote a value, as a syntax error does. */
+/** Error codes whose messages contain only schema names. Other errors, such as syntax errors, may quote a value. */
 const WITHOUT_VALUES = /^SQLITE_CONSTRAINT_(?:UNIQUE|PRIMARYKEY|NOTNULL|FOREIGNKEY)$/;
-/** Not "no such column", which full-text search reports for a word of its query. */
+/** Messages that only name a missing object. Excludes "no such column", which full-text search reports for search terms. */
 const MISSING_NAME = /^no such (?:table|function): [\w.]+$/;
 
 export function callAttributes(
@@ -48,27 +48,27 @@ export function callAttributes(
   if (captureValues) {
     const texts = new Set(statements.map(({ sql }) => sql));
     attributes["db.query.text"] = [...texts].join("; ").slice(0, CAPTURED_LENGTH_MAX);
-    // The conventions have no parameters for a batch.
+    // The semantic conventions do not record parameters for batches.
     for (const [key, value] of Object.entries((statements.length === 1 && first.args) || [])) {
-      attributes[`db.query.parameter.${key}`] = show(value);
+      attributes[`db.query.parameter.${key}`] = formatValue(value);
     }
   }
   return { name: summary || "sqlite", attributes };
 }
 
-function show(value: unknown): string {
+function formatValue(value: unknown): string {
   if (ArrayBuffer.isView(value)) return `<${value.byteLength} bytes>`;
   if (types.isDate(value)) return String(value.toJSON());
   return String(value instanceof Real ? value.value : value).slice(0, CAPTURED_LENGTH_MAX);
 }
 
-/** The operations and tables of a text in their order, such as `INSERT city SELECT town`. */
+/** Summarizes SQL as its operations and tables in order of appearance, such as `INSERT city SELECT town`. */
 export function summaryOf(sql: string): string {
   const tokens = tokenize(sql).map(({ kind, start, end }) => {
     return { kind, text: sql.slice(start, end) };
   });
   const parts: string[] = [];
-  /** For each open parenthesis, and outside of all: whether a comma is followed by a table. */
+  /** Whether a comma introduces another table, for the top level and for each open parenthesis. */
   const isInTables = [false];
   let expectsTarget = false;
   for (const [at, { kind, text }] of tokens.entries()) {
@@ -85,7 +85,7 @@ export function summaryOf(sql: string): string {
     else if (kind === "semicolon" || AFTER_TABLES.test(text)) isInTables.splice(-1, 1, false);
     else if (kind === "word") {
       const isObject = SCHEMA_OBJECT.test(text);
-      // Not the function replace(), INSERT OR REPLACE, or ON DELETE.
+      // Exclude the replace() function, INSERT OR REPLACE, and ON DELETE.
       const isOperation =
         OPERATION.test(text) && !/^(?:or|on)$/i.test(before) && !/^replace\($/i.test(text + next);
       const isFirst = before === ";" && !/^with$/i.test(text);
@@ -96,18 +96,18 @@ export function summaryOf(sql: string): string {
     }
   }
   const summary = parts.join(" ");
-  // "BATCH " may precede it.
+  // Leave room for a "BATCH " prefix.
   const end = SUMMARY_LENGTH_MAX - 6;
   return summary.length <= end ? summary : summary.slice(0, summary.lastIndexOf(" ", end));
 }
 
-/** @param address HOST:PORT */
+/** Returns the server attributes for a HOST:PORT address. */
 export function addressAttributes(address: string | undefined): Attributes {
   const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(address ?? "") ?? [];
   return host === undefined ? {} : { "server.address": host, "server.port": Number(port) };
 }
 
-/** @param error of a call, or anything that the function of a transaction has thrown */
+/** Describes an error for a span. The error comes from a call, or is any value thrown by a transaction callback. */
 export function describeError(
   error: unknown,
   captureValues: boolean,
@@ -116,7 +116,7 @@ export function describeError(
   readonly exception: { readonly name: string; readonly message: string; readonly stack?: string };
 } {
   if (!(error instanceof Error)) {
-    const exception = { name: "_OTHER", message: "a value that is no Error was thrown" };
+    const exception = { name: "_OTHER", message: "a non-Error value was thrown" };
     return { attributes: { "error.type": "_OTHER" }, exception };
   }
   const isOwn = error instanceof SqlError || error instanceof BalsaError;
@@ -125,7 +125,7 @@ export function describeError(
   if (isOwn) attributes["db.response.status_code"] = error.code;
   if (error instanceof BalsaError) attributes["balsa.outcome"] = error.outcome;
   const message = captureValues ? error.message : (safeMessage(error) ?? name);
-  // A stack begins with the message.
+  // The stack trace starts with the original message, which may contain values.
   const [, frames = ""] = error.stack?.split(`: ${error.message}\n`) ?? [];
   const stack = `${error.name}: ${message}\n${/^ +at /.test(frames) ? frames : ""}`;
   return { attributes, exception: { name, message, stack } };

@@ -1,4 +1,4 @@
-/** The package's entry "balsa/opentelemetry": a span for each call, by the semantic conventions for database clients. */
+/** Entry point "balsa/opentelemetry": creates a span for each call, following the semantic conventions for database clients. */
 
 import {
   type Attributes,
@@ -16,17 +16,17 @@ import { invalid } from "../../client/options.ts";
 import { checkNames } from "../../model/option-names.ts";
 import { addressAttributes, callAttributes, describeError } from "./attributes.ts";
 
-/** Options of `BalsaInstrumentation`. */
+/** Options for `BalsaInstrumentation`. */
 export interface BalsaInstrumentationConfig {
-  /** Default true. */
+  /** Whether to create spans. Default true. */
   readonly enabled?: boolean;
-  /** Records parameter values, literals in SQL, and all error messages. They may contain personal data. Default false. */
+  /** Whether to record parameter values, SQL literals and all error messages, which may contain personal data. Default false. */
   readonly captureValues?: boolean;
 }
 
 /**
- * Makes a span for each call of all clients and adapters of this thread, from its construction until `disable()`.
- * It uses the global tracer provider, or that of the SDK among whose `instrumentations` it is.
+ * OpenTelemetry instrumentation that creates a span for every call made by a Balsa client or adapter in this thread.
+ * It is active from construction until `disable()`, and uses the global tracer provider unless it is registered with an SDK.
  *
  * @example
  * new NodeSDK({ instrumentations: [new BalsaInstrumentation()] }).start();
@@ -34,18 +34,18 @@ export interface BalsaInstrumentationConfig {
 export class BalsaInstrumentation {
   readonly instrumentationName = "balsa";
   readonly instrumentationVersion = "0.1.0";
-  /** `caller`: the span that was active at the start of the call. */
+  /** The spans of calls in progress. `caller` is the span that was active when the call started. */
   readonly #spans = new WeakMap<CallMessage, { span: Span; caller: Span | undefined }>();
   #tracer: Tracer = trace.getTracer(this.instrumentationName, this.instrumentationVersion);
   #captureValues = false;
   #unsubscribe: (() => void)[] = [];
 
-  /** @throws BalsaError INVALID_ARGUMENT for a bad or unknown option */
+  /** @throws BalsaError INVALID_ARGUMENT if an option is invalid or unknown */
   constructor(config: BalsaInstrumentationConfig = {}) {
     this.setConfig(config);
   }
 
-  /** Replaces all options. @throws as the constructor */
+  /** Replaces all options. @throws BalsaError INVALID_ARGUMENT if an option is invalid or unknown */
   setConfig(config: BalsaInstrumentationConfig): void {
     checkNames("BalsaInstrumentation", config, ["enabled", "captureValues"]);
     const { enabled = true, captureValues = false } = config;
@@ -57,12 +57,12 @@ export class BalsaInstrumentation {
     else this.disable();
   }
 
-  /** The options that are in effect. */
+  /** Returns the current options. */
   getConfig(): BalsaInstrumentationConfig {
     return { enabled: this.#unsubscribe.length > 0, captureValues: this.#captureValues };
   }
 
-  /** Starts to make spans. */
+  /** Starts creating spans. */
   enable(): void {
     if (this.#unsubscribe.length > 0) return;
     this.#unsubscribe = [
@@ -72,7 +72,7 @@ export class BalsaInstrumentation {
     ];
   }
 
-  /** Stops making spans. Those of calls in progress are not exported. */
+  /** Stops creating spans. The spans of calls still in progress are not exported. */
   disable(): void {
     for (const unsubscribe of this.#unsubscribe.splice(0)) unsubscribe();
   }
@@ -82,7 +82,7 @@ export class BalsaInstrumentation {
     this.#tracer = provider.getTracer(this.instrumentationName, this.instrumentationVersion);
   }
 
-  /** Called by the SDK. There are no metrics. */
+  /** Does nothing, because this instrumentation records no metrics. The SDK requires the method. */
   setMeterProvider(_provider: unknown): void {}
 
   #start(call: CallMessage): void {
@@ -93,8 +93,8 @@ export class BalsaInstrumentation {
   }
 
   /**
-   * The active span, or the call's transaction unless the application has started a span inside of that. An ORM may send a
-   * statement from the context of another request.
+   * Chooses the parent of a call's span. Inside a transaction this is the transaction's span, unless the application has started
+   * its own span within it. The active span alone is unreliable, because an ORM may send a statement from another request's context.
    */
   #parentOf({ transaction }: CallMessage): Context {
     const outer = transaction && this.#spans.get(transaction);

@@ -1,4 +1,4 @@
-/** The connection behind a `Database`, and the clusters that file names stand for. */
+/** The connection behind a `Database`, and the registry that maps file names to clusters. */
 
 import type { EventEmitter } from "node:events";
 import { resolve } from "node:path";
@@ -16,7 +16,7 @@ import type { Row } from "../../model/value.ts";
 import { hideSecrets } from "../../std/secrets.ts";
 import { driverError } from "./errors.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
-import { guarded } from "./scheduler.ts";
+import { callUserCode } from "./scheduler.ts";
 
 interface Cluster {
   readonly options: ConnectOptions;
@@ -25,7 +25,7 @@ interface Cluster {
   connections: number;
 }
 
-/** By absolute file name. */
+/** Registered clusters, keyed by absolute file name. */
 const clusters = new Map<string, Cluster>();
 
 const QUERY = /^(?:select|with|values)\b/i;
@@ -33,10 +33,11 @@ const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
 const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 
 /**
- * Makes a file name stand for a cluster: `new Database(filename)` then connects to it. No file is created.
- * Any other name fails with SQLITE_CANTOPEN, so that two files never become one database by accident.
+ * Maps a file name to a cluster, so that `new Database(filename)` connects to that cluster. No file is created.
+ * Opening an unregistered name fails with SQLITE_CANTOPEN, so two files never share a database by accident.
  *
- * @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or option
+ * @param cluster a connection URL, or the options of `connect`
+ * @throws BalsaError INVALID_ARGUMENT if the URL or an option is invalid
  * @example
  * useCluster("app.db", "balsa://127.0.0.1:4001");
  * new Database("app.db").get("SELECT 1 AS n", (error, row) => console.log(error ?? row));
@@ -48,23 +49,23 @@ export function useCluster(filename: string, cluster: ConnectTarget): void {
 }
 
 export class Sqlite3Connection {
-  /** As `sqlite3_last_insert_rowid()`. */
+  /** The equivalent of `sqlite3_last_insert_rowid()`. */
   lastID = 0;
-  /** As `sqlite3_changes()`: of the last INSERT, UPDATE or DELETE. */
+  /** The equivalent of `sqlite3_changes()`: the number of rows changed by the last INSERT, UPDATE or DELETE. */
   changes = 0;
   readonly #cluster: Cluster;
   readonly #sql: SqlConnection;
   readonly #isReadOnly: boolean;
   readonly #events: EventEmitter;
 
-  /** @param events receives `trace` and `profile`. @throws Error SQLITE_CANTOPEN for an unknown file name */
+  /** @param events emits the `trace` and `profile` events. @throws Error SQLITE_CANTOPEN if the file name is not registered */
   constructor(filename: string, isReadOnly: boolean, events: EventEmitter) {
     const cluster = clusters.get(resolve(filename));
     if (cluster === undefined) {
       const call = `useCluster(${JSON.stringify(hideSecrets(filename))}, url)`;
       throw driverError(
         "CANTOPEN",
-        `no cluster has this name: call ${call} of balsa/sqlite3 first`,
+        `no cluster is registered for this file name: call ${call} from balsa/sqlite3 first`,
       );
     }
     cluster.client ??= connect(cluster.options);
@@ -86,7 +87,7 @@ export class Sqlite3Connection {
     });
   }
 
-  /** Executes a statement. With `onRow`, the rows go to that function, and those of a query are streamed. */
+  /** Executes a statement. If `onRow` is given, it receives each row, and read-only queries are streamed. */
   async execute(
     statement: ParsedStatement,
     bindings: Bindings,
@@ -99,7 +100,7 @@ export class Sqlite3Connection {
       throw driverError("READONLY", "attempt to write a readonly database");
     }
     if (this.#events.listenerCount("trace") > 0) {
-      guarded(() => this.#events.emit("trace", statement.expanded(values)));
+      callUserCode(() => this.#events.emit("trace", statement.expanded(values)));
     }
     const start = performance.now();
     let rows: Row[] = [];
@@ -107,47 +108,54 @@ export class Sqlite3Connection {
       for await (const row of this.#sql.iterate(sql, args)) onRow(withNumbers(row));
     } else {
       const result = await this.#sql.query(sql, args).catch((error: unknown) => {
-        if (error instanceof SqlError) this.#note(error.facts);
+        if (error instanceof SqlError) this.#recordLastValues(error.facts);
         throw error;
       });
-      if (isWrite && ROW_WRITE.test(sql)) this.#note(result);
+      if (isWrite && ROW_WRITE.test(sql)) this.#recordLastValues(result);
       rows = result.rows.map(withNumbers);
       if (onRow !== undefined) for (const row of rows) onRow(row);
     }
-    guarded(() => this.#events.emit("profile", statement.text, performance.now() - start));
+    callUserCode(() => this.#events.emit("profile", statement.text, performance.now() - start));
     return rows;
   }
 
-  /** A temporary table exists for one request, so a script that has one is sent whole, without the pragmas at its ends. */
+  /**
+   * Executes a script, one statement at a time. Temporary tables only last for one request, so a script that creates one
+   * is sent as a single request, except for its leading and trailing pragmas.
+   */
   async exec(script: string): Promise<void> {
     const texts = splitStatements(script).map(({ text }) => text);
-    if (this.#isReadOnly || !texts.some((text) => CREATE_TEMP.test(text))) return this.#each(texts);
+    if (this.#isReadOnly || !texts.some((text) => CREATE_TEMP.test(text)))
+      return this.#executeAll(texts);
     const isOther = (text: string) => !/^pragma\b/i.test(text) || controlOf(text).kind === "defer";
     const [start, end] = [texts.findIndex(isOther), texts.findLastIndex(isOther) + 1];
     const whole = texts.slice(start, end);
     if (whole.some((text) => controlOf(text).kind === "keys")) {
       const message =
-        "a script with a temporary table is one transaction: move PRAGMA foreign_keys to its beginning or its end";
+        "a script that creates a temporary table runs as one transaction: move PRAGMA foreign_keys to the start or end of the script";
       throw new BalsaError("REFUSED", message);
     }
-    await this.#each(texts.slice(0, start));
-    for (const text of whole) guarded(() => this.#events.emit("trace", text));
+    await this.#executeAll(texts.slice(0, start));
+    for (const text of whole) callUserCode(() => this.#events.emit("trace", text));
     await this.#sql.exec(whole.join("\n;"));
     const { rowid, changes } = this.#sql.state;
-    this.#note({ lastInsertRowid: rowid, changes });
-    await this.#each(texts.slice(end));
+    this.#recordLastValues({ lastInsertRowid: rowid, changes });
+    await this.#executeAll(texts.slice(end));
   }
 
-  async #each(texts: readonly string[]): Promise<void> {
+  async #executeAll(texts: readonly string[]): Promise<void> {
     for (const text of texts) await this.execute(new ParsedStatement(text), []);
   }
 
-  #note(last: { readonly lastInsertRowid?: unknown; readonly changes?: unknown }): void {
+  #recordLastValues(last: {
+    readonly lastInsertRowid?: unknown;
+    readonly changes?: unknown;
+  }): void {
     this.lastID = Number(last.lastInsertRowid ?? this.lastID);
     this.changes = Number(last.changes ?? this.changes);
   }
 
-  /** Rolls back an open transaction. */
+  /** Closes the connection, rolling back any open transaction. */
   async close(): Promise<void> {
     try {
       await this.#sql.release();

@@ -1,4 +1,4 @@
-/** The class `Database` of the `sqlite3` package. */
+/** A replacement for the `Database` class of the `sqlite3` package. */
 
 import { EventEmitter } from "node:events";
 import { BalsaError } from "../../model/errors.ts";
@@ -29,10 +29,10 @@ const DEFAULT_MODE = OPEN_FLAGS.OPEN_READWRITE | OPEN_FLAGS.OPEN_CREATE | OPEN_F
 export type DoneCallback = (this: Database, error: Error | null) => void;
 
 /**
- * One connection to the cluster that `useCluster` has given this file name. Foreign keys are off until a pragma turns them on.
- * It keeps the process alive until `close`. Events: `open`, `close`, `error`, `trace` and `profile`.
+ * A connection to the cluster that `useCluster` registered for a file name. Foreign keys are off until a pragma enables them.
+ * The connection keeps the process alive until it is closed. Events: `open`, `close`, `error`, `trace` and `profile`.
  *
- * An error of SQLite has a `code` such as SQLITE_CONSTRAINT, and an `errno`. An error of the cluster is a `BalsaError`.
+ * SQLite errors have an `errno` and a `code` such as SQLITE_CONSTRAINT. Cluster errors are instances of `BalsaError`.
  *
  * @example
  * const db = new Database("app.db");
@@ -46,19 +46,23 @@ export class Database extends EventEmitter {
   readonly mode: number;
   readonly #scheduler = new Scheduler();
   readonly #owner: StatementOwner;
-  /** An error if it is not open. */
+  /** The open connection, or the error to report while the database is not open. */
   #connection: Sqlite3Connection | Error = driverError("MISUSE", "Database is not open");
 
-  /** @param mode `OPEN_READONLY` refuses writes; the other flags have no effect */
+  /** @param mode `OPEN_READONLY` rejects writes; all other flags are ignored */
   constructor(filename: string, mode?: number | DoneCallback, callback?: DoneCallback) {
     super();
     if (typeof filename !== "string") throw new TypeError("String expected");
     this.filename = filename;
     this.mode = typeof mode === "number" ? mode : DEFAULT_MODE;
-    this.#owner = { database: this, scheduler: this.#scheduler, connection: () => this.#opened() };
+    this.#owner = {
+      database: this,
+      scheduler: this.#scheduler,
+      connection: () => this.#requireOpen(),
+    };
     this.on("newListener", (event) => {
       if (event === "change")
-        throw unsupported('the event "change"', "write to a table in a trigger");
+        throw unsupported('the "change" event', "use a trigger that records changes in a table");
     });
     const open = () => {
       try {
@@ -79,105 +83,109 @@ export class Database extends EventEmitter {
     return this.#connection instanceof Sqlite3Connection;
   }
 
-  /** Compiles a statement, and binds the parameters if there are any. The callback gets an error such as a syntax error. */
+  /** Compiles a statement and binds any parameters. Compilation errors are passed to the callback. */
   prepare(sql: string, ...args: CallArguments<RunCallback>): Statement {
     return new Statement(this.#owner, sql, args);
   }
 
-  /** As `Statement.run`. */
+  /** Executes a statement. See `Statement.run`. */
   run(sql: string, ...args: CallArguments<RunCallback>): this {
     new Statement(this.#owner, sql).run(...args);
     return this;
   }
 
-  /** As `Statement.get`. */
+  /** Fetches the first row of a query. See `Statement.get`. */
   get<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T | undefined>>): this {
     new Statement(this.#owner, sql).get(...args);
     return this;
   }
 
-  /** As `Statement.all`. */
+  /** Fetches all rows of a query. See `Statement.all`. */
   all<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T[]>>): this {
     new Statement(this.#owner, sql).all(...args);
     return this;
   }
 
-  /** As `Statement.each`. */
+  /** Calls the callback for each row of a query. See `Statement.each`. */
   each<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T>>): this {
     new Statement(this.#owner, sql).each(...args);
     return this;
   }
 
-  /** As `Statement.map`. */
+  /** Fetches the rows of a query as an object keyed by the first column. See `Statement.map`. */
   map<T = unknown>(sql: string, ...args: CallArguments<ResultCallback<Record<string, T>>>): this {
     new Statement(this.#owner, sql).map(...args);
     return this;
   }
 
   /**
-   * Executes the statements of a script one by one, and stops at the first error. Those before it stay in effect, unless the
-   * script creates a temporary table or view, which lasts until its end.
+   * Executes a script one statement at a time, stopping at the first error. Earlier statements are not rolled back.
+   * A script that creates a temporary table or view runs atomically instead, and the table or view lasts until the script ends.
    */
   exec(sql: string, callback?: DoneCallback): this {
     if (typeof sql !== "string") throw new TypeError("Argument 0 must be a string");
-    return this.#exclusive(callback, () => this.#opened().exec(sql));
+    return this.#exclusive(callback, () => this.#requireOpen().exec(sql));
   }
 
-  /** Each call in the function, or from now on, waits for all earlier calls and for those that their callbacks make. */
+  /** Makes each call wait for all earlier calls, including those made by their callbacks. Applies within `run`, or from now on. */
   serialize(run?: (this: Database) => void): this {
-    return this.#inMode(true, run);
+    return this.#withMode(true, run);
   }
 
-  /** Ends `serialize` for the calls in the function, or from now on. Statements still execute one at a time. */
+  /** Turns off serialized mode within `run`, or from now on. Statements still execute one at a time. */
   parallelize(run?: (this: Database) => void): this {
-    return this.#inMode(false, run);
+    return this.#withMode(false, run);
   }
 
-  /** Calls back when all earlier calls have finished. */
+  /** Calls the callback once all earlier calls have finished. */
   wait(callback?: DoneCallback): this {
     this.#scheduler.schedule(() => respond(this, callback, null), true);
     return this;
   }
 
-  /** Closes it after all earlier calls, and rolls back an open transaction. */
+  /** Closes the database once all earlier calls have finished, rolling back any open transaction. */
   close(callback?: DoneCallback): this {
     const close = () => {
-      const connection = this.#opened();
+      const connection = this.#requireOpen();
       this.#connection = driverError("MISUSE", "Database is closed");
       return connection.close();
     };
     return this.#exclusive(callback, close, "close");
   }
 
-  /** Accepts `busyTimeout`, which has no effect: a write waits for others until its `deadlineMs`. @throws BalsaError REFUSED */
+  /**
+   * Accepts and ignores `busyTimeout`, `trace` and `profile`. A write waits for other writes until its `deadlineMs` expires.
+   *
+   * @throws BalsaError REFUSED for any other option
+   */
   configure(option: string, ..._values: unknown[]): this {
     if (["busyTimeout", "trace", "profile"].includes(option)) return this;
     throw unsupported(`configure("${option}")`, "pass the options of connect() to useCluster()");
   }
 
-  /** Always fails with REFUSED. */
+  /** Not supported: always fails with REFUSED. */
   loadExtension(_path: string, callback?: DoneCallback): this {
     return this.#exclusive(callback, () => {
       throw unsupported("loadExtension()", "start the nodes with --extension");
     });
   }
 
-  /** @throws BalsaError REFUSED */
+  /** Not supported. @throws BalsaError REFUSED */
   backup(): never {
-    throw unsupported("backup()", "use the command balsa export");
+    throw unsupported("backup()", "use the balsa export command");
   }
 
-  /** @throws BalsaError REFUSED */
+  /** Not supported. @throws BalsaError REFUSED */
   interrupt(): never {
     throw unsupported("interrupt()", "pass deadlineMs to useCluster()");
   }
 
-  #opened(): Sqlite3Connection {
+  #requireOpen(): Sqlite3Connection {
     if (this.#connection instanceof Sqlite3Connection) return this.#connection;
     throw this.#connection;
   }
 
-  #inMode(isSerialized: boolean, run: ((this: Database) => void) | undefined): this {
+  #withMode(isSerialized: boolean, run: ((this: Database) => void) | undefined): this {
     const before = this.#scheduler.isSerialized;
     this.#scheduler.isSerialized = isSerialized;
     try {
@@ -189,7 +197,7 @@ export class Database extends EventEmitter {
     return this;
   }
 
-  /** @param event emitted after the callback, if the work has succeeded */
+  /** Schedules an exclusive call. @param event emitted after the callback if the work succeeded */
   #exclusive(callback: DoneCallback | undefined, work: () => unknown, event?: string): this {
     const run = async () => {
       try {

@@ -1,8 +1,8 @@
-/** Errors in the shape of the `sqlite3` package, which has SQLite's primary result codes only. */
+/** Errors in the format of the `sqlite3` package, which only exposes SQLite's primary result codes. */
 
 import { SqlError } from "../../model/errors.ts";
 
-/** SQLite's primary result codes, without the prefix `SQLITE_`. */
+/** SQLite's primary result codes, without the `SQLITE_` prefix. */
 export const RESULT_CODES = {
   ...{ OK: 0, ERROR: 1, INTERNAL: 2, PERM: 3, ABORT: 4, BUSY: 5, LOCKED: 6, NOMEM: 7, READONLY: 8 },
   ...{ INTERRUPT: 9, IOERR: 10, CORRUPT: 11, NOTFOUND: 12, FULL: 13, CANTOPEN: 14, PROTOCOL: 15 },
@@ -12,13 +12,13 @@ export const RESULT_CODES = {
 
 type ResultCode = keyof typeof RESULT_CODES;
 
-/** Such as "SQLITE_CONSTRAINT: NOT NULL constraint failed: t.a", with the `code` SQLITE_CONSTRAINT and the `errno` 19. */
+/** Creates an error like "SQLITE_CONSTRAINT: NOT NULL constraint failed: t.a", with a matching `code` and `errno`. */
 export function driverError(name: ResultCode, message: string): Error {
   const code = `SQLITE_${name}`;
   return Object.assign(new Error(`${code}: ${message}`), { errno: RESULT_CODES[name], code });
 }
 
-/** Errors of the cluster stay as they are. */
+/** Converts a `SqlError` to the package's format. Other errors pass through unchanged. */
 export function toDriverError(error: unknown): Error {
   if (!(error instanceof SqlError)) return error as Error;
   const [, name = ""] = error.code.split("_");

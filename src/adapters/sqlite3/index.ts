@@ -1,7 +1,7 @@
 /**
- * The package's entry "balsa/sqlite3": a driver with the callback API of the `sqlite3` package.
+ * Entry point "balsa/sqlite3": a driver with the callback API of the `sqlite3` package.
  *
- * database.ts and statement.ts have the API, scheduler.ts orders the calls, and connection.ts executes them.
+ * database.ts and statement.ts implement the API, scheduler.ts orders the calls, and connection.ts executes them.
  */
 
 import { resolve } from "node:path";
@@ -12,7 +12,7 @@ import { Statement } from "./statement.ts";
 
 const objects: Record<string, Database> = {};
 
-/** Returns the same `Database` for the same file name. A function, because it is called with and without `new`. */
+/** Returns the cached `Database` for a file name. Not a class, because it is called both with and without `new`. */
 function cachedDatabase(
   filename: string,
   mode?: number | DoneCallback,
@@ -25,7 +25,7 @@ function cachedDatabase(
   return database;
 }
 
-/** What `require("sqlite3")` returns, and `useCluster`. */
+/** The exports of the `sqlite3` package, plus `useCluster`. */
 const sqlite3 = {
   ...OPEN_FLAGS,
   ...RESULT_CODES,
@@ -33,7 +33,7 @@ const sqlite3 = {
   Statement,
   useCluster,
   cached: { Database: cachedDatabase, objects },
-  /** Has no effect. */
+  /** Does nothing; exists for compatibility. */
   verbose() {
     return sqlite3;
   },

@@ -1,4 +1,4 @@
-/** Binds parameters by the rules of the `sqlite3` package. */
+/** Binds parameters following the rules of the `sqlite3` package. */
 
 import { types } from "node:util";
 import { splitStatements, type Token } from "../../model/tokenizer.ts";
@@ -7,10 +7,10 @@ import { driverError } from "./errors.ts";
 
 type Parameter = null | number | string | Real | Buffer;
 
-/** Values by position from 1, or by name with its prefix. `undefined` leaves its parameter NULL. */
+/** Parameter values, keyed by 1-based position or by prefixed name. `undefined` leaves the parameter NULL. */
 export type Bindings = readonly (readonly [key: number | string, value: Parameter | undefined])[];
 
-/** Reads the arguments of a call: `(1, "a")`, `([1, "a"])` or `({ $id: 1, 2: "a" })`. */
+/** Parses the arguments of a call: `(1, "a")`, `([1, "a"])` or `({ $id: 1, 2: "a" })`. */
 export function bindingsOf(given: readonly unknown[]): Bindings {
   const [first] = given;
   if (typeof first === "object" && first !== null && !Array.isArray(first) && !isValue(first)) {
@@ -31,21 +31,21 @@ function isValue(value: object): boolean {
 function toParameter(value: unknown): Parameter | undefined {
   if (value === null || typeof value === "string") return value;
   if (typeof value === "boolean") return Number(value);
-  // Only a number of 32 bits is an INTEGER.
+  // Only 32-bit integers are bound as INTEGER.
   if (typeof value === "number") return (value | 0) === value ? value | 0 : new Real(value);
   if (types.isDate(value)) return new Real(value.getTime());
   if (types.isRegExp(value)) return String(value);
-  // A copy, because the caller may reuse its buffer before the statement is sent.
+  // Copy the bytes, because the caller may reuse its buffer before the statement is sent.
   if (ArrayBuffer.isView(value)) {
     return Buffer.from(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
   }
   return typeof value === "object" || typeof value === "function" ? "[object Object]" : undefined;
 }
 
-/** The first statement of a text, with its parameters numbered as SQLite does. The package ignores any further statement. */
+/** The first statement in a SQL string, with its parameters numbered as in SQLite. The package ignores any further statements. */
 export class ParsedStatement {
   readonly text: string;
-  /** Each parameter in the text, with its position from 1. */
+  /** Each parameter in the text, with its 1-based position. */
   readonly #uses: { readonly token: Token; readonly position: number }[] = [];
   readonly #positions = new Map<string, number>();
   readonly #count: number = 0;
@@ -64,7 +64,7 @@ export class ParsedStatement {
     }
   }
 
-  /** A value for each position. @throws Error SQLITE_RANGE for a value without a parameter */
+  /** Returns the value for each position. @throws Error SQLITE_RANGE if a value has no matching parameter */
   values(bindings: Bindings): Parameter[] {
     const values = new Array<Parameter>(this.#count).fill(null);
     for (const [key, value] of bindings) {
@@ -78,7 +78,7 @@ export class ParsedStatement {
     return values;
   }
 
-  /** What to send. The text changes only if it mixes kinds of parameters, because columns are named after it. */
+  /** Builds the request. Column names derive from the SQL text, so it is only rewritten if it mixes parameter styles. */
   request(values: readonly Parameter[]): { readonly sql: string; readonly args: Args } {
     const names = this.#uses.map(({ token }) => this.text.slice(token.start, token.end));
     if (names.every((name) => name === "?")) return { sql: this.text, args: values };
@@ -91,7 +91,7 @@ export class ParsedStatement {
     return { sql: this.text, args: Object.fromEntries(named) };
   }
 
-  /** The text with the values in place of the parameters, for the event `trace`. */
+  /** Returns the SQL with the parameter values substituted, for the `trace` event. */
   expanded(values: readonly Parameter[]): string {
     return this.#replace((position) => {
       const value = values[position - 1] ?? null;

@@ -1,35 +1,35 @@
 /**
  * Orders the calls of one `Database` as the `sqlite3` package does.
  *
- * A call is first admitted, and then executed. An exclusive call is admitted when all others have finished, including those
- * that their callbacks have made: `db.get(sql, () => db.run(…)); db.close()` runs both statements. Admitted calls execute one
- * at a time, as on one connection of SQLite. An exclusive call has finished before its callback, so the calls that this makes
- * are admitted before those that wait.
+ * A call is first admitted, then executed. An exclusive call is admitted once all other calls have finished, including calls
+ * made by their callbacks: `db.get(sql, () => db.run(…)); db.close()` runs both statements. Admitted calls execute one at
+ * a time, as on a single SQLite connection. An exclusive call counts as finished before its callback runs, so calls made
+ * by that callback are admitted ahead of queued calls.
  */
 
 import { AsyncResource } from "node:async_hooks";
 import type { EventEmitter } from "node:events";
 import { nextTick } from "../../std/timers.ts";
 
-// biome-ignore lint/suspicious/noExplicitAny: each method passes other results to its callback.
+// biome-ignore lint/suspicious/noExplicitAny: each method passes different results to its callback.
 export type Callback = (this: any, error: Error | null, ...results: any[]) => void;
 
-/** Returns the function that calls the application back. It must not reject. */
+/** The work of one call. Resolves to a function that invokes the application's callback, and must never reject. */
 export type Work = () => Promise<() => void>;
 
 export class Scheduler {
   /** Whether all calls are exclusive, as in `db.serialize`. */
   isSerialized = false;
   readonly #waiting: { readonly admit: () => void; readonly isExclusive: boolean }[] = [];
-  /** Whether the call that was admitted last is exclusive. */
+  /** Whether the most recently admitted call is exclusive. */
   #isLocked = false;
   #pending = 0;
   #last = Promise.resolve();
 
-  /** Calls `admit` when it is the call's turn. */
+  /** Queues a call, and invokes `admit` once the call may start. */
   schedule(admit: () => void, isExclusive = false): void {
     if (this.#pending > 0 && (this.#isLocked || isExclusive || this.isSerialized)) {
-      // Otherwise it would run in the context of the call before it, such as the span of another request.
+      // Preserve the async context, or the call would inherit the previous call's, including another request's span.
       const caller = new AsyncResource("balsa/sqlite3");
       this.#waiting.push({
         admit: () => caller.runInAsyncScope(admit),
@@ -44,9 +44,9 @@ export class Scheduler {
   /** Runs the work of an admitted call after all earlier work. */
   execute(work: Work, isExclusive = false): void {
     this.#pending += 1;
-    this.#last = this.#last.then(work).then((callBack) => {
+    this.#last = this.#last.then(work).then((notify) => {
       if (isExclusive) this.#pending -= 1;
-      guarded(callBack);
+      callUserCode(notify);
       if (!isExclusive) this.#pending -= 1;
       this.admitWaiting();
     });
@@ -62,8 +62,8 @@ export class Scheduler {
   }
 }
 
-/** Calls the application's code. What it throws is an uncaught exception, and does not stop the scheduler. */
-export function guarded(call: () => void): void {
+/** Calls application code. Anything it throws is rethrown as an uncaught exception, without stopping the scheduler. */
+export function callUserCode(call: () => void): void {
   try {
     call();
   } catch (error) {
@@ -73,14 +73,14 @@ export function guarded(call: () => void): void {
   }
 }
 
-/** Calls a callback with `this` set. Without a callback, an error is emitted instead. */
+/** Invokes a callback with `target` as `this`. If there is no callback, any error is emitted as an `error` event. */
 export function respond(
   target: EventEmitter,
   callback: Callback | undefined,
   error: Error | null,
   ...results: unknown[]
 ): void {
-  guarded(() => {
+  callUserCode(() => {
     if (callback !== undefined) callback.call(target, error, ...results);
     else if (error !== null) target.emit("error", error);
   });

@@ -1,4 +1,4 @@
-/** The class `Statement` of the `sqlite3` package. */
+/** A replacement for the `Statement` class of the `sqlite3` package. */
 
 import { EventEmitter } from "node:events";
 import type { Row } from "../../model/value.ts";
@@ -7,7 +7,7 @@ import { driverError, toDriverError } from "./errors.ts";
 import { type Bindings, bindingsOf, ParsedStatement } from "./parameters.ts";
 import { type Callback, popCallback, respond, type Scheduler, type Work } from "./scheduler.ts";
 
-/** Parameters, and then a callback; both are optional. */
+/** The arguments of a call: optional parameters followed by an optional callback. */
 export type CallArguments<C> = (C | Value)[];
 
 /** Anything but a function, so that TypeScript infers the parameters of a callback. */
@@ -16,7 +16,7 @@ type Value = string | number | bigint | boolean | null | undefined | object;
 export type RunCallback = (this: Statement, error: Error | null) => void;
 export type ResultCallback<T> = (this: Statement, error: Error | null, result: T) => void;
 
-/** What a statement needs of its database. */
+/** The parts of a `Database` that its statements use. */
 export interface StatementOwner {
   readonly database: EventEmitter;
   readonly scheduler: Scheduler;
@@ -25,28 +25,28 @@ export interface StatementOwner {
 }
 
 /**
- * A statement from `db.prepare`. Each method takes parameters and then a callback, both optional, and returns the statement.
- * Without parameters, the last ones are used again. Without a callback, an error is emitted as the event `error`.
+ * A prepared statement, as returned by `db.prepare`. Methods take optional parameters and a callback, and can be chained.
+ * A call without parameters reuses the previous ones. A call without a callback reports errors through the `error` event.
  */
 export class Statement extends EventEmitter {
   declare readonly sql: string;
-  /** In the callback of `run`: the rowid of the connection's last insert. */
+  /** The rowid of the connection's last insert. Valid in the `run` callback. */
   declare lastID: number;
-  /** In the callback of `run`: the rows that the connection's last INSERT, UPDATE or DELETE has changed. */
+  /** The number of rows changed by the connection's last INSERT, UPDATE or DELETE. Valid in the `run` callback. */
   declare changes: number;
   readonly #owner: StatementOwner;
   readonly #parsed: ParsedStatement;
-  /** Calls that were made before the statement's turn; null after that. */
-  #early: Work[] | null = [];
-  /** Why no call can succeed. */
+  /** Calls queued until the scheduler admits the statement; null afterwards. */
+  #queued: Work[] | null = [];
+  /** The error that all further calls fail with. */
   #failure: Error | null = null;
-  /** Whether it did not compile. */
+  /** Whether the statement failed to compile. */
   #isInvalid = false;
   #bindings: Bindings = [];
-  /** The rows that further calls of `get` return. */
+  /** The remaining rows, for subsequent calls to `get`. */
   #cursor: Iterator<Row, undefined> | null = null;
 
-  /** Made by `Database`. @param prepared the arguments of `db.prepare`, which also compiles the statement */
+  /** Use `db.prepare` to create an instance. @param prepared its arguments; if given, the statement is compiled immediately */
   constructor(owner: StatementOwner, sql: string, prepared?: unknown[]) {
     super();
     if (typeof sql !== "string") throw new TypeError("SQL query expected");
@@ -54,7 +54,7 @@ export class Statement extends EventEmitter {
     this.#owner = owner;
     this.#parsed = new ParsedStatement(sql);
     if (prepared !== undefined) {
-      this.#bound(prepared, async (connection) => {
+      this.#bindAndCall(prepared, async (connection) => {
         await connection.check(this.#parsed).catch((error: unknown) => {
           this.#failure = toDriverError(error);
           this.#isInvalid = true;
@@ -65,23 +65,23 @@ export class Statement extends EventEmitter {
       });
     }
     owner.scheduler.schedule(() => {
-      const early = this.#early ?? [];
-      this.#early = null;
-      for (const work of early) owner.scheduler.execute(work);
+      const queued = this.#queued ?? [];
+      this.#queued = null;
+      for (const work of queued) owner.scheduler.execute(work);
     });
   }
 
   /** Sets the parameters for later calls. */
   bind(...args: CallArguments<RunCallback>): this {
-    return this.#bound(args, async () => {
+    return this.#bindAndCall(args, async () => {
       this.#parsed.values(this.#bindings);
       return [];
     });
   }
 
-  /** Executes it, and sets `lastID` and `changes`. */
+  /** Executes the statement and sets `lastID` and `changes`. */
   run(...args: CallArguments<RunCallback>): this {
-    return this.#bound(args, async (connection) => {
+    return this.#bindAndCall(args, async (connection) => {
       await this.#execute(connection);
       this.lastID = connection.lastID;
       this.changes = connection.changes;
@@ -89,23 +89,23 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Passes the first row, or nothing. Each further call without parameters passes the next row, until `reset`. */
+  /** Fetches the first row, if any. Each further call without parameters fetches the next row, until `reset` is called. */
   get<T = Row>(...args: CallArguments<ResultCallback<T | undefined>>): this {
-    return this.#bound(args, async (connection) => {
+    return this.#bindAndCall(args, async (connection) => {
       this.#cursor ??= (await this.#execute(connection)).values();
       const { value } = this.#cursor.next();
       return value === undefined ? [] : [value];
     });
   }
 
-  /** Passes all rows. */
+  /** Fetches all rows. */
   all<T = Row>(...args: CallArguments<ResultCallback<T[]>>): this {
-    return this.#bound(args, async (connection) => [await this.#execute(connection)]);
+    return this.#bindAndCall(args, async (connection) => [await this.#execute(connection)]);
   }
 
-  /** Passes an object whose keys are the first column. Its values are the second column, or the rows if there are more. */
+  /** Fetches an object keyed by the first column. Its values are the second column, or whole rows if there are more columns. */
   map<T = unknown>(...args: CallArguments<ResultCallback<Record<string, T>>>): this {
-    return this.#bound(args, async (connection) => {
+    return this.#bindAndCall(args, async (connection) => {
       const entries = (await this.#execute(connection)).map((row) => {
         const values = Object.values(row);
         return [values[0], values.length > 2 ? row : values[1]];
@@ -114,20 +114,20 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Calls the callback for each row. A second callback then gets the number of rows. */
+  /** Calls the callback for each row. An optional second callback receives the row count at the end. */
   each<T = Row>(...args: CallArguments<ResultCallback<T>>): this {
     const last = popCallback(args);
     const first = last && popCallback(args);
     const [onRow, onComplete] = first === undefined ? [last, undefined] : [first, last];
     let count = 0;
     const finish: Callback = (error) => {
-      // As in the package, only the last callback gets the error of a statement that does not compile.
+      // As in the package, a compilation error is passed only to the last callback.
       const isInvalid = count === 0 && (error as { code?: string } | null)?.code === "SQLITE_ERROR";
       if (isInvalid) return respond(this, last, error);
       if (error !== null) respond(this, onRow, error);
       respond(this, onComplete, null, count);
     };
-    return this.#bound([...args, finish], async (connection) => {
+    return this.#bindAndCall([...args, finish], async (connection) => {
       await this.#execute(connection, (row) => {
         count += 1;
         respond(this, onRow, null, row);
@@ -144,7 +144,7 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Ends the statement after its pending calls; later ones fail with SQLITE_MISUSE. Returns the database. */
+  /** Finalizes the statement after its pending calls. Later calls fail with SQLITE_MISUSE. Returns the database. */
   finalize(callback?: (this: Statement, error?: Error) => void): EventEmitter {
     this.#enqueue(async () => {
       this.#failure = driverError("MISUSE", "Statement is already finalized");
@@ -159,7 +159,7 @@ export class Statement extends EventEmitter {
     return connection.execute(this.#parsed, this.#bindings, onRow);
   }
 
-  #bound(args: unknown[], work: (connection: Sqlite3Connection) => Promise<unknown[]>): this {
+  #bindAndCall(args: unknown[], work: (connection: Sqlite3Connection) => Promise<unknown[]>): this {
     const callback = popCallback(args);
     const bindings = bindingsOf(args);
     return this.#call(callback, (connection) => {
@@ -168,14 +168,14 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** @param work returns the arguments of the callback after the error */
+  /** Queues a call. @param work returns the callback's arguments, excluding the leading error */
   #call(
     callback: Callback | undefined,
     work: (connection: Sqlite3Connection) => Promise<unknown[]>,
   ): this {
     this.#enqueue(async () => {
       try {
-        // The error of `prepare` is not emitted again for each later call.
+        // Do not emit the error from `prepare` again for every later call.
         if (this.#isInvalid && callback === undefined) return () => {};
         if (this.#failure !== null) throw this.#failure;
         const results = await work(this.#owner.connection());
@@ -188,7 +188,7 @@ export class Statement extends EventEmitter {
   }
 
   #enqueue(work: Work): void {
-    if (this.#early === null) this.#owner.scheduler.execute(work);
-    else this.#early.push(work);
+    if (this.#queued === null) this.#owner.scheduler.execute(work);
+    else this.#queued.push(work);
   }
 }

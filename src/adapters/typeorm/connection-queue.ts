@@ -1,8 +1,9 @@
 /**
- * The one connection of a data source, shared by concurrent callers.
+ * Shares the single connection of a data source among concurrent callers.
  *
- * On better-sqlite3 every call joins an open transaction, but no other request runs between its statements. Here others do run,
- * so only the code that has begun the transaction joins it, and other calls wait for its end. See docs/decisions/adapters.md.
+ * On better-sqlite3 every call joins the open transaction, which is safe because no other request runs between its statements.
+ * Over a network, requests interleave, so only the code that began the transaction joins it. Other calls wait for it to end.
+ * See docs/decisions/adapters.md.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -10,39 +11,39 @@ import type { SqlConnection } from "../../client/sql-connection.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 
-/** The default of `idleMs`: after this time the leader has rolled the transaction back. */
+/** The default `idleMs`, after which the leader rolls back an idle transaction. */
 const IDLE_MS = 5_000;
 
-/** Stands for one transaction, from before its BEGIN. */
+/** Identifies a transaction. It is created before the BEGIN is sent. */
 export interface Ticket<Owner> {
   readonly owner: Owner;
 }
 
 interface Waiter<Owner> {
-  /** Null for a statement outside of a transaction. */
+  /** The transaction that the statement begins, or null if it does not begin one. */
   readonly ticket: Ticket<Owner> | null;
   readonly resolve: () => void;
   readonly reject: (error: Error) => void;
 }
 
-/** `Owner`: a query runner. */
+/** A queue of statements waiting for the connection. `Owner` is the type of the query runners that issue them. */
 export class ConnectionQueue<Owner> {
   readonly #connection: SqlConnection;
   readonly #context = new AsyncLocalStorage<Ticket<Owner>>();
   readonly #waiting: Waiter<Owner>[] = [];
   /** The open transaction. */
   #holder: Ticket<Owner> | null = null;
-  /** Statements in progress: either all belong to the holder, or there is no holder. */
+  /** The number of statements in progress. If there is a holder, they all belong to it. */
   #running = 0;
   #idleTimer: NodeJS.Timeout | undefined;
-  /** Whether the holder has been idle for too long, probably because it waits for a call that waits for it. */
+  /** Whether the holder has been idle for too long, probably because it is deadlocked with a queued call. */
   #isStalled = false;
 
   constructor(connection: SqlConnection) {
     this.#connection = connection;
   }
 
-  /** The owner of the open transaction, if the calling code has begun it. */
+  /** The owner of the open transaction, if the calling code began it. */
   get joined(): Owner | undefined {
     return this.#holder === this.#context.getStore() ? this.#holder?.owner : undefined;
   }
@@ -51,7 +52,7 @@ export class ConnectionQueue<Owner> {
     return this.#holder?.owner === owner || this.joined !== undefined;
   }
 
-  /** Marks the calling code, and all that it starts or awaits from now on, as part of the next transaction of this owner. */
+  /** Marks the calling code, and everything it starts or awaits from now on, as part of the owner's next transaction. */
   enter(owner: Owner): Ticket<Owner> {
     const ticket = { owner };
     this.#context.enterWith(ticket);
@@ -59,10 +60,10 @@ export class ConnectionQueue<Owner> {
   }
 
   /**
-   * Executes a statement when it is its turn.
+   * Executes a statement once the connection is available to it.
    *
    * @param ticket from `enter`, if the statement begins a transaction
-   * @throws BalsaError NESTED_CALL if the open transaction of other code does not continue
+   * @throws BalsaError NESTED_CALL if the statement is waiting for another caller's transaction, which has stalled
    */
   async run<T>(
     owner: Owner,
@@ -71,7 +72,7 @@ export class ConnectionQueue<Owner> {
   ): Promise<T> {
     if (this.isInTransaction(owner)) {
       this.#running += 1;
-      // Takes as long as the other branch, so that it does not overtake its BEGIN.
+      // Yield once, like the other branch, so that the statement cannot overtake its BEGIN.
       await Promise.resolve();
     } else {
       await new Promise<void>((resolve, reject) => {
@@ -89,7 +90,7 @@ export class ConnectionQueue<Owner> {
     }
   }
 
-  /** Rolls back an open transaction. */
+  /** Releases the connection, rolling back any open transaction. */
   async close(): Promise<void> {
     await this.#connection.release();
     this.#onIdle();
@@ -124,7 +125,7 @@ export class ConnectionQueue<Owner> {
 
 function stalled(): BalsaError {
   const message =
-    `this call waited for a transaction of the same data source, which has been idle for ${IDLE_MS / 1000} s: ` +
-    "if the call belongs to that transaction, use its queryRunner.manager; otherwise commit it or roll it back";
+    `this call is blocked by a transaction on the same data source that has been idle for ${IDLE_MS / 1000} s: ` +
+    "if the call belongs to that transaction, use its queryRunner.manager; otherwise commit or roll back the transaction";
   return new BalsaError("NESTED_CALL", message);
 }

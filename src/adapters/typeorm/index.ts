@@ -1,7 +1,7 @@
 /**
- * The package's entry "balsa/typeorm": a data source for TypeORM.
+ * Entry point "balsa/typeorm": a data source for TypeORM.
  *
- * TypeORM's classes for better-sqlite3 build the SQL and change the schema. This file replaces how they execute it.
+ * TypeORM's better-sqlite3 classes build the SQL and change the schema. This file only replaces query execution.
  */
 
 import { AsyncResource } from "node:async_hooks";
@@ -32,13 +32,14 @@ const OPTION_NAMES = [
   ...(["isolationLevel", "isolateWhereStatements", "invalidWhereValuesBehavior"] as const),
 ];
 
-/** The options that TypeORM has for all databases, without `type`, `poolSize` and `extra`. */
+/** TypeORM's common data source options, except for `type`, `poolSize` and `extra`. */
 export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_NAMES)[number]>;
 
 /**
- * A `DataSource` that behaves like one of the type `better-sqlite3`. `initialize` connects, and `destroy` disconnects.
+ * A TypeORM `DataSource` for a Balsa cluster that behaves like the `better-sqlite3` type.
+ * `initialize` connects, and `destroy` disconnects.
  *
- * A failed query is a `QueryFailedError`, with the `code` of SQLite or of Balsa.
+ * A failed query throws a `QueryFailedError` with SQLite's or Balsa's error `code`.
  *
  * @example
  * const dataSource = new BalsaDataSource(process.env.DATABASE_URL, { entities: [City], synchronize: true });
@@ -46,17 +47,20 @@ export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_
  */
 export class BalsaDataSource extends DataSource {
   static {
-    // typeorm-transactional recognizes a data source by the name of its class.
+    // typeorm-transactional recognizes a data source by its class name.
     Object.defineProperty(BalsaDataSource, "name", { value: DataSource.name });
   }
 
-  /** @param cluster a URL or options, as for `connect`. @throws BalsaError INVALID_ARGUMENT for a bad URL or an unknown option */
+  /**
+   * @param cluster a connection URL, or the options of `connect`
+   * @throws BalsaError INVALID_ARGUMENT if the URL is invalid or an option is unknown
+   */
   constructor(cluster: ConnectTarget, options: BalsaDataSourceOptions = {}) {
     checkNames("BalsaDataSource", options, OPTION_NAMES);
-    // With `driver`, TypeORM does not load better-sqlite3.
+    // Passing `driver` stops TypeORM from loading better-sqlite3.
     super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
     this.driver = new BalsaDriver(this, toConnectOptions(cluster));
-    // A separate scope: only the transaction's function joins the transaction, not a caller that does not await it.
+    // Use a separate async scope, so that only the callback joins the transaction, and not a caller that does not await it.
     const { manager } = this;
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
     manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
@@ -72,7 +76,7 @@ class BalsaDriver extends BetterSqlite3Driver {
     this.#cluster = cluster;
   }
 
-  /** @throws BalsaError CLOSED */
+  /** The queue of the open connection. @throws BalsaError CLOSED if the data source is not connected */
   get queue(): ConnectionQueue<Runner> {
     if (this.#open !== null) return this.#open.queue;
     throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
@@ -100,7 +104,7 @@ class BalsaDriver extends BetterSqlite3Driver {
 
 class Runner extends BetterSqlite3QueryRunner {
   declare driver: BalsaDriver;
-  /** From `startTransaction`, for its BEGIN. */
+  /** The ticket that `startTransaction` created for its BEGIN statement. */
   #ticket: Ticket<Runner> | null = null;
 
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
@@ -123,7 +127,7 @@ class Runner extends BetterSqlite3QueryRunner {
     }
   }
 
-  /** After a failed BEGIN or ROLLBACK, TypeORM would take the transaction for open, and run the next `save` without one. */
+  /** Resets TypeORM's state after a failed BEGIN or ROLLBACK. Otherwise the next `save` would run without a transaction. */
   #forgetEndedTransaction(): void {
     if (this.driver.queue.isInTransaction(this)) return;
     this.isTransactionActive = false;
@@ -191,7 +195,7 @@ class Runner extends BetterSqlite3QueryRunner {
       result.raw = result.records;
     } else {
       result.affected = changes;
-      // TypeORM calculates the ids of inserted rows from it.
+      // TypeORM derives the IDs of inserted rows from this value.
       result.raw = Number(lastInsertRowid);
     }
     return result;
@@ -202,7 +206,7 @@ function beginsTransaction(sql: string): boolean {
   return controlOf(sql).kind === "begin" || opensSavepoint(sql);
 }
 
-/** TypeORM spreads the parameters, so better-sqlite3 takes a list for several values, and an object for named ones. */
+/** Converts parameters as better-sqlite3 does when TypeORM spreads them: arrays are flattened, and an object holds named values. */
 function toArgs(parameters: readonly unknown[]): Args {
   const [first] = parameters;
   const isNamed = parameters.length === 1 && first?.constructor === Object;

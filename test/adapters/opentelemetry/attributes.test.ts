@@ -19,11 +19,11 @@ test.each([
   [")) , FROM", ""],
 ])("the summary of %s is %s", (sql, summary) => expect(summaryOf(sql)).toBe(summary));
 
-test("a long summary ends at a word", () => {
+test("a long summary is truncated at a word boundary", () => {
   expect(summaryOf("SELECT * FROM city;".repeat(99))).toMatch(/^.{240,249}(?<=city|SELECT)$/);
 });
 
-test("an IPv6 address loses its brackets", () => {
+test("brackets are stripped from an IPv6 server address", () => {
   expect(addressAttributes("[::1]:4001")).toEqual({ "server.address": "::1", "server.port": 4001 });
 });
 
@@ -39,6 +39,6 @@ test.each([
   new Error("a\n    at secret"),
   Object.assign(new Error("secret"), { message: "changed" }),
   "secret",
-])("the description of %s has no value", (error) => {
+])("the description of %s contains no application data", (error) => {
   expect(JSON.stringify(describeError(error, false))).not.toContain("secret");
 });

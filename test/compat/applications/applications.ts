@@ -1,7 +1,7 @@
 /**
- * Takes applications from npm through a life cycle, on three nodes and on a plain file, and compares results and rows.
+ * Runs npm applications through a life cycle on both a three-node cluster and a plain file, and compares results and rows.
  *
- * programs/life-cycle.mjs has the steps, and each other program there is one application. They run on Node 24.
+ * programs/life-cycle.mjs defines the steps, and the other programs in that folder are the applications. They run on Node 24.
  */
 
 import { deepStrictEqual, ok } from "node:assert";
@@ -18,7 +18,7 @@ import type { Tally } from "../tally.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const TIMEOUT_MS = 300_000;
-/** Two child rows for each post of life-cycle.mjs. */
+/** Two child rows for each post that life-cycle.mjs creates. */
 const CHILD_ROWS = 80;
 
 const PACKAGES = [
@@ -31,13 +31,13 @@ const PACKAGES = [
 ];
 
 interface Application {
-  /** In lower case also the name of its program. */
+  /** The display name. In lowercase, it is also the name of the program. */
   readonly name: string;
-  /** The table whose rows refer to the table that the second version changes. */
+  /** The child table, which references the table that version 2 alters. */
   readonly children: string;
-  /** Columns with the time or random values, of which only the type is compared. */
+  /** Columns that hold timestamps or random values. Only their types are compared. */
   readonly varying?: RegExp;
-  /** Balsa's own record of migrations, which the file lacks. */
+  /** A table to leave out of the comparison: Balsa's migration history, which the file does not have. */
   readonly ignored?: string;
 }
 
@@ -52,17 +52,17 @@ export const APPLICATIONS: readonly Application[] = [
   { name: "Lucid", children: "tags", varying: /^migration_time$/ },
 ];
 
-/** Installs the packages, unless an earlier run has, and this build of Balsa beside them. */
+/** Installs the packages unless they are cached, and adds this build of Balsa next to them. */
 async function install(): Promise<string> {
   console.log("--- installing the applications; the first time takes a few minutes");
   const dir = await cachedPackages("applications", PACKAGES);
-  // A copy, so that its adapters import the same classes as the applications.
+  // Copy Balsa instead of linking it, so that its adapters import the same classes as the applications.
   const balsa = join(dir, "node_modules/balsa");
   rmSync(balsa, { recursive: true, force: true });
   for (const name of ["package.json", "dist", "proto/balsa"]) {
     cpSync(join(ROOT, name), join(balsa, name), { recursive: true });
   }
-  // The applications bring other versions of its dependencies. Only better-sqlite3 must be theirs, which runs on Node 24.
+  // The applications use other versions of Balsa's dependencies. Share only their better-sqlite3, which works on Node 24.
   for (const name of Object.keys(manifest.dependencies)) {
     if (name === "better-sqlite3") continue;
     const link = join(balsa, "node_modules", name);
@@ -72,8 +72,8 @@ async function install(): Promise<string> {
   return dir;
 }
 
-/** Runs both versions of an application in a new folder, and returns what it has read in the end. */
-async function live(
+/** Runs both versions of an application in a new folder, and returns the results of its final reads. */
+async function runLifeCycle(
   packages: string,
   name: string,
   place: string,
@@ -118,16 +118,16 @@ async function compare(
   const cluster = await TestCluster.start();
   try {
     const path = join(cluster.dir, "control.db");
-    const expected = await live(packages, name, "file", { file: path }, async () => {});
+    const expected = await runLifeCycle(packages, name, "file", { file: path }, async () => {});
     const file = new Sqlite(path);
     const rows = await storedRows(file, varying).finally(() => file.close());
-    deepStrictEqual(rows[children]?.length, CHILD_ROWS, `the file lacks rows of ${children}`);
+    deepStrictEqual(rows[children]?.length, CHILD_ROWS, `the file is missing rows in ${children}`);
 
     const leader = await cluster.ready();
-    // A client with one URL needs a node that stays.
+    // A client with a single URL needs a node that will not be killed.
     const url = `http://${cluster.endpoints.find((endpoint) => endpoint !== leader.endpoint)}`;
     const target = { endpoints: cluster.endpoints, url };
-    const results = await live(packages, name, "cluster", target, () => leader.kill());
+    const results = await runLifeCycle(packages, name, "cluster", target, () => leader.kill());
     deepStrictEqual(results, expected);
     const stored = await storedRows(cluster.connect(), varying, ignored);
     // libSQL's native client changes the case of keywords before it sends a statement.
@@ -139,7 +139,7 @@ async function compare(
   }
 }
 
-/** Runs those whose name contains `only`, in any case. */
+/** Runs the applications whose name contains `only`, ignoring case. */
 export async function runApplications(only: string): Promise<Tally> {
   const chosen = APPLICATIONS.filter(({ name }) => name.toLowerCase().includes(only.toLowerCase()));
   const tally = { passed: 0, failed: 0, skipped: 0 };

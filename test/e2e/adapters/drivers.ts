@@ -1,4 +1,4 @@
-/** Every adapter and the driver that it replaces, with default settings, behind one interface. */
+/** Wraps every adapter and the driver it replaces in a common interface, using default settings. */
 
 import { createRequire } from "node:module";
 import { join } from "node:path";
@@ -20,18 +20,18 @@ import { cachedPackages } from "../../support/npm-packages.ts";
 
 type Send = (sql: string, args?: readonly unknown[]) => Promise<unknown>;
 
-/** Each method returns what the driver returns. */
+/** The common interface. Each method returns the driver's own result. */
 export interface Driver {
   readonly all: Send;
   readonly run: Send;
-  /** Executes the statements in the driver's own kind of transaction. The first error rolls it back. */
+  /** Executes the statements using the driver's own transaction API. The first error rolls it back. */
   transaction(statements: readonly string[]): Promise<unknown>;
   close(): unknown;
 }
 
 export interface Pair {
   readonly name: string;
-  /** Parameters that the client itself changes before they reach Balsa. */
+  /** Parameters that the client library converts before they reach Balsa. */
   readonly unsendable?: readonly unknown[];
   original(file: string): Driver | Promise<Driver>;
   balsa(endpoints: readonly string[]): Driver | Promise<Driver>;
@@ -97,7 +97,7 @@ function onDrizzle(
   return {
     all: (sql, args) => unwrapped(() => orm.all(toDrizzle(sql, args))),
     run: async (sql, args) => {
-      // Balsa adds the index in its log.
+      // Balsa's results also contain the log index.
       const { index: _, ...result } = (await unwrapped(() => orm.run(toDrizzle(sql, args)))) as {
         index?: number;
       };
@@ -198,7 +198,7 @@ function onLibsql(url: string): Driver {
     },
     async run(sql, args) {
       const { rowsAffected, lastInsertRowid } = await execute(sql, args);
-      // Over HTTP the client opens a new connection for each statement, which knows no earlier insert.
+      // Over HTTP the client opens a new connection for each statement, so earlier inserts are unknown to it.
       return sql.startsWith("INSERT") && rowsAffected > 0
         ? { rowsAffected, lastInsertRowid }
         : { rowsAffected };
@@ -255,7 +255,7 @@ export const PAIRS: readonly Pair[] = [
   },
   {
     name: "libSQL's client",
-    // To any server it sends -0 as 0, and a boolean as an INTEGER, but on a file it binds a REAL.
+    // The client sends -0 as 0 and booleans as INTEGER to any server, but binds them as REAL on a local file.
     unsendable: [-0, true, false],
     original: (file) => onLibsql(`file:${file}`),
     balsa: ([endpoint]) => onLibsql(`http://${endpoint}`),

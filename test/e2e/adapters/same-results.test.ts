@@ -1,4 +1,4 @@
-/** One scenario through every adapter and through its original driver: results, errors and stored rows are the same. */
+/** Runs one scenario through every adapter and its original driver, and compares results, errors and stored rows. */
 
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -96,7 +96,7 @@ const SCENARIO: readonly Step[] = [
   ["all", "SELECT town.name, street.name AS street FROM town JOIN street ON town = id ORDER BY 2"],
 ];
 
-/** What an application can tell errors apart by. libSQL's client has the extended code in either of two fields. */
+/** The fields an application uses to distinguish errors. The libSQL client puts the extended code in one of two fields. */
 function classOf(error: unknown): object {
   const { name, code, extendedCode, errno, cause } = error as Record<string, unknown>;
   const prisma = name === "DriverAdapterError" ? cause : undefined;
@@ -118,7 +118,7 @@ async function outcomes(driver: Driver, { unsendable = [] }: Pair): Promise<obje
 
 let cluster: TestCluster;
 
-// The first run compiles the package sqlite3.
+// The first run compiles the sqlite3 package.
 beforeAll(async () => {
   await originals();
   cluster = await TestCluster.start({ nodes: 1 });
@@ -127,7 +127,7 @@ beforeAll(async () => {
 beforeEach(() => clear(cluster.connect()));
 afterAll(() => cluster?.stop());
 
-test.each(PAIRS)("$name gives the results of its original driver", async (pair) => {
+test.each(PAIRS)("$name returns the same results as its original driver", async (pair) => {
   const path = join(cluster.dir, `${PAIRS.indexOf(pair)}.db`);
   const expected = await outcomes(await pair.original(path), pair);
   expect.soft(await outcomes(await pair.balsa(cluster.endpoints), pair)).toEqual(expected);
@@ -147,9 +147,9 @@ const CONCURRENT = [
   ["SELECT * FROM c", "DELETE FROM c", "INSERT INTO c VALUES (NULL)", "SELECT * FROM c"],
 ];
 
-// The package sqlite3 and libSQL's client keep no order.
+// The sqlite3 package and the libSQL client do not guarantee any order.
 test.each(PAIRS.filter(({ name }) => !/sqlite3|libSQL/.test(name)))(
-  "concurrent calls of $name take effect in the order of issue",
+  "concurrent calls through $name take effect in the order they were issued",
   async (pair) => {
     const observe = async (driver: Driver, isConcurrent = true) => {
       await driver.transaction([
@@ -174,7 +174,7 @@ test.each(PAIRS.filter(({ name }) => !/sqlite3|libSQL/.test(name)))(
   },
 );
 
-test("a read that a transaction awaits does not wait for a write that waits for the transaction", async () => {
+test("a read awaited by a transaction does not wait for a write that the transaction blocks", async () => {
   const k = knex({ client: knexClient(cluster.connect()) });
   await k.raw("CREATE TABLE t (n)");
   const trx = await k.transaction();
@@ -187,7 +187,7 @@ test("a read that a transaction awaits does not wait for a write that waits for 
   await blocked;
 });
 
-test("a statement of TypeORM joins a BEGIN that was not awaited", async () => {
+test("a TypeORM statement joins a BEGIN that was not awaited", async () => {
   const source = await new BalsaDataSource({ endpoints: cluster.endpoints }).initialize();
   const calls = ["CREATE TABLE t (n)", "BEGIN", "INSERT INTO t VALUES (1)", "ROLLBACK"];
   await source.query(calls.shift() as string);
@@ -195,12 +195,12 @@ test("a statement of TypeORM joins a BEGIN that was not awaited", async () => {
   expect(await source.query("SELECT * FROM t").finally(() => source.destroy())).toEqual([]);
 });
 
-test("the adapters have the names by which libraries recognize the originals", () => {
+test("the adapters use the names that libraries check to detect the original drivers", () => {
   expect(knex({ client: knexClient(cluster.connect()) }).client.driverName).toBe("better-sqlite3");
   expect(new BalsaDataSource({ endpoints: cluster.endpoints }).constructor.name).toBe("DataSource");
 });
 
-test("Objection recognizes the constraint errors of balsa/knex", async () => {
+test("Objection recognizes constraint errors from balsa/knex", async () => {
   const { Model } = (await originals())("objection");
   const k = knex({ client: knexClient(cluster.connect()) });
   await k.raw(
@@ -220,7 +220,7 @@ test("Objection recognizes the constraint errors of balsa/knex", async () => {
   );
 });
 
-test("every adapter refuses an unknown option", () => {
+test("every adapter rejects an unknown option", () => {
   const [database, { endpoints }, unknown] = [cluster.connect(), cluster, { wal: true } as object];
   const calls = [
     () => drizzle(database, unknown),

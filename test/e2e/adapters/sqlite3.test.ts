@@ -1,4 +1,4 @@
-/** The callback API of balsa/sqlite3: each program reports the same on a cluster as with the package `sqlite3` on a file. */
+/** Tests the callback API of balsa/sqlite3: each program must behave on a cluster as it does with the `sqlite3` package on a file. */
 
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -7,7 +7,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { clear } from "../../compat/clear.ts";
 import { originals } from "./drivers.ts";
 
-/** Makes a callback that records its label, its error and its results. */
+/** Creates a callback that records its label, its error and its results. */
 type Note = (label: string) => (error?: unknown, ...results: unknown[]) => void;
 type Program = (db: Database, note: Note) => void;
 
@@ -15,7 +15,7 @@ const SETUP = `CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE, boss REFEREN
   INSERT INTO t (name) VALUES ('a'), ('b'), ('c')`;
 
 const PROGRAMS: Record<string, Program> = {
-  "parameters by position, number and name"(db, note) {
+  "parameters are bound by position, number and name"(db, note) {
     db.get("SELECT ?, ? AS b", 1, "x", note("spread"));
     db.get("SELECT ? AS a, ? AS b", [1], note("too few"));
     db.get("SELECT ? AS a", [1, 2], note("too many"));
@@ -28,7 +28,7 @@ const PROGRAMS: Record<string, Program> = {
     db.get("SELECT $a AS a", { a: 1 }, note("without prefix"));
     db.get("SELECT ? AS a, ? AS b, ? AS c", /x/g, {}, new Uint8Array([1]), note("objects"));
   },
-  "get, all and map"(db, note) {
+  "get, all and map return rows"(db, note) {
     db.get("SELECT * FROM t WHERE id = 9", note("no row"));
     db.all("DELETE FROM t WHERE id = 9", note("a write"));
     db.all("SELECT 1 AS a; DELETE FROM t", note("two statements"));
@@ -53,7 +53,7 @@ const PROGRAMS: Record<string, Program> = {
     const select = db.prepare("SELECT 1");
     select.finalize(() => select.get(note("late")));
   },
-  "an error without a callback is an event"(db, note) {
+  "an error is emitted if there is no callback"(db, note) {
     db.prepare("INSERT INTO t (name) VALUES ('a')").on("error", note("statement")).run().finalize();
     db.on("error", note("database")).exec("DROP TABLE nowhere");
   },
@@ -75,7 +75,7 @@ const PROGRAMS: Record<string, Program> = {
     db.run("INSERT INTO t (boss) VALUES (99)", note("off"));
     db.run("PRAGMA foreign_keys = ON").run("INSERT INTO t (boss) VALUES (98)", note("on"));
   },
-  "a script stops at an error, and keeps what came before"(db, note) {
+  "a script stops at an error without undoing earlier statements"(db, note) {
     db.exec(
       "DELETE FROM t WHERE id = 1; BEGIN; DELETE FROM t; ROLLBACK; SELECT x; DELETE FROM t",
       note("script"),
@@ -89,7 +89,7 @@ const PROGRAMS: Record<string, Program> = {
       );
     });
   },
-  "a script may use a temporary table, also in a transaction"(db, note) {
+  "a script may use a temporary table, even in a transaction"(db, note) {
     const copy = `CREATE TEMP TABLE copy AS SELECT name FROM t;
       INSERT INTO t (name) SELECT name || (SELECT count(*) FROM t) FROM copy; DROP TABLE copy`;
     db.exec(
@@ -117,7 +117,7 @@ const PROGRAMS: Record<string, Program> = {
 let cluster: TestCluster;
 let original: typeof sqlite3;
 
-// The first run compiles the package sqlite3.
+// The first run compiles the sqlite3 package.
 beforeAll(async () => {
   original = (await originals())("sqlite3");
   cluster = await TestCluster.start({ nodes: 1 });
@@ -148,7 +148,7 @@ test.each(Object.keys(PROGRAMS))("balsa/sqlite3 behaves like the package: %s", a
   expect(await report(new sqlite3.Database("app.db"), program)).toEqual(expected);
 });
 
-test("calls in the callback of open run before queued calls, and before close", async () => {
+test("calls made in the open callback run before queued calls and before close", async () => {
   const observe = ({ Database }: typeof sqlite3, file: string) =>
     new Promise((resolve) => {
       const seen: unknown[] = [];
@@ -160,8 +160,8 @@ test("calls in the callback of open run before queued calls, and before close", 
   expect(await observe(sqlite3, "app.db")).toEqual(await observe(original, ":memory:"));
 });
 
-// The package delivers these from another thread, in no fixed order with other callbacks.
-test("each passes the rows and then their number, and trace has the values of a statement", async () => {
+// The package delivers rows and traces from another thread, so their order relative to other callbacks varies.
+test("each() delivers the rows and then the row count, and trace events include parameter values", async () => {
   const observe = async (db: Database) => {
     await new Promise((resolve) => db.exec(SETUP, resolve));
     const traced = new Promise((resolve) => db.on("trace", resolve));
@@ -184,7 +184,7 @@ test("each passes the rows and then their number, and trace has the values of a 
   );
 });
 
-test("close rolls back an open transaction, and a read-only database refuses writes", async () => {
+test("close rolls back an open transaction, and a read-only database rejects writes", async () => {
   const db = new sqlite3.Database("app.db");
   await new Promise((resolve) => db.exec(`${SETUP}; BEGIN; DELETE FROM t`).close(resolve));
   const reader = new sqlite3.Database("app.db", sqlite3.OPEN_READONLY);
@@ -198,7 +198,7 @@ test("close rolls back an open transaction, and a read-only database refuses wri
   ).toHaveLength(3);
 });
 
-test("an unknown file name and features of local files fail with an error that says what to do", async () => {
+test("unregistered file names and file-only features fail with an actionable error", async () => {
   const opened = await new Promise((resolve) => new sqlite3.Database(":memory:", resolve));
   expect(opened).toMatchObject({
     code: "SQLITE_CANTOPEN",

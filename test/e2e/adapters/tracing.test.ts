@@ -1,4 +1,4 @@
-/** Spans of the client and of its adapters, and the SQL of errors, on a real node. */
+/** Tests the spans of the client and its adapters, and the SQL attached to errors, against a real node. */
 
 import { trace } from "@opentelemetry/api";
 import {
@@ -41,7 +41,7 @@ function inSpan(name: string, run: () => PromiseLike<unknown>): Promise<void> {
   });
 }
 
-/** For each span of Balsa, the names from its root to it. */
+/** Returns the path of span names from the root to each Balsa span. */
 function paths(): string[] {
   const spans = exporter.getFinishedSpans();
   const pathOf = (id: string | undefined): string[] => {
@@ -54,7 +54,7 @@ function paths(): string[] {
 
 type Send = (sql: string) => PromiseLike<unknown>;
 
-/** How each sends a statement: alone, and in a transaction. */
+/** How each client sends a statement, both on its own and in a transaction. */
 const CLIENTS: Record<string, () => Promise<readonly [alone: Send, inside?: Send]>> = {
   client: async () => [
     (sql) => db.prepare(sql).query(),
@@ -96,7 +96,7 @@ const CLIENTS: Record<string, () => Promise<readonly [alone: Send, inside?: Send
 };
 
 test.each(Object.entries(CLIENTS))(
-  "concurrent calls of %s are children of their own request",
+  "the spans of concurrent calls through %s are children of their own request's span",
   async (_name, open) => {
     const [alone, inside] = await open();
     exporter.reset();
@@ -128,7 +128,7 @@ test("a span that the application starts inside a transaction is the parent of i
   expect(paths()).toEqual(["a > b > SELECT", "a > TRANSACTION"]);
 });
 
-test("each call of the blob store is one span, without the name of the blob", async () => {
+test("each blob store call creates one span, which omits the blob name", async () => {
   await db.blob.write("secret", Buffer.alloc(600_000));
   await (await db.blob.stage("secret", Buffer.of(1))).publish();
   await (await db.blob.stage("secret", Buffer.of(1))).discard();
@@ -153,7 +153,7 @@ function recorded(): string {
   );
 }
 
-test("the span of a failed batch has the attributes of the conventions", async () => {
+test("the span of a failed batch follows the semantic conventions", async () => {
   const statement = { sql: "INSERT INTO t VALUES ('secret')" };
   await expect(db.batch([statement, statement])).rejects.toThrow();
   const [span] = exporter.getFinishedSpans();
@@ -174,7 +174,7 @@ test("the span of a failed batch has the attributes of the conventions", async (
   });
 });
 
-test("spans have values only with captureValues", async () => {
+test("spans contain values only if captureValues is set", async () => {
   const fail = () =>
     expect(db.prepare("SELECT json_extract('1', ?)").get("secret")).rejects.toThrow("secret");
   await fail();
@@ -191,7 +191,7 @@ test("spans have values only with captureValues", async () => {
   });
 });
 
-test("a SqlError has the text of the statement that failed", async () => {
+test("a SqlError includes the SQL of the failed statement", async () => {
   const sql = "SELECT * FROM missing";
   const both = [{ sql: "SELECT 1" }, { sql }];
   const calls: ((on: Database | Transaction) => Promise<unknown>)[] = [

@@ -1,4 +1,4 @@
-/** balsa/typeorm: which calls join a transaction, and changes of the schema. The control is TypeORM on better-sqlite3. */
+/** Tests transaction membership and schema changes in balsa/typeorm, with TypeORM on better-sqlite3 as the control. */
 
 import { DataSource, EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -25,7 +25,7 @@ const names = async (source: DataSource) => source.query("SELECT name FROM town 
 const failure = (error: Error) => error.name;
 
 const PROGRAMS: Record<string, (source: DataSource) => Promise<unknown>> = {
-  async "calls of the data source join a transaction that was begun by hand"(source) {
+  async "data source calls join a manually started transaction"(source) {
     const runner = source.createQueryRunner();
     await runner.connect();
     await runner.startTransaction();
@@ -36,7 +36,7 @@ const PROGRAMS: Record<string, (source: DataSource) => Promise<unknown>> = {
     await runner.release();
     return inside;
   },
-  async "calls of the data source join a transaction that was begun in SQL"(source) {
+  async "data source calls join a transaction started with raw SQL"(source) {
     await source.query("BEGIN");
     await source.manager.insert("town", { name: "Faro" });
     const inside = await names(source);
@@ -59,7 +59,7 @@ const PROGRAMS: Record<string, (source: DataSource) => Promise<unknown>> = {
     ]);
     return [identifiers, await source.query("SELECT :a + 1 AS n", [{ a: 1 }])];
   },
-  async "synchronize rebuilds a table, and keeps the rows that refer to it"(source) {
+  async "synchronize rebuilds a table without losing its child rows"(source) {
     await source.manager.save("street", { town: await add(source, "Faro") });
     await source
       .setOptions({ entities: [townOf({ default: "none" }), Street] })
@@ -123,7 +123,7 @@ test("concurrent requests do not join each other's transactions", async () => {
   expect(await names(balsa)).toEqual([{ name: "b" }, { name: "c" }]);
 });
 
-test("code that does not await a transaction's function is not part of that transaction", async () => {
+test("a caller that does not await its transaction does not join it", async () => {
   let signal = () => {};
   const isOpen = new Promise<void>((resolve) => {
     signal = resolve;
@@ -140,9 +140,9 @@ test("code that does not await a transaction's function is not part of that tran
   expect([await failed, await names(balsa)]).toEqual(["QueryFailedError", [{ name: "Beja" }]]);
 });
 
-test("a call for which the transaction of other code waits fails, and has no effect", async () => {
+test("a call that deadlocks with another caller's transaction fails and has no effect", async () => {
   const runner = balsa.createQueryRunner();
-  // As in a hook of a test framework.
+  // Begin the transaction in a separate async context, as a test framework's hook would.
   await new Promise((resolve) => setImmediate(() => resolve(runner.startTransaction())));
   await expect(add(balsa, "Faro")).rejects.toMatchObject({ code: "NESTED_CALL" });
   await runner.rollbackTransaction();

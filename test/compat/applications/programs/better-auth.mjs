@@ -1,4 +1,4 @@
-/** Better Auth with balsa/kysely. Its migrations add the tables and columns of two plugins. */
+/** Better Auth with balsa/kysely. Its migrations add tables and columns for two plugins. */
 
 import { connect } from "balsa";
 import { BalsaDialect } from "balsa/kysely";

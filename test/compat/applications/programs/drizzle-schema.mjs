@@ -1,4 +1,4 @@
-/** The tables of drizzle-kit.mjs, in the version that the environment names. */
+/** The schema for drizzle-kit.mjs. An environment variable selects the version. */
 
 import { integer, real, sqliteTable, text } from "drizzle-orm/sqlite-core";
 

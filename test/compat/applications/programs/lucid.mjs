@@ -1,4 +1,4 @@
-/** AdonisJS Lucid with its client for libSQL and the URL of a node; on the file with `sqlite3`. `alter()` rebuilds the table. */
+/** AdonisJS Lucid with its libSQL client and a node's URL, or with `sqlite3` on the file. `alter()` rebuilds the table. */
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { pathToFileURL } from "node:url";

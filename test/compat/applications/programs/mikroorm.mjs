@@ -1,4 +1,4 @@
-/** MikroORM with its libSQL driver and the URL of a node. `schema.update()` rebuilds the table. */
+/** MikroORM with its libSQL driver and a node's URL. `schema.update()` rebuilds the table. */
 
 import { EntitySchema, MikroORM } from "@mikro-orm/libsql";
 import { postOf, tags } from "./post.mjs";

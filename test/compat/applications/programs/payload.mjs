@@ -1,4 +1,4 @@
-/** Payload with the URL of a node. It generates its migrations; a new default rebuilds the table. */
+/** Payload with a node's URL. It generates its own migrations, and rebuilds the table to change a default. */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { sqliteAdapter } from "@payloadcms/db-sqlite";
@@ -41,7 +41,7 @@ export async function open({ file, url = `file:${file}` }, version) {
   };
 }
 
-/** The generated files, without the time in their names. Node cannot import their types as Payload writes them. */
+/** Loads the generated migrations, without the timestamps in their names. Node cannot run Payload's type imports unmodified. */
 async function migrations(dir) {
   const files = readdirSync(dir).filter((file) => /_v\d\.ts$/.test(file));
   return Promise.all(

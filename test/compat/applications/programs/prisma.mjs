@@ -1,4 +1,4 @@
-/** Prisma with balsa/prisma, and dates as milliseconds. Its migrations are checked in, because `prisma migrate` downloads a program. */
+/** Prisma with balsa/prisma, storing dates as milliseconds. The migrations are checked in because `prisma migrate` downloads a binary. */
 
 import { execFileSync } from "node:child_process";
 import { cpSync, readdirSync, readFileSync } from "node:fs";
@@ -14,7 +14,7 @@ function run(program, args, env) {
 
 export async function open({ file, endpoints }, version) {
   if (version === 1) {
-    // With any path for that program, `generate` does not download it.
+    // Setting any path for the schema engine stops `generate` from downloading it.
     const env = { PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: "1" };
     run("prisma/build/index.js", ["generate"], env);
   }

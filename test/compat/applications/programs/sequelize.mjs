@@ -26,7 +26,7 @@ export async function open({ file = "app.db", endpoints }, version) {
   Post.hasMany(Tag, { onDelete: "CASCADE" });
   await sequelize.sync();
   if (version === 2) {
-    // Otherwise the rebuild deletes the tags on a file.
+    // Without this, the rebuild would delete the tags when running on a file.
     await sequelize.query("PRAGMA foreign_keys = OFF");
     await sequelize.getQueryInterface().changeColumn("posts", "title", title);
     await sequelize.query("PRAGMA foreign_keys = ON");

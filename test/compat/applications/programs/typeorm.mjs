@@ -28,7 +28,7 @@ export async function open({ file, endpoints }, version) {
     ? new DataSource({ type: "better-sqlite3", database: file, ...options })
     : new BalsaDataSource({ endpoints }, options);
   await dataSource.initialize();
-  // What `typeorm migration:generate` writes to a file.
+  // These are the statements that `typeorm migration:generate` would write to a file.
   const { upQueries } = await dataSource.driver.createSchemaBuilder().log();
   dataSource.migrations.push({
     name: `Version170000000000${version}`,
