@@ -8,6 +8,7 @@
 import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
+import * as v from "valibot";
 import type { OutgoingSnapshot } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
@@ -71,6 +72,14 @@ export type BaseFacts = Pick<
   | "missing"
   | keyof EngineIdentity
 >;
+
+/** The fields that locate and verify a copy. The checksum detects corruption, but not a manifest that was written incorrectly. */
+const MANIFEST = v.object({
+  ...v.entriesFromList(["node", "index", "term", "timeMs", "bytes"], v.number()),
+  ...v.entriesFromList(["cluster", "sha256", "contentDigest"], v.string()),
+  pieces: v.array(v.string()),
+  pieceBytes: v.array(v.number()),
+});
 
 export function baseFolder({
   index,
@@ -152,6 +161,9 @@ export function decodeManifest(cluster: string, folder: string, content: Buffer)
   if (manifest.version !== VERSION) {
     throw new Error(`it has version ${manifest.version}, and this program knows ${VERSION}`);
   }
+  const [issue] = v.safeParse(MANIFEST, manifest, { abortEarly: true }).issues ?? [];
+  if (issue !== undefined)
+    throw new Error(`its field ${v.getDotPath(issue)} is missing or invalid`);
   if (manifest.cluster !== cluster || baseFolder(manifest) !== folder) {
     throw new Error(`it describes another copy, of cluster ${manifest.cluster}`);
   }

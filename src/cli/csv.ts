@@ -1,35 +1,61 @@
-/** Reads and writes CSV as RFC 4180 describes it. */
+/** Streaming CSV reader that accepts the same files as the sqlite3 shell, but rejects malformed quoting. */
 
-const NEEDS_QUOTES = /^$|[",\r\n]/;
+import { pipeline } from "node:stream";
+import { decodeUtf8 } from "../std/utf8.ts";
+import { CliError, EXIT } from "./result.ts";
 
-/** Null is an empty field, and an empty text is `""`. */
-export function csvLine(fields: readonly (string | null)[]): string {
-  const quoted = fields.map((field) =>
-    field !== null && NEEDS_QUOTES.test(field) ? `"${field.replaceAll('"', '""')}"` : field,
-  );
-  return `${quoted.join(",")}\n`;
+export interface CsvRecord {
+  /** The line on which the record starts, counted from 1. */
+  readonly line: number;
+  readonly fields: readonly string[];
 }
 
-/** One field, quoted or not, and what ends it. */
-const FIELD = /(?:"((?:[^"]|"")*)"|([^",\r\n][^,\r\n]*)?)(,|\r?\n|$)/y;
+type Chunks = AsyncIterable<Buffer> | Iterable<Buffer>;
 
-/** Records with their first line, from 1. @throws Error that names the line of a field with wrong quotes */
-export function* parseCsv(text: string): Generator<{ line: number; fields: string[] }, void> {
+const FIELD = /(?:"[^"]*(?:""[^"]*)*"|[^",\r\n][^,\r\n]*)?/.source;
+/** `relax_quotes` is required for `5" disk`, but it also accepts `"a"b` and would import it with the wrong value. */
+const WELL_FORMED = new RegExp(`^${FIELD}(?:,${FIELD})*\\r?\\n?$`);
+
+/** Yields the records of a UTF-8 file. @throws Error for invalid UTF-8 or malformed quoting, with the line number */
+export async function* readCsv(chunks: Chunks, file: string): AsyncGenerator<CsvRecord, void> {
+  const { parse } = await import("csv-parse");
+  // csv-parse's own line counter counts a quoted CRLF twice.
   let line = 1;
-  let at = text.startsWith("\uFEFF") ? 1 : 0;
-  while (at < text.length) {
-    const start = line;
-    const fields: string[] = [];
-    for (let end = ","; end === ","; ) {
-      FIELD.lastIndex = at;
-      const found = FIELD.exec(text);
-      if (found === null) throw new Error(`line ${line}: a quote inside a field must be doubled`);
-      const [all, quoted, plain = "", ending = ""] = found;
-      fields.push(quoted === undefined ? plain : quoted.replaceAll('""', '"'));
-      line += all.split("\n").length - 1;
-      at = FIELD.lastIndex;
-      end = ending;
-    }
-    yield { line: start, fields };
+  let isMalformed = false;
+  const parser = parse({
+    bom: true,
+    raw: true,
+    record_delimiter: ["\r\n", "\n"],
+    relax_column_count: true,
+    relax_quotes: true,
+    // A stream error for an unclosed quote would discard the buffered records, which the line count needs.
+    skip_records_with_error: true,
+  }).on("skip", () => {
+    isMalformed = true;
+  });
+  for await (const { record, raw } of pipeline(decode(chunks, file), parser, () => {})) {
+    if (!WELL_FORMED.test(raw)) throw malformed(file, line);
+    yield { line, fields: record };
+    line += record.join("").split("\n").length;
   }
+  if (isMalformed) throw malformed(file, line);
+}
+
+function malformed(file: string, line: number): CliError {
+  return new CliError(EXIT.failed, `${file}: line ${line}: a quote inside a field must be doubled`);
+}
+
+/** Decodes whole lines at a time, because csv-parse would silently replace invalid UTF-8. */
+async function* decode(chunks: Chunks, file: string): AsyncGenerator<string, void> {
+  let rest = Buffer.alloc(0);
+  let line = 1;
+  for await (const chunk of chunks) {
+    const bytes = Buffer.concat([rest, chunk]);
+    const end = bytes.lastIndexOf("\n") + 1;
+    const text = decodeUtf8(bytes.subarray(0, end), file, line);
+    line += text.split("\n").length - 1;
+    rest = bytes.subarray(end);
+    yield text;
+  }
+  yield decodeUtf8(rest, file, line);
 }

@@ -1,8 +1,9 @@
 /** Prints the rows of a result while they arrive, in one of several formats. */
 
+import { createRequire } from "node:module";
+import type * as Csv from "csv-stringify/sync";
 import type { Value } from "../model/value.ts";
 import { cellText, jsonRow } from "./cell.ts";
-import { csvLine } from "./csv.ts";
 import type { Output } from "./result.ts";
 import { columnWidths, padded } from "./table.ts";
 
@@ -20,11 +21,7 @@ const TABLES = {
   table: { side: "|", rules: ["+-++", "+-++", "+-++"] },
 } as const satisfies Record<string, TableStyle>;
 
-const LINES = {
-  csv: csvLine,
-  list: (fields: readonly (string | null)[]) => `${fields.join("|")}\n`,
-  tabs: (fields: readonly (string | null)[]) => `${fields.join("\t")}\n`,
-} as const;
+const SEPARATORS = { list: "|", tabs: "\t" } as const;
 
 /** Named as in sqlite3; `jsonl` prints an object on each line. */
 export const MODES = [
@@ -52,6 +49,8 @@ export class RowPrinter {
   #isFirst = true;
   /** Rows of a table whose column widths are not known yet. */
   #waiting: string[][] = [];
+  /** CSV rows are written in batches, because csv-stringify is slow to call once per row. */
+  #csvRows: (string | null)[][] = [];
   #widths: readonly number[] | null = null;
 
   /**
@@ -76,7 +75,10 @@ export class RowPrinter {
       if (this.#waiting.length >= MEASURED_ROWS) this.#printTable(TABLES[this.#mode], columns);
       return;
     }
-    this.#output.out(this.#text(this.#mode, columns, row));
+    if (this.#mode === "csv") {
+      if (this.#isFirst && this.#hasTitles) this.#csvRows.push([...columns]);
+      if (this.#csvRows.push(row.map(plainText)) >= MEASURED_ROWS) this.#printCsv();
+    } else this.#output.out(this.#text(this.#mode, columns, row));
     this.#isFirst = false;
   }
 
@@ -93,19 +95,27 @@ export class RowPrinter {
       this.#printTable(style, columns);
       this.#output.out(this.#rule(style.rules[2]));
     }
+    if (this.#csvRows.length > 0) this.#printCsv();
     if (this.#mode === "json" && !this.#isFirst) this.#output.out("]\n");
   }
 
+  /** Writes NULL as an empty field and the empty string as `""`, like the sqlite3 shell. */
+  #printCsv(): void {
+    const csv: typeof Csv = createRequire(import.meta.url)("csv-stringify/sync");
+    this.#output.out(csv.stringify(this.#csvRows.splice(0), { quoted_match: /^$|\r/ }));
+  }
+
   #text(
-    mode: Exclude<Mode, keyof typeof TABLES>,
+    mode: Exclude<Mode, keyof typeof TABLES | "csv">,
     columns: readonly string[],
     row: readonly Value[],
   ): string {
-    if (isOf(LINES, mode)) {
-      const titles = this.#isFirst && this.#hasTitles ? LINES[mode](columns) : "";
-      return titles + LINES[mode](row.map(plainText));
-    }
     switch (mode) {
+      case "list":
+      case "tabs": {
+        const rows = [...(this.#isFirst && this.#hasTitles ? [columns] : []), row.map(plainText)];
+        return rows.map((fields) => `${fields.join(SEPARATORS[mode])}\n`).join("");
+      }
       case "line": {
         const width = Math.max(...columns.map(({ length }) => length));
         const lines = columns.map((column, at) => {

@@ -1,5 +1,8 @@
 /** Formats text tables for a terminal. */
 
+import { createRequire } from "node:module";
+import type stringWidth from "string-width";
+
 export interface Column {
   readonly title: string;
   /** Default `left`. */
@@ -41,16 +44,21 @@ export function padded(cell: string, width: number, align: Column["align"] = "le
   return align === "right" ? filling + cell : cell + filling;
 }
 
-/** Characters that are two columns wide in a terminal. */
-const WIDE =
-  /[\p{Script=Han}\p{Script=Hiragana}\p{Script=Katakana}\p{Script=Hangul}\p{Emoji_Presentation}]/u;
-const NO_WIDTH = /\p{Mark}/u;
+/** Approximates a grapheme cluster: a flag, or a character with its marks, skin tone, Hangul jamo and joined characters. */
+const CLUSTER = /\p{RI}{2}|.(?:\u200d.|\p{M}|\p{EMod}|[\u1160-\u11ff])*/gsu;
+const clusterWidths = new Map<string, number>();
 
+/** Counts terminal columns. string-width is slow to load and to call, so ASCII skips it and its results are cached. */
 function displayWidth(text: string): number {
-  let width = 0;
-  for (const character of text) {
-    if (NO_WIDTH.test(character)) continue;
-    width += WIDE.test(character) ? 2 : 1;
+  if (/^[ -~]*$/.test(text)) return text.length;
+  let total = 0;
+  for (const cluster of text.match(CLUSTER) ?? []) {
+    const width = clusterWidths.get(cluster) ?? measure(cluster);
+    clusterWidths.set(cluster, width);
+    total += width;
   }
-  return width;
+  return total;
 }
+
+const measure: typeof stringWidth = (text) =>
+  createRequire(import.meta.url)("string-width").default(text);

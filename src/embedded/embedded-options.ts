@@ -1,9 +1,10 @@
-/** Options of `openNode`, with checks of their names and types. The node checks the ranges of numbers. */
+/** The options of `openNode` and their validation. */
 
 import { types } from "node:util";
-import { BalsaError } from "../model/errors.ts";
+import * as v from "valibot";
 import type { ExtensionOptions } from "../model/extension.ts";
-import { checkNames } from "../model/option-names.ts";
+import { BOOLEAN, oneOf, parseStrictOptions, STRING, withMessage } from "../model/validation.ts";
+import { NODE_OPTIONS } from "../node/config.ts";
 import { LOG_LEVELS } from "../server/logging/log-line.ts";
 import type { LogLevel } from "../server/logging/logger.ts";
 import type { ArchivingNodeOptions } from "../server/open-node.ts";
@@ -29,95 +30,35 @@ export interface EmbeddedNodeOptions
   readonly logLevel?: LogLevel;
 }
 
-type Kind = "number" | "string" | "boolean" | "object" | "function" | "list";
+const OBJECT = v.custom<object>(
+  (value) => typeof value === "object" && value !== null && !Array.isArray(value),
+  "must be an object",
+);
 
-/** The type of each option. */
-const KINDS: { readonly [name in keyof Required<EmbeddedNodeOptions>]: Kind } = {
-  id: "number",
-  dir: "string",
-  listen: "string",
-  advertise: "string",
-  tls: "object",
-  insecure: "boolean",
-  allowedHosts: "list",
-  peers: "object",
-  join: "boolean",
-  heartbeatMs: "number",
-  electionMs: "number",
-  limits: "object",
-  readersMin: "number",
-  readersMax: "number",
-  snapshotMsMax: "number",
-  snapshotBytesMax: "number",
-  readDeadlineMs: "number",
-  writeDeadlineMs: "number",
-  transactionIdleMs: "number",
-  transactionTotalMs: "number",
-  logTailEntries: "number",
-  logTailBytes: "number",
-  logHoldBytes: "number",
-  scrubIntervalMs: "number",
-  contentCheckHours: "number",
-  minFreeBytes: "number",
-  archive: "string",
-  archiveCredentials: "function",
-  archiveIntervalMs: "number",
-  archiveHoldBytes: "number",
-  archiveKeepDays: "number",
-  extensions: "list",
-  autoVacuum: "string",
-  acceptChangedFile: "boolean",
-  engineVersion: "string",
-  logLevel: "string",
-};
+function hasAddresses(peers: object): boolean {
+  return v.is(v.array(STRING), types.isMap(peers) ? [...peers.values()] : Object.values(peers));
+}
 
-const NEEDED = ["id", "dir", "listen"] as const;
+const OPTIONS = {
+  ...NODE_OPTIONS,
+  listen: STRING,
+  advertise: v.optional(STRING),
+  tls: v.optional(OBJECT),
+  insecure: v.optional(BOOLEAN),
+  allowedHosts: v.optional(withMessage(v.array(STRING), "must be a list of strings")),
+  peers: v.optional(v.pipe(OBJECT, v.check(hasAddresses, "must give HOST:PORT for each id"))),
+  join: v.optional(BOOLEAN),
+  archive: v.optional(STRING),
+  archiveCredentials: v.optional(v.function("must be a function")),
+  extensions: v.optional(
+    withMessage(v.array(v.object({ path: STRING })), "must be a list of { path }"),
+  ),
+  acceptChangedFile: v.optional(BOOLEAN),
+  engineVersion: v.optional(STRING),
+  logLevel: v.optional(oneOf(LOG_LEVELS)),
+} satisfies Record<keyof EmbeddedNodeOptions, unknown>;
 
-/** @throws BalsaError INVALID_ARGUMENT whose `facts.option` names a missing, misspelt or wrong one. */
+/** Validates the options of `openNode`. @throws BalsaError INVALID_ARGUMENT, with the option's name in `facts.option` */
 export function checkEmbeddedOptions(options: EmbeddedNodeOptions): void {
-  checkNames("openNode", options, Object.keys(KINDS));
-  const given: { readonly [name: string]: unknown } = { ...options };
-  for (const [name, kind] of Object.entries(KINDS)) {
-    const value = given[name];
-    if (value !== undefined && !isOf(kind, value)) throw wrong(name, `must be a ${kind}`, value);
-  }
-  for (const name of NEEDED) {
-    if (given[name] === undefined) throw wrong(name, "is needed", undefined);
-  }
-  const { logLevel = "warn", extensions = [], peers = {} } = options;
-  if (!LOG_LEVELS.includes(logLevel)) {
-    throw wrong("logLevel", `must be one of ${LOG_LEVELS.join(", ")}`, logLevel);
-  }
-  const addresses: readonly unknown[] = [
-    ...(types.isMap(peers) ? peers.values() : Object.values(peers)),
-  ];
-  const bad = addresses.find((address) => typeof address !== "string");
-  if (bad !== undefined) throw wrong("peers", "must give HOST:PORT for each id", bad);
-  if (options.allowedHosts?.some((name) => typeof name !== "string")) {
-    throw wrong("allowedHosts", "must be a list of strings", undefined);
-  }
-  for (const extension of extensions) {
-    if (typeof (extension as Partial<ExtensionOptions> | null)?.path === "string") continue;
-    throw wrong("extensions", "must be a list of { path }", extension);
-  }
-}
-
-function isOf(kind: Kind, value: unknown): boolean {
-  if (kind === "list") return Array.isArray(value);
-  if (kind === "object") {
-    return typeof value === "object" && value !== null && !Array.isArray(value);
-  }
-  return typeof value === kind;
-}
-
-function wrong(option: string, message: string, value: unknown): BalsaError {
-  const is = value === undefined ? "" : `, not ${describe(value)}`;
-  return new BalsaError("INVALID_ARGUMENT", `option "${option}" ${message}${is}`, {
-    facts: { option },
-  });
-}
-
-function describe(value: unknown): string {
-  if (typeof value === "string") return `"${value}"`;
-  return typeof value === "object" && value !== null ? "another object" : String(value);
+  parseStrictOptions("openNode", OPTIONS, options);
 }

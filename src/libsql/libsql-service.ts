@@ -20,7 +20,6 @@ import {
   ANSWER_LENGTH_MAX,
   encodeError,
   type JsonObject,
-  objectIn,
   parseObject,
   readBaton,
   readRequest,
@@ -154,7 +153,7 @@ export class LibsqlService {
 
   /** Executes a batch. The answer has a line of JSON for each row. */
   async #cursor(stream: SqlStream, body: JsonObject, caller: Caller, keep: Keep): Promise<string> {
-    const steps = readSteps(objectIn(body, "batch"), stream.storedText);
+    const steps = readSteps(body["batch"], stream.storedText);
     const entries = await stream.runCursor(steps, keep);
     return `{${await this.#batonFields(stream, caller)}}\n${entries}`;
   }

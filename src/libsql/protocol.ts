@@ -1,5 +1,6 @@
 /** JSON of the libSQL protocol (Hrana 1 to 3 over HTTP): reads requests, and writes results and errors. */
 
+import * as v from "valibot";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { checkStatementText, limitExceeded } from "../model/limits.ts";
 import type { StatementResult } from "../model/result.ts";
@@ -51,40 +52,72 @@ function invalid(message: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", `libSQL protocol: ${message}`);
 }
 
-function isObject(value: unknown): value is JsonObject {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
+const OBJECT = v.custom<JsonObject>(
+  (value) => typeof value === "object" && value !== null && !Array.isArray(value),
+  "must be an object",
+);
 
-export function objectIn(from: JsonObject, name: string): JsonObject {
-  const value = from[name];
-  if (!isObject(value)) throw invalid(`${name} must be an object`);
-  return value;
-}
+const VALUE = v.variant("type", [
+  v.object({ type: v.literal("text"), value: v.string() }),
+  v.object({
+    type: v.literal("integer"),
+    value: v.pipe(v.string(), v.regex(/^-?\d{1,19}$/, "is not an integer")),
+  }),
+  v.object({ type: v.literal("float"), value: v.number() }),
+  v.object({ type: v.literal("null") }),
+  v.object({
+    type: v.literal("blob"),
+    // Node's decoder would silently skip invalid characters.
+    base64: v.pipe(v.string(), v.regex(/^[\w+/-]*={0,2}$/, "is not valid base64")),
+  }),
+]);
 
-function textIn(from: JsonObject, name: string): string {
-  const value = from[name];
-  if (typeof value !== "string") throw invalid(`${name} must be a text`);
-  return value;
-}
+const SQL = { sql: v.nullish(v.string()), sql_id: v.nullish(v.number()) };
 
-/** @throws BalsaError INVALID_ARGUMENT or LIMIT_EXCEEDED: splitting a longer text into tokens would need too much memory */
-function sqlIn(from: JsonObject): string {
-  const sql = textIn(from, "sql");
-  checkStatementText(sql);
-  return sql;
-}
+const STATEMENT = v.object({
+  ...SQL,
+  args: v.nullish(v.array(VALUE), []),
+  named_args: v.nullish(v.array(v.object({ name: v.string(), value: VALUE })), []),
+  want_rows: v.optional(v.unknown()),
+});
 
-function numberIn(from: JsonObject, name: string): number {
-  const value = from[name];
-  if (typeof value !== "number") throw invalid(`${name} must be a number`);
-  return value;
-}
+const REQUEST = v.variant("type", [
+  v.object({ type: v.literal("execute"), stmt: STATEMENT }),
+  v.object({ type: v.picklist(["close", "get_autocommit"]) }),
+  v.object({ type: v.literal("batch"), batch: OBJECT }),
+  v.object({ type: v.picklist(["sequence", "describe"]), ...SQL }),
+  v.object({ type: v.literal("store_sql"), sql_id: v.number(), sql: v.string() }),
+  v.object({ type: v.literal("close_sql"), sql_id: v.number() }),
+]);
 
-function objectsIn(from: JsonObject, name: string): readonly JsonObject[] {
-  const value = from[name] ?? [];
-  if (!Array.isArray(value) || !value.every(isObject))
-    throw invalid(`${name} must be a list of objects`);
-  return value;
+const STEP = v.object({ stmt: STATEMENT, condition: v.nullish(OBJECT, null) });
+
+/** One level of a condition. `readCondition` does the recursion, because valibot cannot limit the depth. */
+const CONDITION = v.variant("type", [
+  v.object({ type: v.picklist(["ok", "error"]), step: v.number() }),
+  v.object({ type: v.literal("not"), cond: OBJECT }),
+  v.object({ type: v.picklist(["and", "or"]), conds: v.nullish(v.array(OBJECT), []) }),
+  v.object({ type: v.literal("is_autocommit") }),
+]);
+
+const BATON = v.nullish(v.string(), null);
+const OBJECTS = v.nullish(v.array(OBJECT), []);
+
+/** Stopping at the first issue keeps hostile input cheap to reject. */
+const CONFIG: v.Config<v.BaseIssue<unknown>> = {
+  abortEarly: true,
+  message: ({ input, expected, received }) => {
+    return input === undefined ? "is missing" : `must be ${expected}, not ${received}`;
+  },
+};
+
+/** Validates one part of a request. `name` is the start of the field's path in the error message. */
+function parse<T>(schema: v.GenericSchema<unknown, T>, value: unknown, name: string): T {
+  const result = v.safeParse(schema, value, CONFIG);
+  if (result.success) return result.output;
+  const [issue] = result.issues;
+  const path = v.getDotPath(issue);
+  throw invalid(`${path === null ? name : `${name}.${path}`} ${issue.message}`);
 }
 
 const EXAMPLES = {
@@ -92,15 +125,15 @@ const EXAMPLES = {
   steps: '{"steps": [{"stmt": {"sql": "SELECT 1"}}]}',
 };
 
-/** The same for requests and steps: other clients wait while a list of them is examined. */
+/** Returns a list of requests or steps. Its length is limited because other clients wait while it is validated. */
 function tasksIn(from: JsonObject, name: keyof typeof EXAMPLES): readonly JsonObject[] {
-  if (from[name] === undefined) throw invalid(`${name} is missing, as in ${EXAMPLES[name]}`);
-  const tasks = objectsIn(from, name);
-  if (tasks.length <= TASKS_MAX) return tasks;
+  const tasks = from[name];
+  if (tasks === undefined) throw invalid(`${name} is missing, as in ${EXAMPLES[name]}`);
+  if (!Array.isArray(tasks) || tasks.length <= TASKS_MAX) return parse(OBJECTS, tasks, name);
   throw limitExceeded(name, TASKS_MAX, `the request (${tasks.length} ${name})`, "split it");
 }
 
-/** @throws BalsaError INVALID_ARGUMENT */
+/** Parses the body of an HTTP request. @throws BalsaError INVALID_ARGUMENT */
 export function parseObject(text: string): JsonObject {
   let value: unknown;
   try {
@@ -108,122 +141,89 @@ export function parseObject(text: string): JsonObject {
   } catch (cause) {
     throw new BalsaError("INVALID_ARGUMENT", "the body is not JSON", { cause });
   }
-  if (!isObject(value)) throw invalid("the body must be an object");
-  return value;
+  return parse(OBJECT, value, "the body");
 }
 
-export function readBaton({ baton = null }: JsonObject): string | null {
-  if (baton !== null && typeof baton !== "string") throw invalid("baton must be a text or null");
-  return baton;
+export function readBaton({ baton }: JsonObject): string | null {
+  return parse(BATON, baton, "baton");
 }
 
 export function readRequests(body: JsonObject): readonly JsonObject[] {
   return tasksIn(body, "requests");
 }
 
-/** @throws BalsaError INVALID_ARGUMENT */
-export function readRequest(request: JsonObject, stored: StoredText): StreamRequest {
-  const type = textIn(request, "type");
+/** Validates one request of a pipeline. @throws BalsaError INVALID_ARGUMENT or LIMIT_EXCEEDED */
+export function readRequest(json: JsonObject, stored: StoredText): StreamRequest {
+  const request = parse(REQUEST, json, "request");
+  const { type } = request;
   switch (type) {
     case "execute":
-      return { type, statement: readStatement(objectIn(request, "stmt"), stored) };
+      return { type, statement: toStatement(request.stmt, stored) };
     case "batch":
-      return { type, steps: readSteps(objectIn(request, "batch"), stored) };
+      return { type, steps: readSteps(request.batch, stored) };
     case "sequence":
     case "describe":
-      return { type, sql: readSql(request, stored) };
+      return { type, sql: sqlOf(request, stored) };
     case "store_sql":
-      return { type, id: numberIn(request, "sql_id"), sql: sqlIn(request) };
+      checkStatementText(request.sql);
+      return { type, id: request.sql_id, sql: request.sql };
     case "close_sql":
-      return { type, id: numberIn(request, "sql_id") };
-    case "get_autocommit":
-    case "close":
-      return { type };
+      return { type, id: request.sql_id };
     default:
-      throw invalid(`a request of type "${type}" is not supported`);
+      return { type };
   }
 }
 
-/** @throws BalsaError INVALID_ARGUMENT */
-export function readSteps(batch: JsonObject, stored: StoredText): readonly Step[] {
-  return tasksIn(batch, "steps").map(({ stmt, condition = null }, at) => {
-    if (!isObject(stmt)) throw invalid("stmt must be an object");
+/** Validates the steps of a batch. @throws BalsaError INVALID_ARGUMENT or LIMIT_EXCEEDED */
+export function readSteps(batch: unknown, stored: StoredText): readonly Step[] {
+  return tasksIn(parse(OBJECT, batch, "batch"), "steps").map((step, at) => {
+    const { stmt, condition } = parse(STEP, step, `steps.${at}`);
     return {
-      statement: readStatement(stmt, stored),
+      statement: toStatement(stmt, stored),
       condition: condition === null ? null : readCondition(condition, at, 0),
     };
   });
 }
 
-/** @param before number of the step that has the condition, which may refer only to earlier ones */
-function readCondition(condition: unknown, before: number, depth: number): Condition {
-  if (!isObject(condition) || depth > DEPTH_MAX) throw invalid("a condition is malformed");
-  const type = textIn(condition, "type");
-  switch (type) {
-    case "ok":
-    case "error": {
-      const step = numberIn(condition, "step");
-      if (!Number.isInteger(step) || step < 0 || step >= before) {
-        throw invalid("a condition must refer to an earlier step");
-      }
-      return { type, step };
-    }
-    case "not":
-      return { type, cond: readCondition(condition["cond"], before, depth + 1) };
-    case "and":
-    case "or": {
-      const conds = objectsIn(condition, "conds");
-      return { type, conds: conds.map((one) => readCondition(one, before, depth + 1)) };
-    }
-    case "is_autocommit":
-      return { type };
-    default:
-      throw invalid(`a condition of type "${type}" is not supported`);
-  }
+/** Validates the condition of step number `at`, which may only refer to earlier steps. */
+function readCondition(json: JsonObject, at: number, depth: number): Condition {
+  if (depth > DEPTH_MAX) throw invalid(`a condition is nested more than ${DEPTH_MAX} levels deep`);
+  const condition = parse(CONDITION, json, `steps.${at}.condition`);
+  const nested = (inner: JsonObject) => readCondition(inner, at, depth + 1);
+  if ("cond" in condition) return { ...condition, cond: nested(condition.cond) };
+  if ("conds" in condition) return { ...condition, conds: condition.conds.map(nested) };
+  if (!("step" in condition)) return condition;
+  const { step } = condition;
+  if (Number.isInteger(step) && step >= 0 && step < at) return condition;
+  throw invalid("a condition must refer to an earlier step");
 }
 
-function readSql(from: JsonObject, stored: StoredText): string {
-  if (from["sql_id"] == null) return sqlIn(from);
-  const text = stored(numberIn(from, "sql_id"));
-  if (text === undefined) throw invalid(`no text is stored with sql_id ${from["sql_id"]}`);
+type StatementJson = v.InferOutput<typeof STATEMENT>;
+
+function sqlOf(
+  { sql, sql_id: id }: Pick<StatementJson, "sql" | "sql_id">,
+  stored: StoredText,
+): string {
+  const text = id == null ? sql : stored(id);
+  if (text == null)
+    throw invalid(id == null ? "sql is missing" : `no text is stored with sql_id ${id}`);
+  // Tokenizing an oversized statement would use too much memory.
+  checkStatementText(text);
   return text;
 }
 
-function readStatement(from: JsonObject, stored: StoredText): StatementRequest {
-  const sql = readSql(from, stored);
-  const positional = objectsIn(from, "args").map(readValue);
-  const named = objectsIn(from, "named_args").map((one) => {
-    return [textIn(one, "name"), readValue(objectIn(one, "value"))] as const;
-  });
-  const args = argsOf(sql, positional, new Map(named));
-  return { sql, args, wantsRows: from["want_rows"] !== false };
+function toStatement(json: StatementJson, stored: StoredText): StatementRequest {
+  const sql = sqlOf(json, stored);
+  const named = new Map(json.named_args.map(({ name, value }) => [name, toValue(value)]));
+  const args = argsOf(sql, json.args.map(toValue), named);
+  return { sql, args, wantsRows: json.want_rows !== false };
 }
 
-function readValue(value: JsonObject): BindValue {
-  const type = textIn(value, "type");
-  switch (type) {
-    case "null":
-      return null;
-    case "integer": {
-      const digits = textIn(value, "value");
-      if (!/^-?\d{1,19}$/.test(digits)) throw invalid(`"${digits}" is no integer`);
-      return BigInt(digits);
-    }
-    case "float":
-      return new Real(numberIn(value, "value"));
-    case "text":
-      return textIn(value, "value");
-    case "blob":
-      return blobOf(textIn(value, "base64"));
-    default:
-      throw invalid(`a value of type "${type}" is not supported`);
-  }
-}
-
-/** Node skips characters that do not belong to base64. */
-function blobOf(base64: string): Buffer {
-  if (!/^[\w+/-]*={0,2}$/.test(base64)) throw invalid("a blob is not valid base64");
-  return Buffer.from(base64, "base64");
+function toValue(json: v.InferOutput<typeof VALUE>): BindValue {
+  if (json.type === "null") return null;
+  if (json.type === "blob") return Buffer.from(json.base64, "base64");
+  if (json.type === "float") return new Real(json.value);
+  return json.type === "integer" ? BigInt(json.value) : json.value;
 }
 
 /** JSON text. @throws BalsaError LIMIT_EXCEEDED */

@@ -1,10 +1,12 @@
 /** The options of a node, with units, defaults and checks. */
 
+import * as v from "valibot";
 import { BalsaError } from "../model/errors.ts";
 import type { Extension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../model/limits.ts";
 import type { Problem } from "../model/problems.ts";
 import { AUTO_VACUUM, type AutoVacuum } from "../model/settings.ts";
+import { integer, number, oneOf, parseOptions, STRING } from "../model/validation.ts";
 import type { Engine } from "../ports/engine.ts";
 import type { DataDisk, Environment, Logger } from "../ports/environment.ts";
 import type { Log, LogHold } from "../ports/log.ts";
@@ -114,103 +116,90 @@ export interface NodeConfig {
 }
 
 const DAY_MS = 86_400_000;
-/** A year. */
-const HOURS_MAX = 8_760;
 const MIB = 1024 * 1024;
+const TIB = 2 ** 40;
+const NODE_ID = integer(1, 2 ** 32);
 
-function whole(name: string, value: number, min: number, max: number): number {
-  if (Number.isSafeInteger(value) && value >= min && value <= max) return value;
-  const message = `${name} must be a whole number from ${min} to ${max}, not ${value}`;
-  throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: name } });
-}
+const LIMITS = Object.fromEntries(
+  Object.entries(DEFAULT_LIMITS).map(([name, value]) => [
+    name,
+    v.optional(integer(1, LIMITS_MAX[name as keyof Limits] ?? TIB), value),
+  ]),
+);
 
-/** @returns milliseconds */
-function hours(name: string, value: number): number {
-  if (value >= 0 && value <= HOURS_MAX) return value * 3_600_000;
-  const message = `${name} must be a number from 0 to ${HOURS_MAX}, not ${value}`;
-  throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: name } });
-}
+/** Schemas and defaults of the options that can be validated independently of each other. */
+export const NODE_OPTIONS = {
+  id: NODE_ID,
+  dir: v.pipe(
+    STRING,
+    v.check((dir) => dir !== "", "must be the path of a directory"),
+  ),
+  heartbeatMs: v.optional(integer(10, 10_000), 100),
+  electionMs: v.optional(integer(30, 600_000)),
+  limits: v.optional(
+    v.strictObject(LIMITS, ({ expected }) =>
+      expected === "never"
+        ? `does not exist; the limits are ${Object.keys(LIMITS).join(", ")}`
+        : "must be an object",
+    ),
+    {},
+  ),
+  readersMin: v.optional(integer(1, 64), 1),
+  readersMax: v.optional(integer(1, 64)),
+  snapshotMsMax: v.optional(integer(100, DAY_MS), 60_000),
+  snapshotBytesMax: v.optional(integer(MIB, TIB), 256 * MIB),
+  readDeadlineMs: v.optional(integer(1, DAY_MS), 10_000),
+  writeDeadlineMs: v.optional(integer(1, DAY_MS), 30_000),
+  transactionIdleMs: v.optional(integer(1, DAY_MS), 30_000),
+  transactionTotalMs: v.optional(integer(1, DAY_MS), 120_000),
+  logTailEntries: v.optional(integer(1, 10_000_000), 100_000),
+  logTailBytes: v.optional(integer(4096, TIB), 64 * MIB),
+  logHoldBytes: v.optional(integer(4096, TIB), 1024 * MIB),
+  scrubIntervalMs: v.optional(integer(0, DAY_MS), 3_600_000),
+  contentCheckHours: v.optional(number(0, 8_760), 24),
+  minFreeBytes: v.optional(integer(0, TIB), 64 * MIB),
+  archiveIntervalMs: v.optional(integer(100, DAY_MS), 10_000),
+  archiveHoldBytes: v.optional(integer(4096, TIB), 4096 * MIB),
+  archiveKeepDays: v.optional(integer(0, 36_500), 0),
+  autoVacuum: v.optional(oneOf(AUTO_VACUUM), "none"),
+};
 
-function oneOf<T extends string>(name: string, value: T, all: readonly T[]): T {
-  if (all.includes(value)) return value;
-  const message = `${name} must be one of ${all.join(", ")}, not ${value}`;
-  throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: name } });
-}
-
-function checkLimits(given: Partial<Limits>): Limits {
-  const limits = { ...DEFAULT_LIMITS };
-  for (const [name, value] of Object.entries(given)) {
-    if (!isLimit(name)) {
-      const message = `limits.${name} does not exist; the limits are ${Object.keys(DEFAULT_LIMITS).join(", ")}`;
-      throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: `limits.${name}` } });
-    }
-    limits[name] = whole(`limits.${name}`, value, 1, LIMITS_MAX[name] ?? 2 ** 40);
-  }
-  return limits;
-}
-
-function isLimit(name: string): name is keyof Limits {
-  return Object.hasOwn(DEFAULT_LIMITS, name);
-}
-
-/** @throws BalsaError INVALID_ARGUMENT naming the option. */
+/** Validates a node's options and fills in the defaults. @throws BalsaError INVALID_ARGUMENT naming the invalid option */
 export function checkOptions(options: NodeOptions): NodeConfig {
-  const id = whole("id", options.id, 1, 2 ** 32);
+  const parsed = parseOptions(NODE_OPTIONS, options);
+  const { id, heartbeatMs, readersMin } = parsed;
+  const dependent = {
+    electionMs: v.optional(integer(3 * heartbeatMs, 600_000), Math.max(500, 5 * heartbeatMs)),
+    readersMax: v.optional(integer(readersMin, 64), Math.max(4, readersMin)),
+  };
   const members = [...options.peers.keys()].sort((a, b) => a - b);
-  for (const member of members) whole("a peer's id", member, 1, 2 ** 32);
+  for (const member of members) parseOptions({ "peers.id": NODE_ID }, { "peers.id": member });
   const isJoining = options.join === true;
   if (!isJoining && !members.includes(id)) {
     const message = `peers must include this node: an entry ${id}=HOST:PORT is missing`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
-  if (options.dir === "") throw new BalsaError("INVALID_ARGUMENT", "dir must not be empty");
-  const heartbeatMs = whole("heartbeatMs", options.heartbeatMs ?? 100, 10, 10_000);
-  const electionMs = options.electionMs ?? Math.max(500, heartbeatMs * 5);
-  const readersMin = whole("readersMin", options.readersMin ?? 1, 1, 64);
   return {
-    id,
-    dir: options.dir,
+    ...parsed,
+    ...parseOptions(dependent, options),
     peers: options.peers,
     members: isJoining ? [] : members,
     advertise: options.advertise,
-    heartbeatMs,
-    electionMs: whole("electionMs", electionMs, 3 * heartbeatMs, 600_000),
-    limits: checkLimits(options.limits ?? {}),
-    readersMin,
-    readersMax: whole("readersMax", options.readersMax ?? Math.max(4, readersMin), readersMin, 64),
-    snapshotMsMax: whole("snapshotMsMax", options.snapshotMsMax ?? 60_000, 100, 86_400_000),
-    snapshotBytesMax: whole(
-      "snapshotBytesMax",
-      options.snapshotBytesMax ?? 256 * MIB,
-      MIB,
-      2 ** 40,
-    ),
-    readDeadlineMs: whole("readDeadlineMs", options.readDeadlineMs ?? 10_000, 1, 86_400_000),
-    writeDeadlineMs: whole("writeDeadlineMs", options.writeDeadlineMs ?? 30_000, 1, 86_400_000),
-    transactionIdleMs: whole("transactionIdleMs", options.transactionIdleMs ?? 30_000, 1, DAY_MS),
-    transactionTotalMs: whole(
-      "transactionTotalMs",
-      options.transactionTotalMs ?? 120_000,
-      1,
-      DAY_MS,
-    ),
+    limits: { ...DEFAULT_LIMITS, ...parsed.limits },
     log: {
-      tailEntries: whole("logTailEntries", options.logTailEntries ?? 100_000, 1, 10_000_000),
-      tailBytes: whole("logTailBytes", options.logTailBytes ?? 64 * MIB, 4096, 2 ** 40),
-      holdBytes: whole("logHoldBytes", options.logHoldBytes ?? 1024 * MIB, 4096, 2 ** 40),
+      tailEntries: parsed.logTailEntries,
+      tailBytes: parsed.logTailBytes,
+      holdBytes: parsed.logHoldBytes,
     },
-    scrubIntervalMs: whole("scrubIntervalMs", options.scrubIntervalMs ?? 3_600_000, 0, 86_400_000),
-    contentCheckMs: hours("contentCheckHours", options.contentCheckHours ?? 24),
+    contentCheckMs: parsed.contentCheckHours * 3_600_000,
     isReadLocally: options.isReadLocally === true,
-    minFreeBytes: whole("minFreeBytes", options.minFreeBytes ?? 64 * MIB, 0, 2 ** 40),
     archive: {
       url: options.archive ?? null,
-      intervalMs: whole("archiveIntervalMs", options.archiveIntervalMs ?? 10_000, 100, DAY_MS),
-      holdBytes: whole("archiveHoldBytes", options.archiveHoldBytes ?? 4096 * MIB, 4096, 2 ** 40),
-      keepMs: DAY_MS * whole("archiveKeepDays", options.archiveKeepDays ?? 0, 0, 36_500),
+      intervalMs: parsed.archiveIntervalMs,
+      holdBytes: parsed.archiveHoldBytes,
+      keepMs: parsed.archiveKeepDays * DAY_MS,
     },
     extensions: options.extensions ?? [],
-    autoVacuum: oneOf("autoVacuum", options.autoVacuum ?? "none", AUTO_VACUUM),
     engineVersion: options.engineVersion ?? "",
   };
 }

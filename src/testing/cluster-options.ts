@@ -1,8 +1,15 @@
 /** Options of a test cluster and of its methods, with their checks. */
 
-import { inspect } from "node:util";
-import { type ConnectOptions, integerIn, invalid } from "../client/options.ts";
-import { checkNames } from "../model/option-names.ts";
+import * as v from "valibot";
+import { type ConnectOptions, invalid } from "../client/options.ts";
+import {
+  BOOLEAN,
+  integer,
+  number,
+  parseStrictOptions,
+  STRING,
+  withMessage,
+} from "../model/validation.ts";
 
 export interface TestClusterOptions {
   /** Default 3, range 1 to 30. */
@@ -28,9 +35,6 @@ export interface TestConnectOptions extends Partial<ConnectOptions> {
   readonly repeatTransactions?: boolean | undefined;
 }
 
-const NODES_MAX = 30;
-const START_NAMES = ["nodes", "args", "env", "tls", "directConnections", "dir"];
-
 /** Connections that one node opens to another. */
 export interface LinkOptions {
   /** Id of the node that opens them. Default: every node. */
@@ -52,32 +56,32 @@ export interface SlowOptions extends LinkOptions {
   readonly stallChance?: number | undefined;
 }
 
-const SLOW_NAMES = ["delayMs", "stallChance", ...LINK_NAMES];
+const START_OPTIONS = {
+  nodes: v.optional(integer(1, 30), 3),
+  args: v.optional(
+    withMessage(v.array(STRING), 'must be a list of strings, as in ["--log-format", "json"]'),
+  ),
+  env: v.optional(v.unknown()),
+  tls: v.optional(BOOLEAN),
+  directConnections: v.optional(BOOLEAN),
+  dir: v.optional(STRING),
+};
 
-const DELAY_MS_MAX = 60_000;
+const SLOW_OPTIONS = {
+  delayMs: v.optional(integer(0, 60_000)),
+  stallChance: v.optional(number(0, 1)),
+  from: v.optional(v.unknown()),
+  to: v.optional(v.unknown()),
+};
 
-/** @returns the number of nodes */
+/** Validates the options of `TestCluster.start` and returns the number of nodes. */
 export function checkStart(options: TestClusterOptions): number {
-  checkNames("TestCluster.start", options, START_NAMES);
-  const { nodes = 3, args = [], tls = false, directConnections = false } = options;
-  if (!Array.isArray(args) || !args.every((arg) => typeof arg === "string")) {
-    throw invalid("args", 'must be a list of strings, as in ["--log-format", "json"]');
-  }
-  if (typeof tls !== "boolean") throw invalid("tls", "must be true or false");
-  if (typeof directConnections !== "boolean") {
-    throw invalid("directConnections", "must be true or false");
-  }
-  return integerIn("nodes", nodes, 1, NODES_MAX);
+  return parseStrictOptions("TestCluster.start", START_OPTIONS, options).nodes;
 }
 
 export function checkSlow(options: SlowOptions): void {
-  checkNames("slow", options, SLOW_NAMES);
-  const { delayMs = 0, stallChance = 0 } = options;
-  if (options.delayMs === undefined && options.stallChance === undefined) {
+  const { delayMs, stallChance } = parseStrictOptions("slow", SLOW_OPTIONS, options);
+  if (delayMs === undefined && stallChance === undefined) {
     throw invalid("delayMs", "or stallChance is needed, as in slow({ delayMs: 50 })");
-  }
-  integerIn("delayMs", delayMs, 0, DELAY_MS_MAX);
-  if (typeof stallChance !== "number" || !(stallChance >= 0 && stallChance <= 1)) {
-    throw invalid("stallChance", `must be a number from 0 to 1, not ${inspect(stallChance)}`);
   }
 }

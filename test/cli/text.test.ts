@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import { cellText, jsonRow, jsonText } from "../../src/cli/cell.ts";
-import { formatTable } from "../../src/cli/table.ts";
+import { formatTable, padded } from "../../src/cli/table.ts";
 import { parseLogRecord, textFormatter } from "../../src/server/logging/log-line.ts";
 
 describe("values", () => {
@@ -44,6 +44,15 @@ describe("tables", () => {
       "Sa\u0303o   1234",
       "",
     ]);
+  });
+
+  test.each([
+    ["。ーＡ", 6],
+    ["ｱ", 1],
+    ["👨‍👩‍👧👍🏽🇪🇸❤️", 8],
+    ["한".normalize("NFD"), 2],
+  ])("%s occupies %i terminal columns", (text, width) => {
+    expect(padded(text, 10)).toBe(text + " ".repeat(10 - width));
   });
 
   test("a table without rows shows its header", () => {

@@ -35,6 +35,21 @@ test("a text that is too long for a statement is refused before it is split into
   expect(() => execute({ sql })).toThrow(refusal);
 });
 
+test("a malformed request is rejected with the path of the invalid field", () => {
+  const args = [{ type: "null" }, { type: "text", value: 1 }];
+  expect(() => execute({ sql: "", args })).toThrow("stmt.args.1.value must be string, not 1");
+  expect(() => execute({ sql: "", args: [{ type: "text" }] })).toThrow("args.0.value is missing");
+  expect(() => execute({})).toThrow("sql is missing");
+  expect(() => readRequest({ type: "exec" }, () => undefined)).toThrow(/"execute".*not "exec"/);
+});
+
+test("a deeply nested condition is rejected without overflowing the stack", () => {
+  let condition: object = { type: "is_autocommit" };
+  for (let depth = 0; depth < 100_000; depth += 1) condition = { type: "not", cond: condition };
+  const batch = { steps: [{ stmt: { sql: "" }, condition }] };
+  expect(() => readRequest({ type: "batch", batch }, () => undefined)).toThrow("levels deep");
+});
+
 test("a request of a huge number of steps is refused, because other clients would wait for it", () => {
   const steps = Array.from({ length: 20_000 }, () => ({ stmt: { sql: "BEGIN" } }));
   const refusal = expect.objectContaining({ code: "LIMIT_EXCEEDED" });

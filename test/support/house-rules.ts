@@ -31,7 +31,7 @@ const MESSAGES = "wire/generated/messages.ts";
 // Biome's noRestrictedImports sees only the relative specifier, and cannot allow a folder for types alone.
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
-  model: { values: ["std"], types: [MESSAGES], packages: [] },
+  model: { values: ["std"], types: [MESSAGES], packages: ["valibot"] },
   tls: { values: ["std", "model"], types: [], packages: ["@peculiar/x509", "reflect-metadata"] },
   raft: { values: ["std"], types: ["model"], packages: [] },
   ports: { values: [], types: ["raft", "model", MESSAGES], packages: [] },
@@ -50,9 +50,9 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   archive: {
     values: ["std", "model", "wire", "engine"],
     types: ["raft", "ports"],
-    packages: ["@aws-sdk/client-s3"],
+    packages: ["@aws-sdk/client-s3", "valibot"],
   },
-  node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: [] },
+  node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: ["valibot"] },
   rpc: {
     // A follower forwards writes over a client's connection.
     values: ["std", "model", "tls", "wire", "client/connection"],
@@ -85,7 +85,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   libsql: {
     values: ["std", "model", "client"],
     types: ["rpc", "tls"],
-    packages: [],
+    packages: ["valibot"],
   },
   // The composition root: makes a node of its parts.
   server: {
@@ -110,12 +110,12 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   embedded: {
     values: ["std", "model", "tls", "wire", "engine", "archive", "node", "rpc", "client", "server"],
     types: ["ports", "raft"],
-    packages: ["better-sqlite3"],
+    packages: ["better-sqlite3", "valibot"],
   },
   testing: {
     values: ["std", "model", "tls", "client", "server/node-process.ts"],
     types: [],
-    packages: [],
+    packages: ["valibot"],
   },
   cli: {
     values: [
@@ -134,7 +134,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "server",
     ],
     types: ["node"],
-    packages: ["commander", "cli-progress"],
+    packages: ["commander", "cli-progress", "csv-parse", "csv-stringify", "string-width"],
   },
 };
 

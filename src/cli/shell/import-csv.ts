@@ -1,12 +1,11 @@
-/** `.import`: inserts the records of a CSV file, in requests that each take effect as a whole. */
+/** `.import`: streams the records of a CSV file into a table, in atomic batches. */
 
-import { readFile } from "node:fs/promises";
+import { createReadStream } from "node:fs";
+import { readFile, stat } from "node:fs/promises";
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
 import { quoteName } from "../../model/tokenizer.ts";
-import { messageOf } from "../../std/error-message.ts";
-import { decodeUtf8 } from "../../std/utf8.ts";
-import { parseCsv } from "../csv.ts";
-import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
+import { type CsvRecord, readCsv } from "../csv.ts";
+import { CliError, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 
 export interface CsvImport {
   readonly file: string;
@@ -22,31 +21,55 @@ export interface CsvImport {
 /** Rows of one request. */
 const ROWS_MAX = 1_000;
 
-/** @returns the number of rows inserted @throws CliError that says which rows stay, and how to continue */
+/**
+ * Imports a CSV file and returns the number of inserted rows.
+ *
+ * @throws CliError that reports which rows were inserted and how to resume
+ */
 export async function importCsv(task: CsvImport): Promise<number> {
-  const { file, table, db, output, signal } = task;
+  const { file, output, signal } = task;
   output.progress({ step: `reading ${file}` });
-  const text = decodeUtf8(await readFile(file), file);
-  // A syntax error must not leave half of the file imported.
-  let total = countRecords(file, text);
-  const records = parseCsv(text);
+  // The file is read twice, so that a syntax error cannot leave it half imported. A pipe has to be buffered for that.
+  const buffered = (await stat(file)).isFile() ? null : [await readFile(file)];
+  const read = () => readCsv(buffered ?? createReadStream(file), file);
+  let total = 0;
+  for await (const _ of read()) {
+    if (signal.aborted) throw new Interrupted("no row was inserted");
+    total += 1;
+  }
+  const records = read();
+  return insertRecords(task, records, total).finally(() => records.return());
+}
+
+async function insertRecords(
+  task: CsvImport,
+  records: AsyncGenerator<CsvRecord, void>,
+  recordCount: number,
+): Promise<number> {
+  const { file, table, db, output, signal } = task;
   let { skipped } = task;
-  for (let at = 0; at < Math.min(skipped, total); at += 1) records.next();
+  for (let at = 0; at < Math.min(skipped, recordCount); at += 1) await records.next();
   const countColumns = db.prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");
   let width = (await countColumns.get(table))?.n ?? 0;
   if (width === 0) {
     if (signal.aborted) throw new Interrupted("no row was inserted");
     // Columns without a type keep 007 as it is.
-    const names = records.next().value?.fields ?? [];
+    const names = (await records.next()).value?.fields ?? [];
     await db.exec(`CREATE TABLE ${quoteName(table)} (${names.map(quoteName).join(", ")})`);
     width = names.length;
     skipped += 1;
   }
-  total -= skipped;
+  const total = recordCount - skipped;
   const sql = `INSERT INTO ${quoteName(table)} VALUES (${new Array(width).fill("?").join(", ")})`;
   let count = 0;
   while (count < total) {
-    const part = Array.from({ length: ROWS_MAX }).flatMap(() => records.next().value ?? []);
+    const part: CsvRecord[] = [];
+    while (part.length < Math.min(ROWS_MAX, total - count)) {
+      const { value } = await records.next();
+      if (value === undefined)
+        throw new Error(`${file} was truncated after ${count} rows had been inserted`);
+      part.push(value);
+    }
     const rows = part.map(({ line, fields }) => {
       if (fields.length !== width) {
         const what = fields.length < width ? "the others are NULL" : "the last ones are ignored";
@@ -87,14 +110,4 @@ function explain(
   const names = [file, table].map((name) => (/[\s']/.test(name) ? `"${name}"` : name)).join(" ");
   const message = `${why}; ${done}.${doubt}\nTo continue: .import --skip ${skip} ${names}`;
   return new CliError(exitCodeOf(error), message, error);
-}
-
-function countRecords(file: string, text: string): number {
-  let count = 0;
-  try {
-    for (const _ of parseCsv(text)) count += 1;
-  } catch (error) {
-    throw new CliError(EXIT.failed, `${file}: ${messageOf(error)}`);
-  }
-  return count;
 }
