@@ -1,4 +1,4 @@
-/** The consensus state of one node, shared by all roles. raft.ts is the interface of this folder. */
+/** The consensus state of one node, shared by all roles. See raft.ts for this folder's public interface. */
 
 import { invariant } from "../std/invariant.ts";
 import type {
@@ -18,17 +18,17 @@ import { isVoter, type Votes } from "./quorum.ts";
 import { RaftLog } from "./raft-log.ts";
 import { ForwardedReads } from "./read-index.ts";
 
-/** What a node restores from its disk. */
+/** The state that a node restores from disk at startup. */
 export interface Stored {
   readonly hardState: HardState;
-  /** As of `appliedIndex`, or of a later committed entry: see its `index`. */
+  /** The configuration as of `appliedIndex`, or as of a later committed entry (see its `index`). */
   readonly configuration: Configuration;
   readonly log: LogReader;
   /** The last entry that the state machine has applied. */
   readonly appliedIndex: LogIndex;
   /**
-   * A node that replaces a voter with the same id does not know which votes that one gave. It is a learner up to this
-   * entry, and votes only once it has committed it (docs/decisions/membership.md). Default 0.
+   * A node that replaces a voter with the same id does not know which votes its predecessor cast. It stays a learner up
+   * to this entry, and votes only after committing it (docs/decisions/membership.md). Defaults to 0.
    */
   readonly votesFrom?: LogIndex;
 }
@@ -42,7 +42,7 @@ export class Core {
   currentTerm: Term;
   votedFor: NodeId;
   role: RaftRole = "follower";
-  /** Changed only by followLeader. */
+  /** The known leader. Only followLeader may change it. */
   leader: NodeId = NO_NODE;
   commitIndex: LogIndex;
   /** The last entry handed out for applying. */
@@ -50,20 +50,20 @@ export class Core {
   appliedIndex: LogIndex;
   configuration: Configuration;
   readonly votesFrom: LogIndex;
-  /** A disk write takes so long that this node should not lead (trap D1). */
+  /** True while a disk write has been pending for so long that this node should not lead (trap D1). */
   isStalled = false;
-  /** This node may campaign, according to its last `eligible` input. */
+  /** Whether this node may campaign, according to its last `eligible` input. */
   isEligible = true;
-  /** The state machine is not fit to lead. */
+  /** True while the state machine is unfit to lead. */
   isAbstaining = false;
 
   /** Set only while this node is a candidate or pre-candidate. */
   votes: Votes | null = null;
-  /** Set only while this node leads. */
+  /** Set only while this node is the leader. */
   leadership: Leadership | null = null;
 
   ticks = 0;
-  /** Ticks since the last message of the leader or the last change of role; on a leader, since the last quorum check. */
+  /** Ticks since the last message from the leader or the last role change. On a leader, ticks since the last quorum check. */
   electionElapsed = 0;
   heartbeatElapsed = 0;
   electionTimeout = 0;
@@ -99,39 +99,39 @@ export class Core {
       isEmpty || this.log.lastTerm <= this.currentTerm,
       `the log's last term ${this.log.lastTerm} is above currentTerm ${this.currentTerm}`,
     );
-    // Random, so that a late answer to a read of an earlier run matches no read of this one.
+    // Start at a random value, so that a late response to a read from before a restart cannot match a new read.
     const firstWireContext = 1 + Math.floor(options.random() * 2 ** 52);
     this.activateChanges();
     this.forwarded = new ForwardedReads(options.maxPendingReads, firstWireContext);
     this.drawElectionTimeout();
   }
 
-  /** This node may campaign. */
+  /** Whether this node may campaign. */
   get isPromotable(): boolean {
     if (!this.isEligible || this.isAbstaining || this.isStalled) return false;
     return isVoter(this.configuration, this.id) && this.mayVote;
   }
 
-  /** True unless an unknown vote of a replaced node may still count. Independent of the configuration (trap A10). */
+  /** False while a vote cast by the node that this one replaced may still count. Ignores the configuration (trap A10). */
   get mayVote(): boolean {
     return this.commitIndex >= this.votesFrom;
   }
 
-  /** §5.2: a new random timeout for each wait makes split votes rare. */
+  /** Picks a new random election timeout, which makes split votes rare (§5.2). */
   drawElectionTimeout(): void {
     const { electionTicks, random } = this.options;
     this.electionTimeout = electionTicks + Math.floor(random() * electionTicks);
   }
 
-  /** A new term starts without a vote (§5.1). */
+  /** Enters a new term, in which this node has not voted yet (§5.1). */
   enterTerm(term: Term): void {
     invariant(
       term > this.currentTerm,
-      `currentTerm would fall from ${this.currentTerm} to ${term}`,
+      `currentTerm would decrease from ${this.currentTerm} to ${term}`,
     );
     this.currentTerm = term;
     this.votedFor = NO_NODE;
-    // The entries that these acknowledge may be replaced before they are stored.
+    // Drop pending acknowledgements, because their entries may be replaced before they are stored.
     if (this.thenSend.length > 0) {
       this.thenSend = this.thenSend.filter(({ kind }) => kind !== "AppendEntriesResult");
     }
@@ -145,17 +145,17 @@ export class Core {
     this.votedFor = candidate;
   }
 
-  /** Sets the known leader. Reads that were forwarded to another one are dropped. */
+  /** Sets the known leader, and drops any reads that were forwarded to the previous leader. */
   followLeader(leader: NodeId): void {
     if (leader === this.leader) return;
     this.leader = leader;
     for (const context of this.forwarded.takeAll()) this.readsDropped.push(context);
   }
 
-  /** @returns true if this committed a change of the configuration, which is in force now */
+  /** Advances the commit index. @returns true if this committed a configuration change, which is now in effect */
   commitTo(index: LogIndex): boolean {
     if (index <= this.commitIndex) return false;
-    // Otherwise the disk has lost entries that this node acknowledged (trap A12).
+    // A violation means that the disk has lost entries that this node acknowledged (trap A12).
     invariant(
       index <= this.log.lastIndex,
       `told to commit ${index}, but the log ends at ${this.log.lastIndex}`,
@@ -164,7 +164,7 @@ export class Core {
     return this.activateChanges();
   }
 
-  /** Puts all committed configuration changes in force. @returns true if the configuration changed */
+  /** Applies all committed configuration changes. @returns true if the configuration changed */
   activateChanges(): boolean {
     const before = this.configuration;
     for (const { index, payload } of this.log.takeChanges(this.commitIndex)) {
@@ -172,13 +172,13 @@ export class Core {
       if (index <= this.configuration.index) continue;
       const change = decodeChange(payload);
       const result = change === null ? null : changeConfiguration(this.configuration, change);
-      // The leader refuses invalid changes. One in the log is ignored by all nodes alike.
+      // The leader rejects invalid changes. If one reaches the log anyway, every node ignores it.
       if (result?.kind === "changed") this.configuration = { ...result.configuration, index };
     }
     return this.configuration !== before;
   }
 
-  /** Continues after a snapshot, which replaces all entries up to its index. */
+  /** Resumes from a snapshot, which replaces all entries up to its index. */
   restore({ index, configuration }: SnapshotMark): void {
     invariant(index > this.commitIndex, `snapshot ${index} behind the commit index`);
     this.commitIndex = index;
@@ -189,8 +189,8 @@ export class Core {
   }
 
   /**
-   * Sends a vote or an acknowledgement once everything before it is stored (trap A1). Consecutive acknowledgements to
-   * one leader merge into the highest: within a term, agreement with its log only grows (trap D8).
+   * Sends a vote or an acknowledgement once all earlier writes are durable (trap A1). Consecutive acknowledgements to
+   * the same leader are merged into the highest, because within a term the matching prefix only grows (trap D8).
    */
   sendWhenStored(message: AppendEntriesResult | RequestVoteResult): void {
     const previous = this.thenSend[this.thenSend.length - 1];

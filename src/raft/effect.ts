@@ -19,21 +19,21 @@ export type Input =
   | { readonly kind: "applied"; readonly index: LogIndex }
   /** Start an election now, with a pre-vote. */
   | { readonly kind: "campaign" }
-  /** Whether this node may campaign; true at first. It votes in any case, and a leader goes on. */
+  /** Sets whether this node may campaign, which is initially true. The node still votes, and a leader keeps leading. */
   | { readonly kind: "eligible"; readonly mayLead: boolean }
-  /** Whether the state machine is unfit to lead: a leader steps down. The node still votes and appends. */
+  /** Sets whether the state machine is unfit to lead. A leader steps down, but the node still votes and appends. */
   | { readonly kind: "abstain"; readonly isAbstaining: boolean }
-  /** The leader is dead: grant pre-votes to others at once. */
+  /** The leader is known to be down, so grant pre-votes to other nodes immediately. */
   | { readonly kind: "forgetLeader" }
-  /** Messages to this peer were lost: probe it. */
+  /** Messages to this peer were lost, so switch to probing it. */
   | { readonly kind: "unreachable"; readonly peer: NodeId }
-  /** This peer was replaced by another node with its id: discard its progress (trap A12). */
+  /** This peer was replaced by another node with the same id, so discard its progress (trap A12). */
   | { readonly kind: "peerReset"; readonly peer: NodeId }
-  /** On a leader: hand the leadership to this voter; to itself: cancel a transfer. */
+  /** Transfer leadership to this voter. Passing the leader's own id cancels a transfer. */
   | { readonly kind: "transferLeadership"; readonly to: NodeId }
-  /** Send the commit index to followers that no entry has updated (`delayCommitBroadcast`). */
+  /** Send the commit index to followers that have not received it with an entry (`delayCommitBroadcast`). */
   | { readonly kind: "broadcastCommit" }
-  /** The snapshot that `fetchSnapshot` requested, or a newer one, is here and verified, but not installed. */
+  /** The snapshot that `fetchSnapshot` requested, or a newer one, has been received and verified, but not installed. */
   | { readonly kind: "snapshotReady"; readonly snapshot: SnapshotMark }
   /** A peer has fetched the snapshot that this leader offered, or has failed to. */
   | {
@@ -43,31 +43,31 @@ export type Input =
     };
 
 /**
- * One write to the log. Writes are stored in order. When one is durable, send `thenSend`, then step `persisted` with
- * its `seq`, `last` and `term`. Votes and acknowledgements are sent only this way (trap A1).
+ * One write to the log. Writes are stored in order. When a write is durable, send `thenSend`, then step `persisted` with
+ * its `seq`, `last` and `term`. This is the only way that votes and acknowledgements are sent (trap A1).
  */
 export interface Persist {
   readonly seq: number;
-  /** Install this snapshot first, in place of the whole log (§7). */
+  /** A snapshot to install first, replacing the whole log (§7). */
   readonly snapshot: SnapshotMark | null;
-  /** null: unchanged. */
+  /** The new hard state, or null if it is unchanged. */
   readonly hardState: HardState | null;
-  /** They replace everything in the log from entries[0].index on. */
+  /** Entries that replace everything in the log from entries[0].index onward. */
   readonly entries: readonly Entry[];
-  /** The log's last entry after this write, also when `entries` is empty (trap D9). */
+  /** The log's last entry after this write, even if `entries` is empty (trap D9). */
   readonly last: EntryId;
-  /** currentTerm when this write was requested. */
+  /** The value of currentTerm when this write was requested. */
   readonly term: Term;
   readonly thenSend: readonly Message[];
 }
 
-/** A read that may be served once the state machine has applied `index`. `context` is the caller's. */
+/** A read that may be served once the state machine has applied `index`. The caller chooses `context`. */
 export interface ReadState {
   readonly context: number;
   readonly index: LogIndex;
 }
 
-/** The position of a snapshot, and the configuration at it (§7). */
+/** The log position of a snapshot, and the configuration at that position (§7). */
 export interface SnapshotMark extends EntryId {
   readonly configuration: Configuration;
 }
@@ -83,12 +83,12 @@ export type RaftRole = "follower" | "preCandidate" | "candidate" | "leader";
 export interface Effects {
   readonly persist: Persist | null;
   readonly send: readonly Message[];
-  /** Entries to apply: committed, durable on this node, in order (trap D10). */
+  /** Entries to apply, in order. They are committed and durable on this node (trap D10). */
   readonly apply: readonly Entry[];
   readonly readStates: readonly ReadState[];
-  /** Contexts of reads that failed: no leader is known, or this leader was deposed. */
+  /** Contexts of reads that failed because no leader is known, or because this leader was deposed. */
   readonly readsDropped: readonly number[];
-  /** Repeated as long as the leader offers it. Answer with `snapshotReady`. */
+  /** A snapshot to fetch, repeated as long as the leader offers it. Respond with `snapshotReady`. */
   readonly fetchSnapshot: SnapshotRequest | null;
   /** Set when the term, role, leader, commit index or configuration has changed. */
   readonly changed: RaftStatus | null;
@@ -99,53 +99,53 @@ export interface RaftStatus {
   readonly role: RaftRole;
   readonly currentTerm: Term;
   readonly votedFor: NodeId;
-  /** NO_NODE: not known. */
+  /** The leader, or NO_NODE if it is unknown. */
   readonly leader: NodeId;
-  /** On a leader it may be ahead of its own disk. */
+  /** On a leader, the commit index may be ahead of what is on its own disk. */
   readonly commitIndex: LogIndex;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   readonly configuration: Configuration;
-  /** A disk write takes so long that this node does not lead (trap D1). */
+  /** True while a disk write has been pending for so long that this node does not lead (trap D1). */
   readonly isStalled: boolean;
 }
 
-/** The stored log. Synchronous; every entry from firstIndex to lastIndex can be read. */
+/** Synchronous read access to the stored log. Every entry from firstIndex to lastIndex is readable. */
 export interface LogReader {
-  /** 1 for a log that was never compacted; then index 0 has term 0. */
+  /** Returns 1 if the log has never been compacted, in which case index 0 has term 0. */
   firstIndex(): LogIndex;
   lastIndex(): LogIndex;
   /** Term at `index`, for firstIndex − 1 ≤ index ≤ lastIndex. */
   term(index: LogIndex): Term;
-  /** Entries from ≤ index < to: at least one, then as many as fit in maxBytes of payload. */
+  /** Returns the entries with from ≤ index < to: at least one, and as many as fit in maxBytes of payload. */
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[];
 }
 
 export interface RaftOptions {
   readonly id: NodeId;
-  /** The election timeout is random between n and 2n of these (§5.2). */
+  /** The election timeout is chosen randomly between this many ticks and twice as many (§5.2). */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
-  /** Payload bytes in one AppendEntries. */
+  /** Maximum payload bytes in one AppendEntries message. */
   readonly maxMessageBytes: number;
-  /** Unacknowledged AppendEntries to one follower. */
+  /** Maximum number of unacknowledged AppendEntries messages per follower. */
   readonly maxInflightMessages: number;
-  /** Unacknowledged payload bytes to one follower. */
+  /** Maximum unacknowledged payload bytes per follower. */
   readonly maxInflightBytes: number;
-  /** Payload bytes proposed and not yet committed; further proposals are refused. */
+  /** Maximum payload bytes that are proposed but not yet committed. Further proposals are refused. */
   readonly maxUncommittedBytes: number;
-  /** Payload bytes handed out and not yet applied. */
+  /** Maximum payload bytes that are handed out but not yet applied. */
   readonly maxApplyBytes: number;
-  /** Reads that wait for a quorum; further ones are refused. */
+  /** Maximum number of reads waiting for a quorum. Further reads are refused. */
   readonly maxPendingReads: number;
   readonly preVote: boolean;
   readonly checkQuorum: boolean;
   /**
-   * Send the commit index with the next entries, and without entries only on `broadcastCommit`. The caller must then
-   * step that input soon after needsCommitBroadcast() returns true. Default false.
+   * Piggyback the commit index on the next entries, and send it separately only on `broadcastCommit`. The caller must
+   * then step that input soon after needsCommitBroadcast() returns true. Defaults to false.
    */
   readonly delayCommitBroadcast?: boolean;
-  /** 0 ≤ n < 1: the only source of randomness. */
+  /** Returns a number with 0 ≤ n < 1. This is the core's only source of randomness. */
   readonly random: () => number;
 }
 
@@ -161,6 +161,6 @@ export type ProposalResult =
         | "changePending"
         /** The configuration is not the expected one. */
         | "configurationMoved"
-        /** The change does not fit the configuration. */
+        /** The change is not valid for the current configuration. */
         | "invalidChange";
     };

@@ -8,7 +8,7 @@ import type { RequestVote, RequestVoteResult } from "./message.ts";
 import { voterIds } from "./quorum.ts";
 import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from "./roles.ts";
 
-/** `transfer`: an election without a pre-vote, in which voters ignore the lease of their leader. */
+/** A `transfer` election skips the pre-vote, and voters ignore their leader's lease. */
 export type CampaignKind = "preVote" | "election" | "transfer";
 
 /** Starts an election if this node may campaign. */
@@ -16,7 +16,7 @@ export function campaign(core: Core, kind: CampaignKind): void {
   if (core.role !== "leader" && core.isPromotable) requestVotes(core, kind);
 }
 
-/** Allows or forbids this node to campaign. Votes that it gave stay valid, and a leader goes on. */
+/** Allows or forbids this node to campaign. Votes that it has cast stay valid, and a leader keeps leading. */
 export function setEligible(core: Core, mayLead: boolean): void {
   core.isEligible = mayLead;
   const isCampaigning = core.role === "preCandidate" || core.role === "candidate";
@@ -27,7 +27,7 @@ function requestVotes(core: Core, kind: CampaignKind): void {
   const preVote = kind === "preVote";
   if (preVote) {
     becomePreCandidate(core);
-    // A pre-vote counts at once, the real vote only when it is stored (trap A1).
+    // The node's own pre-vote counts immediately, but its real vote counts only once it is stored (trap A1).
     core.votes?.record(core.id, true);
     if (core.votes?.tally(core.configuration) === "won") {
       requestVotes(core, "election");
@@ -43,7 +43,7 @@ function requestVotes(core: Core, kind: CampaignKind): void {
       kind: "RequestVote",
       from: core.id,
       to,
-      // A pre-vote names the term of the election that would follow.
+      // A pre-vote carries the term of the election that would follow.
       term: preVote ? core.currentTerm + 1 : core.currentTerm,
       preVote,
       lastLogIndex: last.index,
@@ -53,9 +53,9 @@ function requestVotes(core: Core, kind: CampaignKind): void {
   }
 }
 
-/** Votes in any role, and without looking at its own configuration: refusing could deadlock the cluster (trap A10). */
+/** Handles a vote request in any role. Ignores this node's configuration, because refusing could cause a deadlock (trap A10). */
 export function onRequestVote(core: Core, message: RequestVote): void {
-  // No answer at all: a refusal would count as a vote against the candidate (trap A12).
+  // Do not respond at all, because a rejection would count as a vote against the candidate (trap A12).
   if (!core.mayVote) return;
   const { from, preVote, term } = message;
   const isFree =
@@ -66,7 +66,7 @@ export function onRequestVote(core: Core, message: RequestVote): void {
     rejectVote(core, message);
     return;
   }
-  // A granted pre-vote echoes the requested term, which is above this node's (trap A4).
+  // A granted pre-vote echoes the requested term, which is higher than this node's term (trap A4).
   answerVote(core, message, { term, rejected: false });
   if (!preVote) {
     core.voteFor(from);
@@ -92,7 +92,7 @@ function answerVote(
     preVote: message.preVote,
     rejected: answer.rejected,
     // The candidate may not know that the configuration has changed. Without the commit index, a removed leader with
-    // the longest log would block the remaining voter for ever (traps C4, C5).
+    // the longest log would block the remaining voter forever (traps C4, C5).
     commitIndex: core.commitIndex,
     commitTerm: core.log.term(core.commitIndex),
   });
@@ -101,24 +101,24 @@ function answerVote(
 export function onRequestVoteResult(core: Core, message: RequestVoteResult): void {
   learnCommit(core, message);
   const { votes, role } = core;
-  // Late answers to an earlier phase do not count (traps A3, A7).
+  // Late responses from an earlier phase do not count (traps A3, A7).
   const isAwaited = message.preVote ? role === "preCandidate" : role === "candidate";
   if (votes === null || !isAwaited) return;
   votes.record(message.from, !message.rejected);
   countVotes(core);
 }
 
-/** Adopts a voter's commit index if this log has the same entry there. Valid in any term. */
+/** Adopts a voter's commit index if this log has the same entry at that index. This is safe in any term. */
 export function learnCommit(core: Core, message: RequestVoteResult): void {
   const { commitIndex, commitTerm } = message;
   if (core.role === "leader") return;
   if (commitIndex <= core.commitIndex || !core.log.matches(commitIndex, commitTerm)) return;
   const hasChanged = core.commitTo(commitIndex);
-  // Votes of an earlier configuration do not count.
+  // Votes collected under an earlier configuration do not count.
   if (hasChanged && core.role !== "follower") becomeFollower(core, core.currentTerm, NO_NODE);
 }
 
-/** The candidate's vote for itself is durable. */
+/** Counts the candidate's vote for itself, now that the vote is durable. */
 export function onOwnVoteStored(core: Core): void {
   core.votes?.record(core.id, true);
   countVotes(core);
@@ -136,8 +136,8 @@ function countVotes(core: Core): void {
       return;
     case "won":
       if (core.role === "preCandidate") requestVotes(core, "election");
-      // A candidate needs its own vote too. Otherwise it could lead a term that its disk does not know, and after a
-      // crash campaign in that term again and write other entries under the same index and term.
+      // A candidate needs its own vote too. Otherwise it could lead a term that is not on its disk, crash, campaign in
+      // the same term again, and write different entries with the same index and term.
       else if (votes.hasGranted(core.id)) becomeLeader(core);
       return;
     default:

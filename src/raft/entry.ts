@@ -1,13 +1,13 @@
 /** Basic types: terms, log entries, and what a node must store. */
 
-/** An election term, from 1; 0 before the first. A safe integer. */
+/** An election term, as a safe integer. Terms start at 1, and 0 means that there has been no election. */
 export type Term = number & { readonly __brand?: "Term" };
-/** A position in the log, from 1; 0 before the first entry. A safe integer. */
+/** A position in the log, as a safe integer. Indexes start at 1, and 0 is the position before the first entry. */
 export type LogIndex = number & { readonly __brand?: "LogIndex" };
-/** A node, from 1. */
+/** A node id. Ids start at 1. */
 export type NodeId = number & { readonly __brand?: "NodeId" };
 
-/** Stands for a missing NodeId, as in votedFor and leader. */
+/** Represents the absence of a node, for example in votedFor and leader. */
 export const NO_NODE: NodeId = 0;
 
 export interface EntryId {
@@ -15,32 +15,32 @@ export interface EntryId {
   readonly term: Term;
 }
 
-/** `noop`: a new leader's first entry (§5.4.2). `configuration`: its payload is an encoded membership change. */
+/** A `noop` is a new leader's first entry (§5.4.2). The payload of a `configuration` entry is an encoded membership change. */
 export type EntryKind = "command" | "noop" | "configuration";
 
 export interface Entry extends EntryId {
   readonly kind: EntryKind;
-  /** Opaque to the core. Empty for a no-op. */
+  /** The entry's data, which is opaque to the core and empty for a no-op. */
   readonly payload: Uint8Array;
 }
 
-/** Must be durable before a vote or an acknowledgement is sent (Figure 2, "persistent state"). */
+/** The state that must be durable before a vote or an acknowledgement is sent (Figure 2, "persistent state"). */
 export interface HardState {
   readonly currentTerm: Term;
-  /** NO_NODE: no vote in currentTerm. */
+  /** The candidate that this node voted for in currentTerm, or NO_NODE if it has not voted. */
   readonly votedFor: NodeId;
-  /** A hint that may lag; never ahead of the durable log. */
+  /** A hint that may lag behind the real commit index, but is never ahead of the durable log. */
   readonly commitIndex: LogIndex;
 }
 
-/** What the cluster stores of a member. The core reads only `incarnation`. */
+/** The metadata that the cluster stores for a member. The core reads only `incarnation`. */
 export interface MemberRecord {
   readonly id: NodeId;
   /** HOST:PORT for peers and clients. */
   readonly address: string;
-  /** Identifies the member's directory; empty if not known. Another one means another node (trap A12). */
+  /** Identifies the member's directory, or is empty if unknown. A different incarnation means a different node (trap A12). */
   readonly incarnation: string;
-  /** A learner that becomes a voter once it has caught up. */
+  /** True for a learner that becomes a voter once it has caught up. */
   readonly awaitsVote: boolean;
 }
 
@@ -51,11 +51,11 @@ export interface Configuration {
   readonly learners: readonly NodeId[];
   readonly learnersNext: readonly NodeId[];
   readonly autoLeave: boolean;
-  /** Ascending by id; founding members have none until a change adds one. */
+  /** Member records, sorted by id. Founding members have no record until a change adds one. */
   readonly records: readonly MemberRecord[];
-  /** Former members, ascending. Raft only keeps the list; the node refuses their certificates. */
+  /** Former members, sorted by id. Raft only maintains the list; the node uses it to reject their certificates. */
   readonly removed: readonly NodeId[];
-  /** The entry of the last change; 0 for the founding configuration. */
+  /** The index of the last change, or 0 for the founding configuration. */
   readonly index: LogIndex;
 }
 

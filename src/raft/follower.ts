@@ -1,4 +1,4 @@
-/** How a follower answers its leader, and forwards reads to it (§5.2, §5.3). */
+/** How a follower responds to its leader and forwards reads to it (§5.2, §5.3). */
 
 import type { Core } from "./core.ts";
 import type { EntryId, LogIndex, NodeId } from "./entry.ts";
@@ -9,12 +9,12 @@ export function onAppendEntries(core: Core, message: AppendEntries): void {
   const { log } = core;
   const { from, prevLogIndex, prevLogTerm, entries } = message;
   if (prevLogIndex < core.commitIndex) {
-    // An old message: everything committed matches already, so the log stays as it is (trap D6).
+    // This message is stale. All committed entries already match, so leave the log unchanged (trap D6).
     acknowledge(core, from, core.commitIndex);
     return;
   }
   if (!log.matches(prevLogIndex, prevLogTerm)) {
-    // The hint is where the logs may still agree, so that the leader skips whole terms (trap D5).
+    // The hint is the last entry at which the logs may still agree, which lets the leader skip whole terms (trap D5).
     const start = Math.min(prevLogIndex, log.lastIndex);
     answerAppend(core, from, prevLogIndex, log.findConflictByTerm(start, prevLogTerm));
     return;
@@ -45,10 +45,10 @@ function answerAppend(core: Core, to: NodeId, index: LogIndex, hint: EntryId | n
 }
 
 export function onHeartbeat(core: Core, message: Heartbeat): void {
-  // A leader that was deposed may still count on the log of the node that this one replaces (trap A12).
+  // A deposed leader may still be relying on the log of the node that this one replaced (trap A12).
   const isForPredecessor = !core.mayVote && message.leaderCommit > core.log.lastIndex;
   if (!isForPredecessor) core.commitTo(message.leaderCommit);
-  // This node stores nothing now. Its answer could keep a leader in office that cannot commit (trap D1).
+  // This node cannot store entries right now. Responding could prop up a leader that is unable to commit (trap D1).
   if (core.isStalled) return;
   core.send.push({
     kind: "HeartbeatResult",
@@ -59,11 +59,11 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
   });
 }
 
-/** Requests a read index from the leader. Refused if none is known, or too many reads wait. */
+/** Requests a read index from the leader. Refuses if no leader is known or too many reads are pending. */
 export function forwardRead(core: Core, context: number): "accepted" | "refused" {
   const { leader, forwarded, options } = core;
   if (leader === NO_NODE || forwarded.isFull) return "refused";
-  // It expires because the request or its answer may be lost.
+  // The read has an expiry because the request or its response may be lost.
   const wireContext = forwarded.add(context, core.ticks + options.electionTicks);
   core.send.push({
     kind: "ReadIndex",

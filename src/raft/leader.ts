@@ -1,4 +1,4 @@
-/** How a leader handles answers: commits entries, checks its quorum, confirms reads (§5.3, §5.4.2; thesis §6). */
+/** How a leader handles responses: it commits entries, checks its quorum and confirms reads (§5.3, §5.4.2; thesis §6). */
 
 import { unreachable } from "../std/invariant.ts";
 import type { Core } from "./core.ts";
@@ -22,7 +22,7 @@ export function onAppendEntriesResult(
   peer.isActive = true;
   if (message.rejected) {
     const { hintIndex, hintTerm } = message;
-    // This log may show that the two can agree only at an even earlier entry (trap D5).
+    // The leader's own log may show that the two logs can only agree at an even earlier entry (trap D5).
     const hint = hintTerm > 0 ? core.log.findConflictByTerm(hintIndex, hintTerm).index : hintIndex;
     if (!peer.retreat(message.index, hint)) return;
     if (peer.state === "replicate") peer.becomeProbe();
@@ -40,7 +40,7 @@ export function onAppendEntriesResult(
       peer.becomeReplicate();
       break;
     case "snapshot":
-      // Any answer that connects it to this log will do, even for an older index than offered (trap E3).
+      // Accept any response that reconnects the peer to this log, even at a lower index than was offered (trap E3).
       if (peer.matchIndex + 1 >= core.log.firstIndex) {
         peer.becomeProbe();
         peer.becomeReplicate();
@@ -67,8 +67,8 @@ export function onOwnEntriesStored(core: Core, leadership: Leadership): void {
 }
 
 /**
- * Commits what a quorum has stored. §5.4.2: only entries of the current term are committed by counting, and earlier
- * ones with them.
+ * Commits the entries that a quorum has stored. Only entries from the current term are committed by counting replicas;
+ * earlier entries are committed along with them (§5.4.2).
  *
  * @returns true if the commit index has changed
  */
@@ -108,14 +108,14 @@ export function onHeartbeatResult(
   }
 }
 
-/** Starts a linearizable read (thesis §6.4). Refused only if too many wait. */
+/** Starts a linearizable read (thesis §6.4). Refuses only if too many reads are pending. */
 export function requestRead(
   core: Core,
   leadership: Leadership,
   read: ReadRequest,
 ): "accepted" | "refused" {
   if (leadership.reads.isFull) return "refused";
-  // Before an entry of this term is committed, an earlier leader may have committed more than this one knows (trap B1).
+  // Until an entry from this term is committed, this leader's commit index may lag behind its predecessor's (trap B1).
   if (core.commitIndex < leadership.noop.index) leadership.reads.defer(read);
   else admitRead(core, leadership, read);
   return "accepted";
@@ -134,7 +134,7 @@ function answerRead(core: Core, { from, context }: ReadRequest, index: number): 
   core.send.push({ kind: "ReadIndexResult", from: core.id, to: from, term: 0, context, index });
 }
 
-/** Steps down without a quorum of active followers: clients would only wait (trap A8). */
+/** Steps down if a quorum is no longer active, because clients would otherwise wait in vain (trap A8). */
 export function checkQuorum(core: Core, leadership: Leadership): void {
   const active = new Map(leadership.peers.map((peer) => [peer.id, peer.isActive]));
   if (quorumTally(core.configuration, active) !== "won") {

@@ -1,4 +1,4 @@
-/** The state that a node has only while it leads. */
+/** The state that a node has only while it is the leader. */
 
 import type { RaftOptions } from "./effect.ts";
 import type { Configuration, EntryId, LogIndex, NodeId } from "./entry.ts";
@@ -15,14 +15,14 @@ export class Leadership {
   readonly uncommitted = new PendingBytes();
   /** The last entry that may be an uncommitted configuration change. */
   pendingChange: LogIndex;
-  /** The configuration has changed, and no later entry was proposed that makes a majority store the commit. */
+  /** True if the configuration has changed, and no later entry has been proposed to make its commit durable on a majority. */
   hasUnconfirmedChange = false;
-  /** The target of a leadership transfer; NO_NODE: none. */
+  /** The target of a leadership transfer, or NO_NODE if there is none. */
   transferee: NodeId = NO_NODE;
-  /** All members, with this node if it is one; ascending by id. */
+  /** All members, sorted by id. Includes this node if it is a member. */
   peers: readonly Progress[] = [];
   readonly #byId = new Map<NodeId, Progress>();
-  /** By member; only of those that have a record. */
+  /** The incarnation of each member that has a record. */
   #incarnations: ReadonlyMap<NodeId, string> = new Map();
   readonly #options: RaftOptions;
 
@@ -38,8 +38,8 @@ export class Leadership {
   }
 
   /**
-   * Adopts the members of a configuration. Members that stay keep their progress. New ones, and those with another
-   * incarnation, start as a probe at `nextIndex` (traps C9, A12).
+   * Adopts the members of a configuration. Existing members keep their progress. New members, and members with a new
+   * incarnation, start in the probe state at `nextIndex` (traps C9, A12).
    *
    * @param start.isActive whether new members count as active until the next quorum check
    */

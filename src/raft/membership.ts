@@ -1,8 +1,8 @@
 /**
- * Configuration changes: applying them, and their encoding in the log (thesis §4; like etcd's ConfChangeV2).
+ * Applies configuration changes and encodes them for the log (thesis §4; similar to etcd's ConfChangeV2).
  *
- * A simple change adds or removes at most one voter. During a joint change, a majority of both the old and the new
- * voters decides.
+ * A simple change adds or removes at most one voter. During a joint change, decisions need a majority of both the old
+ * and the new voters.
  */
 
 import type { Configuration, MemberRecord, NodeId } from "./entry.ts";
@@ -14,13 +14,13 @@ export type ChangeKind = "addVoter" | "addLearner" | "remove" | "update";
 export interface ChangeStep {
   readonly kind: ChangeKind;
   readonly id: NodeId;
-  /** Replaces the member's record; absent: it stays. */
+  /** The member's new record. If it is absent, the existing record is kept. */
   readonly record?: Omit<MemberRecord, "id">;
 }
 
 /**
- * `auto`: simple for one step, otherwise as `implicit`. `implicit`: joint, and the leader ends it. `explicit`: joint
- * until LEAVE_JOINT is proposed.
+ * With `implicit`, the change is joint and the leader ends it automatically. With `explicit`, it stays joint until
+ * LEAVE_JOINT is proposed. With `auto`, a single step is a simple change, and several steps behave like `implicit`.
  */
 export type Transition = "auto" | "implicit" | "explicit";
 
@@ -36,13 +36,13 @@ export type ChangeResult =
   | { readonly kind: "changed"; readonly configuration: Configuration }
   | { readonly kind: "invalid"; readonly reason: string };
 
-/** Applies a change. Never throws, and the result's `index` is still the old one. */
+/** Applies a change without throwing. The result keeps the old configuration's `index`. */
 export function changeConfiguration(
   configuration: Configuration,
   change: ConfigurationChange,
 ): ChangeResult {
   if (isLeaving(change)) return leaveJoint(configuration);
-  if (isJoint(configuration)) return invalid("the configuration is joint already");
+  if (isJoint(configuration)) return invalid("the configuration is already joint");
   return change.transition !== "auto" || change.steps.length > 1
     ? enterJoint(configuration, change)
     : changeSimply(configuration, change);
@@ -85,7 +85,7 @@ export function changeSimply(
   const before = new Set(configuration.voters);
   let moved = [...before].filter((id) => !draft.voters.has(id)).length;
   moved += [...draft.voters].filter((id) => !before.has(id)).length;
-  // Two majorities of neighbouring configurations must overlap.
+  // Any two majorities of consecutive configurations must overlap.
   if (moved > 1) return invalid("more than one voter changed without a joint configuration");
   return draft.finish(false);
 }
@@ -218,7 +218,7 @@ function ascii(text: string): number[] {
   ];
 }
 
-/** @returns null for an invalid change or an unknown version */
+/** Decodes a change. @returns null for an invalid change or an unknown version */
 export function decodeChange(bytes: Uint8Array): ConfigurationChange | null {
   if (bytes.length === 0) return LEAVE_JOINT;
   const version = bytes[0];

@@ -1,15 +1,15 @@
-/** Messages between nodes: the paper's RPCs as one-way messages. */
+/** Messages between nodes. The RPCs of the Raft paper are modeled as one-way messages. */
 
 import type { Entry, LogIndex, NodeId, Term } from "./entry.ts";
 
 interface Envelope {
   readonly from: NodeId;
   readonly to: NodeId;
-  /** The sender's term; 0 in ReadIndex and ReadIndexResult, which are valid in any. */
+  /** The sender's term. It is 0 in ReadIndex and ReadIndexResult, which are valid in any term. */
   readonly term: Term;
 }
 
-/** §5.3. Without entries it probes the follower's log, or updates its commit index. */
+/** Replicates entries (§5.3). Without entries, it probes the follower's log or updates its commit index. */
 export interface AppendEntries extends Envelope {
   readonly kind: "AppendEntries";
   readonly prevLogIndex: LogIndex;
@@ -19,8 +19,8 @@ export interface AppendEntries extends Envelope {
 }
 
 /**
- * Sent only when the entries up to `index` are durable. If rejected, `index` is the rejected prevLogIndex, and the hint
- * is the last entry at which the logs may still agree (trap D5).
+ * The response to AppendEntries, sent only once the entries up to `index` are durable. In a rejection, `index` is the
+ * rejected prevLogIndex, and the hint is the last entry at which the logs may still agree (trap D5).
  */
 export interface AppendEntriesResult extends Envelope {
   readonly kind: "AppendEntriesResult";
@@ -30,11 +30,11 @@ export interface AppendEntriesResult extends Envelope {
   readonly hintTerm: Term;
 }
 
-/** Prevents elections, confirms reads, and carries the commit index as far as the follower is known to match. */
+/** Prevents elections, confirms reads, and carries the commit index, capped at the follower's match index. */
 export interface Heartbeat extends Envelope {
   readonly kind: "Heartbeat";
   readonly leaderCommit: LogIndex;
-  /** Reads up to this position, assigned by the leader in this term, are confirmed by an answer; 0: none. */
+  /** A response confirms reads up to this position, which the leader assigns within its term. 0 if no reads are pending. */
   readonly readPosition: number;
 }
 
@@ -43,13 +43,13 @@ export interface HeartbeatResult extends Envelope {
   readonly readPosition: number;
 }
 
-/** §5.2. With `preVote` it asks whether an election could be won, and changes no term or vote (thesis §9.6). */
+/** Requests a vote (§5.2). A pre-vote only asks whether an election could be won, and changes no term or vote (thesis §9.6). */
 export interface RequestVote extends Envelope {
   readonly kind: "RequestVote";
   readonly preVote: boolean;
   readonly lastLogIndex: LogIndex;
   readonly lastLogTerm: Term;
-  /** The leader has handed over: voters ignore its lease (thesis §4.2.3). */
+  /** True if the leader is transferring leadership, in which case voters ignore its lease (thesis §4.2.3). */
   readonly transfer: boolean;
 }
 
@@ -57,12 +57,12 @@ export interface RequestVoteResult extends Envelope {
   readonly kind: "RequestVoteResult";
   readonly preVote: boolean;
   readonly rejected: boolean;
-  /** The last entry that the voter knows to be committed. From it a candidate learns the current configuration. */
+  /** The last entry that the voter knows to be committed. A candidate uses it to learn the current configuration. */
   readonly commitIndex: LogIndex;
   readonly commitTerm: Term;
 }
 
-/** A follower requests a read index from its leader (thesis §6.4). `context` is unique while the follower runs. */
+/** A follower's request for a read index (thesis §6.4). `context` is unique until the follower restarts. */
 export interface ReadIndex extends Envelope {
   readonly kind: "ReadIndex";
   readonly context: number;
@@ -74,7 +74,7 @@ export interface ReadIndexResult extends Envelope {
   readonly index: LogIndex;
 }
 
-/** Hands over the leadership: the receiver starts an election at once (thesis §3.10). */
+/** Transfers leadership by making the receiver start an election immediately (thesis §3.10). */
 export interface TimeoutNow extends Envelope {
   readonly kind: "TimeoutNow";
 }

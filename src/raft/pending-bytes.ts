@@ -1,12 +1,12 @@
-/** Sizes of entries that wait to be acknowledged, committed or applied. */
+/** Tracks the sizes of entries that are waiting to be acknowledged, committed or applied. */
 
 import type { LogIndex } from "./entry.ts";
 
-/** Free places at the front after which the arrays are compacted. */
+/** The arrays are compacted once this many slots at the front are unused. */
 const FREE_MAX = 1024;
 
 export class PendingBytes {
-  /** The last index of each message or batch, ascending from #head. */
+  /** The last index of each message or batch, in ascending order starting at #head. */
   readonly #lasts: number[] = [];
   readonly #sizes: number[] = [];
   #head = 0;
@@ -16,7 +16,7 @@ export class PendingBytes {
     return this.#lasts.length - this.#head;
   }
 
-  /** In bytes. */
+  /** The total size in bytes. */
   get total(): number {
     return this.#total;
   }

@@ -1,9 +1,9 @@
 /**
  * A leader's view of one follower, and what it may send next.
  *
- * - `probe`: where the logs agree is not known. One append at a time.
- * - `replicate`: it is known. A window of unacknowledged appends.
- * - `snapshot`: the entries that the follower needs were compacted. No appends.
+ * - `probe`: the point at which the logs agree is unknown, so the leader sends one append at a time.
+ * - `replicate`: that point is known, so the leader keeps a window of unacknowledged appends in flight.
+ * - `snapshot`: the entries that the follower needs have been compacted, so the leader sends no appends.
  */
 
 import { invariant } from "../std/invariant.ts";
@@ -14,8 +14,8 @@ import { PendingBytes } from "./pending-bytes.ts";
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /**
- * When to send the next append: never; if there are entries; the same, and the commit index must follow soon; or at
- * once, even without entries.
+ * When to send the next append. `ifEntries` sends one only if there are entries. `commit` does the same, but the commit
+ * index must follow soon. `always` sends one immediately, even without entries.
  */
 export type PendingAppend = "none" | "ifEntries" | "commit" | "always";
 
@@ -26,22 +26,22 @@ const URGENCY: { readonly [append in PendingAppend]: number } = {
   always: 3,
 };
 
-/** A copy, as shown in the status of a node. */
+/** A read-only copy of a follower's progress, as shown in a node's status. */
 export interface ProgressView {
   readonly id: NodeId;
   readonly state: ProgressState;
   readonly matchIndex: LogIndex;
   readonly nextIndex: LogIndex;
   readonly isLearner: boolean;
-  /** No append may be sent now. */
+  /** True if no append may be sent right now. */
   readonly isPaused: boolean;
-  /** It has answered since the last quorum check. */
+  /** True if the follower has responded since the last quorum check. */
   readonly isActive: boolean;
-  /** It has answered since the quorum check before the last one. */
+  /** True if the follower has responded in the current or the previous quorum check interval. */
   readonly isReachable: boolean;
-  /** A learner that is close enough to the log's end to become a voter (trap C8). */
+  /** True for a learner that is close enough to the end of the log to become a voter (trap C8). */
   readonly isCaughtUp: boolean;
-  /** Index of the offered snapshot; 0: none. */
+  /** The index of the offered snapshot, or 0 if there is none. */
   readonly pendingSnapshot: LogIndex;
   readonly inflightCount: number;
   readonly isInflightFull: boolean;
@@ -55,7 +55,7 @@ export class Progress {
   matchIndex: LogIndex = 0;
   /** First index to send; always above matchIndex. */
   nextIndex: LogIndex;
-  /** It has answered since the last quorum check. */
+  /** True if the follower has responded since the last quorum check. */
   isActive: boolean;
   #wasActive = false;
   isCaughtUp = false;
@@ -66,10 +66,10 @@ export class Progress {
   /** Unacknowledged appends. */
   readonly inflights = new PendingBytes();
   readonly #options: RaftOptions;
-  /** The log's end at the start of the current catch-up round, and when that was; 0 before the first. */
+  /** The log's last index and the tick at the start of the current catch-up round, or 0 before the first round. */
   #roundTarget: LogIndex = 0;
   #roundSinceTick = 0;
-  /** No append until the next answer, at least to a heartbeat. */
+  /** True if appends are paused until the next response, which may be a heartbeat response. */
   #flowPaused = false;
   /** Highest commit index sent that the follower was able to use. */
   #sentCommit: LogIndex = 0;
@@ -89,7 +89,7 @@ export class Progress {
     return this.state === "snapshot" || this.#flowPaused;
   }
 
-  /** No more appends may be sent before an acknowledgement. */
+  /** Whether further appends must wait for an acknowledgement. */
   get isWindowFull(): boolean {
     const { maxInflightMessages, maxInflightBytes } = this.#options;
     return this.inflights.count >= maxInflightMessages || this.inflights.total >= maxInflightBytes;
@@ -124,7 +124,7 @@ export class Progress {
     this.#sentCommit = index;
   }
 
-  /** The follower has stored everything up to `index`. @returns false if that was known */
+  /** Records that the follower has stored everything up to `index`. @returns false if that was already known */
   advance(index: LogIndex): boolean {
     if (index <= this.matchIndex) return false;
     this.matchIndex = index;
@@ -134,8 +134,8 @@ export class Progress {
   }
 
   /**
-   * Updates `isCaughtUp`, in rounds as in §4.2.1 of the thesis: in each, the follower receives what the log held at its
-   * start. It has caught up while a round takes at most `ticksMax`, an election timeout.
+   * Updates `isCaughtUp` using rounds, as in §4.2.1 of the thesis. In each round, the follower receives the entries that
+   * the log held when the round began. It has caught up if a round takes at most `ticksMax`, an election timeout.
    */
   measureRound(nowTick: number, lastIndex: LogIndex, ticksMax: number): void {
     if (this.matchIndex < this.#roundTarget) return;
@@ -146,7 +146,7 @@ export class Progress {
   }
 
   /**
-   * The follower rejected an append after `rejected`. The logs may agree up to `hint`.
+   * Handles the rejection of an append whose prevLogIndex was `rejected`. The logs may agree up to `hint`.
    *
    * @returns false if the rejection is out of date (trap D7)
    */
@@ -185,12 +185,12 @@ export class Progress {
     if (URGENCY[append] > URGENCY[this.pendingAppend]) this.pendingAppend = append;
   }
 
-  /** The follower could commit more if it received `commitIndex`. */
+  /** Whether the follower could commit more entries if it received `commitIndex`. */
   canBumpCommit(commitIndex: LogIndex): boolean {
     return commitIndex > this.#sentCommit && this.#sentCommit < this.nextIndex - 1;
   }
 
-  /** Discards everything, because another node has taken this id. */
+  /** Discards all progress, because another node has taken over this id. */
   forget(): void {
     this.matchIndex = 0;
     this.readAck = 0;
@@ -202,12 +202,12 @@ export class Progress {
     this.#reset("probe");
   }
 
-  /** Sends no append until the next answer. */
+  /** Pauses appends until the next response. */
   pause(): void {
     this.#flowPaused = true;
   }
 
-  /** Allows one more append, an empty one if the window is still full (trap D7). */
+  /** Allows one more append, which will be empty if the window is still full (trap D7). */
   resume(): void {
     this.#flowPaused = false;
   }

@@ -1,10 +1,10 @@
-/** Majorities and votes, also in a joint configuration (thesis §4.3). */
+/** Computes majorities and counts votes, including in joint configurations (thesis §4.3). */
 
 import type { Configuration, NodeId } from "./entry.ts";
 
 export type Tally = "won" | "lost" | "pending";
 
-/** The largest value that a majority of `voters` has reached. Infinity without voters, so that an empty half decides nothing. */
+/** The largest value that a majority of `voters` has reached. Returns Infinity for no voters, so an empty half has no effect. */
 export function majorityValue(
   voters: readonly NodeId[],
   reachedBy: (id: NodeId) => number,
@@ -21,7 +21,7 @@ function insertDescending(values: number[], value: number): void {
   values.splice(at, 0, value);
 }
 
-/** The largest value that a majority of each half has reached. */
+/** The largest value that a majority of both the incoming and the outgoing voters has reached. */
 export function quorumValue(
   configuration: Configuration,
   reachedBy: (id: NodeId) => number,
@@ -32,7 +32,7 @@ export function quorumValue(
   );
 }
 
-/** Counts votes. Without voters the result is "won", so that an empty half decides nothing. */
+/** Counts votes. With no voters the result is "won", so that an empty half of a configuration has no effect. */
 export function majorityTally(
   voters: readonly NodeId[],
   votes: ReadonlyMap<NodeId, boolean>,
@@ -49,7 +49,7 @@ export function majorityTally(
   return granted + missing >= needed ? "pending" : "lost";
 }
 
-/** Counts votes: won in both halves, or lost in one. */
+/** Counts votes in a configuration. An election is won only if both halves win, and lost if either half loses. */
 export function quorumTally(
   configuration: Configuration,
   votes: ReadonlyMap<NodeId, boolean>,
@@ -68,33 +68,33 @@ export function isLearner(configuration: Configuration, id: NodeId): boolean {
   return configuration.learners.includes(id);
 }
 
-/** `id` is the only voter. */
+/** Whether `id` is the only voter. */
 export function isSingleton(configuration: Configuration, id: NodeId): boolean {
   const { voters, outgoing } = configuration;
   return voters.length === 1 && voters[0] === id && outgoing.length === 0;
 }
 
-/** A voter or a learner. */
+/** Whether `id` is a voter or a learner. */
 export function isMember({ voters, outgoing, learners }: Configuration, id: NodeId): boolean {
   return voters.includes(id) || outgoing.includes(id) || learners.includes(id);
 }
 
-/** Voters and learners, ascending. */
+/** The ids of all voters and learners, in ascending order. */
 export function memberIds(configuration: Configuration): NodeId[] {
   const { voters, outgoing, learners } = configuration;
   return [...new Set([...voters, ...outgoing, ...learners])].sort((a, b) => a - b);
 }
 
-/** The voters of both halves, ascending. */
+/** The ids of the incoming and outgoing voters, in ascending order. */
 export function voterIds(configuration: Configuration): NodeId[] {
   return [...new Set([...configuration.voters, ...configuration.outgoing])].sort((a, b) => a - b);
 }
 
-/** The votes of one election or pre-vote; never reused for the next phase (traps A3, A7). */
+/** The votes of one election or pre-vote. An instance is never reused for the next phase (traps A3, A7). */
 export class Votes {
   readonly #votes = new Map<NodeId, boolean>();
 
-  /** Later answers of the same voter are repetitions. */
+  /** Records a vote. Later responses from the same voter are duplicates, and are ignored. */
   record(from: NodeId, granted: boolean): void {
     if (!this.#votes.has(from)) this.#votes.set(from, granted);
   }

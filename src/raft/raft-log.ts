@@ -1,36 +1,36 @@
 /**
- * The core's view of the log: the stored log, and a tail in memory.
+ * The core's view of the log, which combines the stored log with an in-memory tail.
  *
- * The tail holds the entries that may not be stored yet. It takes precedence, because the stored log may or may not
- * show an append that is not complete.
+ * The tail holds the entries that may not be stored yet. It takes precedence, because an incomplete append may or may
+ * not be visible in the stored log.
  */
 
 import { invariant } from "../std/invariant.ts";
 import type { LogReader, SnapshotMark } from "./effect.ts";
 import type { Entry, EntryId, LogIndex, Term } from "./entry.ts";
 
-/** Limits entries in one message or one apply, for those without payload. */
+/** Maximum entries per message or apply batch. The byte limits alone would not bound entries with empty payloads. */
 const MAX_ENTRIES_AT_ONCE = 4096;
-/** Limits of the tail. Stored entries stay in it until they are applied, so that they are not read from the disk. */
+/** Size limits for the tail. Stored entries stay in the tail until they are applied, to avoid reading them from disk. */
 const KEPT_ENTRIES = 4096;
 const KEPT_BYTES = 16 * 1024 * 1024;
-/** Fewer entries are not worth copying the tail. */
+/** Releasing fewer entries than this is not worth the cost of copying the tail. */
 const RELEASE_AT_LEAST = 256;
 
 export class RaftLog {
   readonly #stored: LogReader;
-  /** Entries from #offset on. Those up to #stableIndex are stored, and cached here. */
+  /** Entries from #offset onward. Those up to #stableIndex are already stored, and are only cached here. */
   #tail: Entry[] = [];
   #tailBytes = 0;
   #offset: LogIndex;
-  /** Everything up to here is durable, and no pending write replaces it. */
+  /** Every entry up to this index is durable, and no pending write replaces it. */
   #stableIndex: LogIndex;
   /** The last entry that was handed out to be stored. */
   #handedOutIndex: LogIndex;
-  /** A snapshot that replaces the stored log, and is not stored yet. */
+  /** A snapshot that replaces the stored log but has not been stored yet. */
   #snapshot: SnapshotMark | null = null;
   #isSnapshotHandedOut = false;
-  /** Indexes of all configuration changes above the commit index, ascending (trap C3). */
+  /** The indexes of all configuration changes above the commit index, in ascending order (trap C3). */
   #changes: LogIndex[] = [];
 
   constructor(stored: LogReader) {
@@ -62,7 +62,7 @@ export class RaftLog {
     return this.#stableIndex;
   }
 
-  /** Needs firstIndex − 1 ≤ index ≤ lastIndex. */
+  /** Returns the term at `index`. Requires firstIndex − 1 ≤ index ≤ lastIndex. */
   term(index: LogIndex): Term {
     const kept = this.#tail[index - this.#offset];
     if (kept !== undefined) return kept.term;
@@ -71,21 +71,21 @@ export class RaftLog {
     return this.#stored.term(index);
   }
 
-  /** The log has this entry. False if it is beyond the end or compacted. */
+  /** Whether the log contains this entry. Returns false if the index is beyond the end or has been compacted. */
   matches(index: LogIndex, term: Term): boolean {
     if (index > this.lastIndex || index < this.firstIndex - 1) return false;
     return this.term(index) === term;
   }
 
-  /** A candidate's log with this last entry is at least as up to date as this one (§5.4.1). */
+  /** Whether a candidate's log that ends with this entry is at least as up to date as this log (§5.4.1). */
   isUpToDate(index: LogIndex, term: Term): boolean {
     const lastTerm = this.lastTerm;
     return term > lastTerm || (term === lastTerm && index >= this.lastIndex);
   }
 
   /**
-   * The largest index ≤ `index` whose term is ≤ `term`. Two logs cannot agree after it (trap D5). The term is 0 if it
-   * was compacted.
+   * Finds the largest index ≤ `index` whose term is ≤ `term`. The two logs cannot agree beyond that index (trap D5). The
+   * returned term is 0 if the entry has been compacted.
    */
   findConflictByTerm(index: LogIndex, term: Term): EntryId {
     const floor = this.firstIndex - 1;
@@ -97,7 +97,7 @@ export class RaftLog {
     return { index: 0, term: 0 };
   }
 
-  /** Entries from `from` to `through`: at least one, then as many as fit. Empty beyond the end. */
+  /** Returns the entries from `from` to `through`: at least one, and as many as fit. Returns none if `from` is past the end. */
   slice(from: LogIndex, through: LogIndex, maxBytes: number): readonly Entry[] {
     const last = Math.min(through, this.lastIndex, from + MAX_ENTRIES_AT_ONCE - 1);
     if (from > last) return [];
@@ -132,8 +132,8 @@ export class RaftLog {
   }
 
   /**
-   * Appends a leader's entries, the first of which follows a matching one. Only conflicting entries are removed: a
-   * reordered or repeated message must not shorten the log (§5.3, trap D6).
+   * Appends a leader's entries, which must follow a matching entry. Only conflicting entries are removed, because a
+   * reordered or duplicate message must not shorten the log (§5.3, trap D6).
    */
   merge(entries: readonly Entry[], commitIndex: LogIndex): void {
     let at = 0;
@@ -153,7 +153,7 @@ export class RaftLog {
     }
   }
 
-  /** Removes everything from `index` on. */
+  /** Removes all entries from `index` onward. */
   #cut(index: LogIndex): void {
     const kept = Math.max(index - this.#offset, 0);
     this.#tailBytes -= payloadBytes(this.#tail.slice(kept));
@@ -168,7 +168,7 @@ export class RaftLog {
     return this.#handedOutIndex < this.lastIndex;
   }
 
-  /** Hands out the entries that are to be stored, once. */
+  /** Returns the entries that need to be stored. Each entry is returned only once. */
   takeNewEntries(): readonly Entry[] {
     if (!this.hasNewEntries) return [];
     const entries = this.#tail.slice(this.#handedOutIndex + 1 - this.#offset);
@@ -177,8 +177,8 @@ export class RaftLog {
   }
 
   /**
-   * A write that ended with `last` is durable. Ignored if that entry has been replaced since: its replacement is not
-   * durable yet (trap D9).
+   * Records that a write ending with `last` is durable. Does nothing if that entry has since been replaced, because its
+   * replacement is not durable yet (trap D9).
    */
   stableTo(last: EntryId): void {
     if (last.index <= this.#stableIndex || last.index > this.lastIndex) return;
@@ -191,7 +191,7 @@ export class RaftLog {
     this.#stableIndex = last.index;
   }
 
-  /** Replaces the whole log by a snapshot. */
+  /** Replaces the whole log with a snapshot. */
   restore(snapshot: SnapshotMark): void {
     this.#tail = [];
     this.#tailBytes = 0;
@@ -203,7 +203,7 @@ export class RaftLog {
     this.#changes = [];
   }
 
-  /** Hands out the snapshot that is to be stored, once. */
+  /** Returns the snapshot that needs to be stored. Each snapshot is returned only once. */
   takeNewSnapshot(): SnapshotMark | null {
     if (this.#isSnapshotHandedOut) return null;
     this.#isSnapshotHandedOut = this.#snapshot !== null;
@@ -214,7 +214,7 @@ export class RaftLog {
     return this.#snapshot !== null && !this.#isSnapshotHandedOut;
   }
 
-  /** Finds the configuration changes after `index`. Reads the whole log; only for the start. */
+  /** Finds the configuration changes after `index`. This scans the log, so it is only used at startup. */
   findChanges(index: LogIndex): void {
     const last = this.lastIndex;
     let at = Math.max(index + 1, this.firstIndex);
@@ -227,7 +227,7 @@ export class RaftLog {
     }
   }
 
-  /** Hands out the configuration changes up to `commitIndex`, once. */
+  /** Returns the configuration changes up to `commitIndex`. Each change is returned only once. */
   takeChanges(commitIndex: LogIndex): readonly Entry[] {
     const first = this.#changes[0];
     if (first === undefined || first > commitIndex) return [];
@@ -239,7 +239,7 @@ export class RaftLog {
     return entries;
   }
 
-  /** Drops stored entries from memory that were handed out for applying, or that exceed the limits. */
+  /** Evicts stored entries from memory once they have been handed out for applying, or if the tail exceeds its limits. */
   release(applyingIndex: LogIndex): void {
     const tooMany = this.#tailBytes > KEPT_BYTES || this.#tail.length > KEPT_ENTRIES;
     const through = tooMany ? this.#stableIndex : Math.min(this.#stableIndex, applyingIndex);
@@ -257,7 +257,7 @@ export function payloadBytes(entries: readonly Entry[]): number {
   return bytes;
 }
 
-/** A separate function, so that appending an entry formats no message. */
+/** Kept separate from `append`, so that the hot path does not format an error message. */
 function leavesGap({ index }: Entry): never {
   invariant(false, `append of ${index} leaves a gap`);
 }

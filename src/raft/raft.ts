@@ -1,8 +1,8 @@
 /**
  * The consensus core's interface: inputs go in, effects come out.
  *
- * It has no I/O, no clock, and no source of randomness but the given one. The caller steps inputs, then performs what
- * takeEffects() returns. After an InvariantViolation the node must halt.
+ * The core has no I/O, no clock, and no source of randomness other than the one passed in. The caller steps inputs, then
+ * performs the effects that takeEffects() returns. After an InvariantViolation, the node must halt.
  */
 
 import { invariant, unreachable } from "../std/invariant.ts";
@@ -41,7 +41,7 @@ import { abortTransfer, startTransfer, stepDown } from "./transfer.ts";
 export type { Stored } from "./core.ts";
 export type { ProgressView } from "./progress.ts";
 
-/** Defaults for everything except `id` and `random`. Made for ticks of 50 ms. */
+/** Defaults for everything except `id` and `random`, tuned for 50 ms ticks. */
 export const DEFAULT_RAFT_OPTIONS: Omit<RaftOptions, "id" | "random"> = {
   electionTicks: 10,
   heartbeatTicks: 2,
@@ -61,11 +61,11 @@ export class Raft {
   #persistedSeq = 0;
   /** The tick at which each pending write was requested; the oldest has seq #persistedSeq + 1. */
   readonly #requestedAtTicks: number[] = [];
-  /** The last hard state that was passed on to be stored. */
+  /** The last hard state that was handed out to be stored. */
   #requestedHardState: HardState;
-  /** The status that `changed` reported last. */
+  /** The status that was last reported in `changed`. */
   #reported: RaftStatus;
-  /** Handed out and not yet applied. */
+  /** Entries that have been handed out but not yet applied. */
   readonly #applying = new PendingBytes();
 
   /** Starts as a follower. Only `persist` effects may change the stored log. */
@@ -107,7 +107,7 @@ export class Raft {
         break;
       case "peerReset":
         core.leadership?.progressOf(input.peer)?.forget();
-        // Unsent messages assume the log of the former directory.
+        // Unsent messages were built for the log of the peer's previous incarnation.
         core.send = core.send.filter(({ to }) => to !== input.peer);
         break;
       case "transferLeadership":
@@ -127,16 +127,16 @@ export class Raft {
     }
   }
 
-  /** Proposes at least one command: all are accepted or none. They get consecutive indexes. */
+  /** Proposes one or more commands. Either all of them are accepted, with consecutive indexes, or none are. */
   propose(payloads: readonly Uint8Array[]): ProposalResult {
     return propose(this.#core, "command", payloads);
   }
 
   /**
-   * Proposes a change of the members, one at a time. It is in force once its entry is committed, and complete once the
-   * configuration is no longer joint.
+   * Proposes a membership change. Only one change may be in progress. It takes effect once its entry is committed, and is
+   * complete once the configuration is no longer joint.
    *
-   * @param expected refused if the configuration's index is another one
+   * @param expected if given, the change is refused unless the current configuration has this index
    */
   proposeConfiguration(change: ConfigurationChange, expected?: LogIndex): ProposalResult {
     return proposeChange(this.#core, change, expected);
@@ -144,7 +144,7 @@ export class Raft {
 
   /**
    * Requests an index at which a read is linearizable. If accepted, `readStates` or `readsDropped` will contain the
-   * context. Refused if no leader is known, or too many reads wait.
+   * context. The request is refused if no leader is known or too many reads are pending.
    */
   readIndex(context: number): "accepted" | "refused" {
     const core = this.#core;
@@ -171,12 +171,12 @@ export class Raft {
     };
   }
 
-  /** The target of a leadership transfer; NO_NODE: none. */
+  /** Returns the target of a leadership transfer, or NO_NODE if there is none. */
   transferee(): NodeId {
     return this.#core.leadership?.transferee ?? NO_NODE;
   }
 
-  /** Some followers have not been sent the commit index: step `broadcastCommit` soon. */
+  /** Whether some followers have not been sent the commit index. If so, step `broadcastCommit` soon. */
   needsCommitBroadcast(): boolean {
     const core = this.#core;
     return core.leadership !== null && needsCommitBroadcast(core, core.leadership);
@@ -187,12 +187,12 @@ export class Raft {
     return this.#core.log.stableIndex;
   }
 
-  /** Replication progress of all members, ascending by id; empty unless this node leads. */
+  /** Returns the replication progress of all members, sorted by id. The list is empty unless this node is the leader. */
   progress(): readonly ProgressView[] {
     return this.#core.leadership?.peers.map((peer) => peer.view()) ?? [];
   }
 
-  /** All effects since the last call; null if there are none. Call it after each batch of inputs. */
+  /** Returns all effects since the last call, or null if there are none. Call it after each batch of inputs. */
   takeEffects(): Effects | null {
     const core = this.#core;
     if (core.leadership !== null) flush(core, core.leadership);
@@ -228,7 +228,7 @@ export class Raft {
     const { leadership, options } = core;
     if (leadership === null) {
       if (core.electionElapsed < core.electionTimeout) return;
-      // A node that may not campaign still clears the known leader: others measure the time without a leader by it.
+      // A node that may not campaign still clears its known leader, which other parts use to measure time without a leader.
       if (!core.isEligible || core.isAbstaining) core.followLeader(NO_NODE);
       campaign(core, options.preVote ? "preVote" : "election");
       return;
@@ -239,7 +239,7 @@ export class Raft {
       repeatOffers(core, leadership);
       if (options.checkQuorum) checkQuorum(core, leadership);
       if (core.leadership === null) return;
-      // The target did not take over in time: this leader goes on (thesis §3.10).
+      // The target did not take over in time, so this node remains the leader (thesis §3.10).
       if (leadership.transferee !== NO_NODE) {
         abortTransfer(leadership);
         completeChange(core, leadership);
@@ -257,11 +257,11 @@ export class Raft {
     const { leadership } = core;
     if (leadership === null) return;
     startTransfer(core, leadership, to);
-    // A joint change may have waited for the cancelled transfer.
+    // A joint change may have been waiting for the cancelled transfer.
     if (to === core.id) completeChange(core, leadership);
   }
 
-  /** Unacknowledged appends to this peer are probably lost. */
+  /** Falls back to probing, because unacknowledged appends to this peer have probably been lost. */
   #onUnreachable(id: NodeId): void {
     const peer = this.#core.leadership?.progressOf(id);
     if (peer?.state === "replicate") peer.becomeProbe();
@@ -276,8 +276,8 @@ export class Raft {
   }
 
   /**
-   * Steps down if a write takes twice an election timeout. Heartbeats need no disk: they would keep the others from
-   * electing a leader that can commit (trap D1).
+   * Steps down if a write has been pending for two election timeouts. Heartbeats do not touch the disk, so they would
+   * otherwise keep the other nodes from electing a leader that can commit (trap D1).
    */
   #watchDisk(): void {
     const core = this.#core;
@@ -293,8 +293,8 @@ export class Raft {
     invariant(term <= core.currentTerm, `persist ${seq} completed in a later term`);
     this.#requestedAtTicks.splice(0, seq - this.#persistedSeq);
     this.#persistedSeq = seq;
-    // The entries of a write in an earlier term may have been replaced. The new term needs a write of its own, and each
-    // write reports the end of the log (trap D9).
+    // Entries written in an earlier term may have been replaced since. Ignoring them is safe, because the new term needs
+    // its own write, and every write reports the end of the log (trap D9).
     if (term !== core.currentTerm) return;
     core.log.stableTo(last);
     // The first write of a candidate's term contains its vote.
@@ -328,7 +328,7 @@ export class Raft {
     if (!mustStore) {
       if (thenSend.length === 0) return null;
       if (this.#persistedSeq === this.#requestedSeq) {
-        // Everything before these messages is durable already.
+        // All earlier writes are already durable, so these messages can be sent now.
         core.send.push(...thenSend);
         core.thenSend = [];
         return null;
@@ -337,7 +337,7 @@ export class Raft {
     core.thenSend = [];
     const seq = ++this.#requestedSeq;
     this.#requestedAtTicks.push(core.ticks);
-    // The commit index alone needs no write.
+    // A change to the commit index alone does not need a write.
     const isHardStateNew = isVoteNew || (mustStore && isCommitNew);
     const hardState = isHardStateNew ? { currentTerm, votedFor, commitIndex } : null;
     if (hardState !== null) this.#requestedHardState = hardState;
@@ -375,8 +375,8 @@ export class Raft {
     ) {
       return null;
     }
-    invariant(core.commitIndex >= reported.commitIndex, "commitIndex never falls");
-    invariant(core.currentTerm >= reported.currentTerm, "currentTerm never falls");
+    invariant(core.commitIndex >= reported.commitIndex, "commitIndex never decreases");
+    invariant(core.currentTerm >= reported.currentTerm, "currentTerm never decreases");
     this.#reported = this.status();
     return this.#reported;
   }

@@ -1,14 +1,14 @@
 /**
- * Linearizable reads that wait for a read index (thesis §6.4).
+ * Tracks linearizable reads that are waiting for a read index (thesis §6.4).
  *
- * A quorum confirms positions that the leader assigns, not the contexts of callers. So a late answer to an earlier
- * round of heartbeats never confirms a later read (traps B2, B3).
+ * A quorum confirms positions assigned by the leader, rather than the callers' contexts. A late response to an earlier
+ * round of heartbeats therefore never confirms a later read (traps B2, B3).
  */
 
 import { invariant } from "../std/invariant.ts";
 import type { LogIndex, NodeId } from "./entry.ts";
 
-/** `from` is this node, or a follower that forwards a read with its own context. */
+/** A read request. `from` is either this node or a follower that forwarded the read with its own context. */
 export interface ReadRequest {
   readonly from: NodeId;
   readonly context: number;
@@ -20,10 +20,10 @@ interface PositionedRead extends ReadRequest {
   readonly index: LogIndex;
 }
 
-/** The reads of one leadership. */
+/** The pending reads of a leader during one term. */
 export class LeaderReads {
   readonly #limit: number;
-  /** Requested before this leader had committed an entry of its term (trap B1). */
+  /** Reads that arrived before this leader had committed an entry from its term (trap B1). */
   #deferred: ReadRequest[] = [];
   #waiting: PositionedRead[] = [];
   /** The last position assigned to a read. */
@@ -43,14 +43,14 @@ export class LeaderReads {
     return this.#announced;
   }
 
-  /** Some reads need a new round of heartbeats. */
+  /** Whether any reads need a new round of heartbeats. */
   get needsRound(): boolean {
     return this.#assigned > this.#announced;
   }
 
-  /** Keeps a read until this leader has committed an entry of its term. */
+  /** Holds a read until this leader has committed an entry from its term. */
   defer(read: ReadRequest): void {
-    invariant(!this.isFull, "reads beyond the limit are refused before");
+    invariant(!this.isFull, "a read was deferred although the queue is full");
     this.#deferred.push(read);
   }
 
@@ -60,20 +60,20 @@ export class LeaderReads {
     return deferred;
   }
 
-  /** Assigns the position of the next round of heartbeats. */
+  /** Registers a read for the next round of heartbeats. */
   register({ from, context }: ReadRequest, commitIndex: LogIndex): void {
     if (this.#assigned === this.#announced) this.#assigned++;
     this.#waiting.push({ from, context, position: this.#assigned, index: commitIndex });
   }
 
-  /** Starts a round. @returns the position that its heartbeats carry; 0 if no read waits */
+  /** Starts a round. @returns the position that its heartbeats carry, or 0 if no reads are pending */
   announce(): number {
     if (this.#waiting.length === 0) return 0;
     this.#announced = this.#assigned;
     return this.#announced;
   }
 
-  /** Takes the reads that a quorum has confirmed with `position`. */
+  /** Removes and returns the reads that a quorum has confirmed with `position`. */
   confirm(position: number): readonly PositionedRead[] {
     invariant(position <= this.#announced, `position ${position} was never announced`);
     let count = 0;
@@ -97,7 +97,7 @@ interface ForwardedRead {
 /** Reads that a follower has forwarded to its leader. */
 export class ForwardedReads {
   readonly #limit: number;
-  /** By the context in the message; oldest first. */
+  /** Reads keyed by the context sent in the message, oldest first. */
   readonly #reads = new Map<number, ForwardedRead>();
   #nextWireContext: number;
 

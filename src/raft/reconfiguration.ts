@@ -1,4 +1,4 @@
-/** How a leader proposes and completes configuration changes. core.ts puts them in force once they are committed. */
+/** How a leader proposes and completes configuration changes. core.ts applies them once they are committed. */
 
 import type { Core } from "./core.ts";
 import type { ProposalResult } from "./effect.ts";
@@ -16,7 +16,7 @@ import { isVoter, memberIds } from "./quorum.ts";
 import { broadcastCommit, flush, propose, requestAppends } from "./replication.ts";
 import { abortTransfer, stepDown } from "./transfer.ts";
 
-/** @param expected the index of the configuration that the change is meant for; refused if it has changed (trap C7) */
+/** Proposes a change. If `expected` is given, refuses unless it is the index of the current configuration (trap C7). */
 export function proposeChange(
   core: Core,
   change: ConfigurationChange,
@@ -27,8 +27,8 @@ export function proposeChange(
   if (expected !== undefined && expected !== configuration.index) {
     return { kind: "refused", reason: "configurationMoved" };
   }
-  // One change at a time (trap C2). Before an entry of this term is committed, a change by an earlier leader may be in
-  // force that this one does not know (trap C1).
+  // Allow only one change at a time (trap C2). Until an entry from this term is committed, an earlier leader may have
+  // committed a change that this leader is not aware of (trap C1).
   if (core.commitIndex < Math.max(leadership.noop.index, leadership.pendingChange)) {
     return { kind: "refused", reason: "changePending" };
   }
@@ -40,11 +40,11 @@ export function proposeChange(
   return result;
 }
 
-/** A configuration change was committed. */
+/** Updates the leader's state after a configuration change has been committed. */
 export function onConfigurationChanged(core: Core, leadership: Leadership): void {
   const { configuration, log } = core;
   const members = memberIds(configuration);
-  // The last message to removed members: they learn that the change is committed.
+  // Send removed members one last message, so that they learn that the change is committed.
   broadcastCommit(core, leadership);
   if (leadership.peers.some(({ id }) => !members.includes(id))) flush(core, leadership);
   leadership.updatePeers(configuration, { nextIndex: Math.max(log.lastIndex, 1), isActive: true });
@@ -54,7 +54,7 @@ export function onConfigurationChanged(core: Core, leadership: Leadership): void
   requestAppends(leadership, "ifEntries");
 }
 
-/** Takes the next step of a committed change. It may end the leadership. */
+/** Takes the next step of a committed change, which may make this leader step down. */
 export function completeChange(core: Core, leadership: Leadership): void {
   const { configuration } = core;
   if (!isVoter(configuration, core.id)) {
@@ -66,12 +66,12 @@ export function completeChange(core: Core, leadership: Leadership): void {
     confirmChange(core, leadership);
     return;
   }
-  // Also if an earlier leader began the joint change (trap C6).
+  // Leave the joint configuration even if an earlier leader entered it (trap C6).
   proposeChange(core, LEAVE_JOINT);
 }
 
 /**
- * Proposes an entry, with which a majority stores that the change is committed. Without it, after a power cut and the
+ * Proposes an entry that makes a majority durably record the change as committed. Otherwise, after a power cut and the
  * loss of this node, the others would need a quorum of the old configuration (trap C4).
  */
 function confirmChange(core: Core, leadership: Leadership): void {

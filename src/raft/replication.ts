@@ -1,4 +1,4 @@
-/** How a leader appends proposals and sends entries and heartbeats (§5.3; thesis §10.2.1). leader.ts handles the answers. */
+/** How a leader appends proposals and sends entries and heartbeats (§5.3; thesis §10.2.1). leader.ts handles the responses. */
 
 import { invariant } from "../std/invariant.ts";
 import type { Core } from "./core.ts";
@@ -21,7 +21,7 @@ export function propose(
   const { uncommitted } = leadership;
   let bytes = 0;
   for (const payload of payloads) bytes += payload.length;
-  // One proposal is always accepted, however large.
+  // If nothing is uncommitted, accept the proposal regardless of its size.
   const isTooMuch = uncommitted.total + bytes > core.options.maxUncommittedBytes;
   if (uncommitted.total > 0 && bytes > 0 && isTooMuch) {
     return { kind: "refused", reason: "tooMuchUncommitted" };
@@ -50,7 +50,7 @@ export function commitAppend({ options }: Core): PendingAppend {
   return options.delayCommitBroadcast === true ? "commit" : "always";
 }
 
-/** Sends the commit index to followers that no entry has updated. */
+/** Sends the commit index to followers that have not received it with an entry. */
 export function broadcastCommit(core: Core, leadership: Leadership): void {
   for (const peer of leadership.peers) {
     if (peer.pendingAppend !== "commit") continue;
@@ -72,7 +72,7 @@ export function flush(core: Core, leadership: Leadership): void {
       if (pendingAppend === "commit") peer.pendingAppend = pendingAppend;
       continue;
     }
-    // Until the whole log is sent or the window is full.
+    // Keep sending until the whole log has been sent or the window is full.
     let more = core.options.maxInflightMessages;
     while (more > 0 && sendAppend(core, peer, "ifEntries")) more--;
   }
@@ -85,7 +85,7 @@ function sendAppend(core: Core, peer: Progress, append: PendingAppend): boolean 
   const { log, options } = core;
   const prevLogIndex = peer.nextIndex - 1;
   if (prevLogIndex < log.firstIndex - 1) return offerSnapshot(core, peer);
-  // With a full window an empty append finds out what was lost (trap D7).
+  // If the window is full, send an empty append to detect lost messages (trap D7).
   const isFull = peer.state === "replicate" && peer.isWindowFull;
   const entries = isFull ? [] : log.slice(peer.nextIndex, log.lastIndex, options.maxMessageBytes);
   if (entries.length === 0 && append !== "always") return false;
@@ -108,7 +108,7 @@ export function broadcastHeartbeat(core: Core, leadership: Leadership): void {
   const readPosition = leadership.reads.announce();
   for (const peer of leadership.peers) {
     if (peer.id === core.id) continue;
-    // Only what the follower is known to have (trap D4).
+    // Never send a commit index beyond what the follower is known to have (trap D4).
     const leaderCommit = Math.min(peer.matchIndex, core.commitIndex);
     core.send.push({
       kind: "Heartbeat",

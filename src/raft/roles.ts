@@ -1,4 +1,4 @@
-/** Changes of a node's role (Figure 4). Each discards the state of the old role. */
+/** Role transitions (Figure 4). Each transition discards the state of the previous role. */
 
 import { invariant } from "../std/invariant.ts";
 import type { Core } from "./core.ts";
@@ -16,7 +16,7 @@ export function becomeFollower(core: Core, term: Term, leader: NodeId): void {
   core.followLeader(leader);
 }
 
-/** A pre-candidate has no new term and no vote of its own (thesis §9.6; trap A3). */
+/** Becomes a pre-candidate, without entering a new term or recording a vote (thesis §9.6; trap A3). */
 export function becomePreCandidate(core: Core): void {
   invariant(core.role !== "leader", "a leader does not campaign");
   leaveRole(core);
@@ -40,7 +40,7 @@ export function becomeLeader(core: Core): Leadership {
   invariant(core.role === "candidate", `a ${core.role} cannot become leader`);
   invariant(core.votedFor === core.id, "a leader has voted for itself");
   const { log, currentTerm } = core;
-  // Its own vote is durable, and so is everything that was written before.
+  // The leader's own vote is durable, so all earlier writes are too.
   invariant(log.stableIndex === log.lastIndex, "a new leader's log is durable");
   leaveRole(core);
   core.role = "leader";
@@ -55,7 +55,7 @@ export function becomeLeader(core: Core): Leadership {
     own.isActive = true;
   }
   core.leadership = leadership;
-  // §5.4.2: earlier entries are committed only with one of this term.
+  // Entries from earlier terms can only be committed along with an entry from this term (§5.4.2).
   log.append({ ...noop, kind: "noop", payload: NO_BYTES });
   leadership.uncommitted.add(noop.index, 0);
   for (const peer of leadership.peers) peer.pendingAppend = "always";

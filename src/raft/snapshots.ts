@@ -1,6 +1,6 @@
 /**
- * Offering and installing snapshots (§7). The node fetches the data itself; until it is here and verified, the core
- * keeps its log, votes and follows.
+ * Offers and installs snapshots (§7). The node fetches the data outside the core. Until the snapshot has been received and
+ * verified, the core keeps its log, and continues to vote and follow the leader.
  */
 
 import type { Core } from "./core.ts";
@@ -16,8 +16,8 @@ import type { Progress } from "./progress.ts";
 export function offerSnapshot(core: Core, peer: Progress): boolean {
   // An unreachable peer would stay in the snapshot state and receive no entries later (trap E4).
   if (!peer.isActive) return false;
-  // The oldest index from which the log can continue. The leader's database may not reach a later one, because it stores
-  // only committed entries, and committing may need this peer.
+  // Offer the oldest index from which the log can continue. The leader's database may never reach a later one, because it
+  // stores only committed entries, and committing may require this peer.
   const index = core.log.firstIndex - 1;
   if (peer.matchIndex >= index) return false;
   core.send.push({
@@ -32,7 +32,7 @@ export function offerSnapshot(core: Core, peer: Progress): boolean {
   return true;
 }
 
-/** Repeats the offers to active peers, because an offer or its answer may be lost. */
+/** Resends snapshot offers to active peers, because an offer or its response may have been lost. */
 export function repeatOffers(core: Core, leadership: Leadership): void {
   for (const peer of leadership.peers) {
     if (peer.state === "snapshot" && peer.isActive) offerSnapshot(core, peer);
@@ -44,12 +44,12 @@ export function onInstallSnapshot(core: Core, message: InstallSnapshot): void {
   if (needsSnapshot(core, lastIncludedIndex, lastIncludedTerm)) {
     core.fetchSnapshot = { from, index: lastIncludedIndex, term: lastIncludedTerm };
   } else {
-    // The leader waits for an answer in any case (trap E2).
+    // The leader is waiting for a response either way (trap E2).
     acknowledge(core, from, core.commitIndex);
   }
 }
 
-/** False if the log has the entry at the snapshot's index: then it commits that entry and keeps the log (trap E1). */
+/** Whether a snapshot is needed. If the log already has the snapshot's last entry, commits that entry instead (trap E1). */
 function needsSnapshot(core: Core, index: LogIndex, term: number): boolean {
   if (index <= core.commitIndex) return false;
   if (!core.log.matches(index, term)) return true;
@@ -57,7 +57,7 @@ function needsSnapshot(core: Core, index: LogIndex, term: number): boolean {
   return false;
 }
 
-/** A fetched snapshot is ready. It replaces the log, unless the log has caught up meanwhile. */
+/** Replaces the log with a fetched snapshot, unless the log has caught up in the meantime. */
 export function onSnapshotReady(core: Core, mark: SnapshotMark): void {
   if (core.role !== "follower") return;
   if (needsSnapshot(core, mark.index, mark.term)) {
@@ -67,7 +67,7 @@ export function onSnapshotReady(core: Core, mark: SnapshotMark): void {
   if (core.leader !== NO_NODE) acknowledge(core, core.leader, core.commitIndex);
 }
 
-/** A peer has fetched a snapshot or failed to: probe it after its next answer. */
+/** Handles the end of a peer's snapshot transfer, successful or not, by probing the peer after its next response. */
 export function onSnapshotEnded(
   leadership: Leadership,
   { peer: id, outcome }: { readonly peer: NodeId; readonly outcome: "taken" | "failed" },

@@ -24,7 +24,7 @@ export function onMessage(core: Core, message: Message): void {
   dispatch(core, message);
 }
 
-/** Answers of a removed member are ignored, with their term (trap A9). */
+/** Whether a message is a response from a removed member. Such responses, including their term, are ignored (trap A9). */
 function isFromRemovedMember(core: Core, message: Message): boolean {
   switch (message.kind) {
     case "AppendEntriesResult":
@@ -69,8 +69,8 @@ function compareTerm(core: Core, message: Message): boolean {
 }
 
 /**
- * This node has heard from a leader recently, and votes for no other node (thesis §4.2.3). A request by the known
- * leader itself means that it no longer leads (trap A6).
+ * Whether this node has heard from a leader recently, and therefore must not vote for another node (thesis §4.2.3). A vote
+ * request from the known leader itself means that it has stepped down (trap A6).
  */
 function isLeased(core: Core, message: RequestVote): boolean {
   const { checkQuorum, electionTicks } = core.options;
@@ -87,17 +87,17 @@ function onLowerTerm(core: Core, message: Message): void {
   switch (message.kind) {
     case "AppendEntries":
     case "Heartbeat":
-      // Sends this node's term. Otherwise a node that returns with a higher term could neither follow the leader nor
+      // Reply with this node's term. Otherwise a node that rejoins with a higher term could neither follow the leader nor
       // win an election against it (trap A5).
       if (checkQuorum || preVote) acknowledge(core, message.from, 0);
       return;
     case "RequestVote":
-      // Without an answer a pre-candidate would stay in an old term for ever (trap A4).
+      // Without a response, a pre-candidate would stay in an old term forever (trap A4).
       if (message.preVote) rejectVote(core, message);
       return;
     case "RequestVoteResult":
-      // A removed node may stay in an older term and reject every request. It may be the only one that knows of the
-      // configuration in which its vote is not needed (trap C5).
+      // A removed node may stay in an older term and reject every request. It may also be the only node that knows about
+      // the configuration in which its vote is no longer needed (trap C5).
       learnCommit(core, message);
       return;
     default:
@@ -105,7 +105,7 @@ function onLowerTerm(core: Core, message: Message): void {
   }
 }
 
-/** Handles a message of the current term, or without a term. */
+/** Handles a message from the current term, or one that has no term. */
 function dispatch(core: Core, message: Message): void {
   const { leadership } = core;
   switch (message.kind) {
@@ -134,7 +134,7 @@ function dispatch(core: Core, message: Message): void {
       if (leadership !== null) onHeartbeatResult(core, leadership, message);
       return;
     case "ReadIndex":
-      // If it is refused, the follower's read expires.
+      // If the request is refused, the follower's read will expire.
       if (leadership !== null) requestRead(core, leadership, message);
       return;
     case "ReadIndexResult":

@@ -1,4 +1,4 @@
-/** Handing over the leadership (thesis §3.10). Proposals are refused during a transfer (trap D12). */
+/** Leadership transfer (thesis §3.10). Proposals are refused during a transfer (trap D12). */
 
 import type { Core } from "./core.ts";
 import type { NodeId } from "./entry.ts";
@@ -9,7 +9,7 @@ import { isVoter } from "./quorum.ts";
 import { flush } from "./replication.ts";
 import { becomeFollower } from "./roles.ts";
 
-/** Replaces an earlier transfer to another node, and ends after one election timeout. */
+/** Starts a transfer, replacing any earlier transfer to another node. The transfer is aborted after one election timeout. */
 export function startTransfer(core: Core, leadership: Leadership, to: NodeId): void {
   const peer = leadership.progressOf(to);
   if (peer === undefined || !isVoter(core.configuration, to)) return;
@@ -26,7 +26,7 @@ export function abortTransfer(leadership: Leadership): void {
   leadership.transferee = NO_NODE;
 }
 
-/** The target takes over once it has the whole log. */
+/** Lets the target take over once it has the whole log. */
 export function continueTransfer(core: Core, leadership: Leadership, peer: Progress): void {
   if (leadership.transferee !== peer.id || peer.matchIndex !== core.log.lastIndex) return;
   sendTimeoutNow(core, peer.id);
@@ -36,7 +36,7 @@ function sendTimeoutNow(core: Core, to: NodeId): void {
   core.send.push({ kind: "TimeoutNow", from: core.id, to, term: core.currentTerm });
 }
 
-/** Becomes a follower. Sends the commit index first, and lets the voter with the longest log take over. */
+/** Steps down to follower, after sending the commit index and asking the voter with the longest log to take over. */
 export function stepDown(core: Core, leadership: Leadership): void {
   flush(core, leadership);
   let best = null;
