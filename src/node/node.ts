@@ -601,11 +601,11 @@ export class Node implements NodeService {
   };
 
   readonly leaderElsewhere: NodeService["leaderElsewhere"] = () => {
-    if (this.#leadingTerm !== null || this.#refuseRead() !== null) return "";
+    if (this.#leadingTerm !== null || this.#refuseRead() !== null) return null;
     const { leader } = this.#raft.status();
     const { id, advertise } = this.#config;
-    const address = leader === NO_NODE || leader === id ? "" : this.#peers.addressOf(leader);
-    return address === advertise ? "" : address;
+    const address = leader === NO_NODE || leader === id ? null : this.#peers.addressOf(leader);
+    return address === advertise ? null : address || null;
   };
 
   /** @returns why this node takes no writes now; null: it does */

@@ -138,9 +138,9 @@ export interface NodeService {
    */
   overloaded(kind: "write" | "read", user: string): Failure | null;
   /**
-   * @returns the leader's HOST:PORT, if this node would refuse a write with NOT_LEADER; else empty. Cheap.
+   * @returns the leader's HOST:PORT, if this node would refuse a write with NOT_LEADER; else null. Cheap.
    */
-  leaderElsewhere(): string;
+  leaderElsewhere(): string | null;
   status(): LocalStatus;
   /** The requests that this node is processing. `find`: null if there is no such request, or it has ended. */
   readonly activity: { list(): ActiveRequest[]; find(id: string): ActiveRequest | null };

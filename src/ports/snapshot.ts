@@ -77,9 +77,9 @@ export interface RunningDigest {
 
 export interface SnapshotFiles {
   /** @returns the copy with this id if it still exists; else one as of `atLeast` or later, which may take long */
-  offer(atLeast: LogIndex, id: string, done: Completion<OutgoingSnapshot>): void;
-  /** Id of a partly fetched snapshot; empty: none. */
-  begun(): string;
+  offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
+  /** Id of a partly fetched snapshot, or null if there is none. */
+  begun(): string | null;
   /** One at a time. */
   receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void;
   /**

@@ -215,9 +215,9 @@ export class FakeNode implements NodeService {
     return this.full;
   }
 
-  leaderElsewhere(): string {
+  leaderElsewhere(): string | null {
     const { role, leaderAddress, address } = this.current;
-    return role === "leader" || leaderAddress === address ? "" : leaderAddress;
+    return role === "leader" || leaderAddress === address ? null : leaderAddress || null;
   }
 
   query(call: QueryRequest, sink: QueryCallSink): RunningQuery {

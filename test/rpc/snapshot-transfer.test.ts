@@ -55,7 +55,7 @@ class MemoryFiles implements SnapshotFiles {
     return { open() {}, cancel() {} };
   }
 
-  offer(_atLeast: number, _id: string, done: Completion<OutgoingSnapshot>): void {
+  offer(_atLeast: number, _id: string | null, done: Completion<OutgoingSnapshot>): void {
     const bytes = this.gives;
     if (bytes === null) return void setImmediate(() => done(new Error("nothing here"), null));
     const snapshot: OutgoingSnapshot = {

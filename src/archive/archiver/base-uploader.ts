@@ -143,7 +143,7 @@ export class BaseUploader {
     await archive.removeIncomplete(node);
     if (this.#phase !== "running") throw new Error("the node is stopping");
     const originIndex = this.#parts.originIndex();
-    const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, "", done));
+    const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, null, done));
     try {
       const { id, index } = copy.manifest;
       const own = { cluster, node, originIndex, madeAtMs: environment.wallMs(), missing: null };

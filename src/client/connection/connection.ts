@@ -82,8 +82,8 @@ const ID_MAX = 0xffff_ffff;
 
 export class Connection {
   readonly address: string;
-  /** Empty until the node has answered, or if its cluster is not formed yet. */
-  clusterId = "";
+  /** Null until the node has answered, or if its cluster is not formed yet. */
+  clusterId: string | null = null;
   /** Id of the node that serves the stream; 0 until it has answered. */
   node = 0;
   /** The node advertises another address than this one, which may be that of a load balancer. */
@@ -91,7 +91,7 @@ export class Connection {
   /** When the node first answered. */
   readyAt = 0;
   /** The nodes that the stream passes; see `NODE_KEY`. */
-  #route = "";
+  #route: string | undefined;
   /** It ends for this reason when no request is pending. */
   #retiredBecause: BalsaError | null = null;
   readonly #owner: ConnectionOwner;
@@ -191,7 +191,7 @@ export class Connection {
     this.#route = metadata.get(NODE_KEY).join("");
     this.node = Number(this.#route.split(",").at(-1));
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
-    this.clusterId = metadata.get(CLUSTER_ID_KEY).join("");
+    this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
@@ -256,14 +256,14 @@ export class Connection {
     request: R,
     timeoutMs: number,
     answer: Answer<T>,
-    route = "",
+    route?: string,
   ): void {
     const client = this.#client;
     if (client === null || this.#state === "lost") {
       nextTick(answer, this.#lostBecause, null);
       return;
     }
-    const target = { node: route, cluster: this.clusterId };
+    const target = { node: route, cluster: this.clusterId ?? undefined };
     callUnary(
       client,
       { path: method.path, request: method.request.encode(request), timeoutMs, ...target },

@@ -316,7 +316,7 @@ export class Router implements ConnectionOwner {
       return;
     }
     // The connection may be older than the node's cluster.
-    if (!this.#admit(member, connection, status.clusterId)) return;
+    if (!this.#admit(member, connection, status.clusterId || null)) return;
     this.learn(status);
     if (status.role === "leader") {
       const isNews = this.#leader === null || status.term > this.#leaderTerm;
@@ -492,7 +492,7 @@ export class Router implements ConnectionOwner {
   connectionReady(connection: Connection): void {
     const member = this.#memberOf(connection);
     if (member === undefined) return;
-    if (connection.clusterId === "" && this.#cluster !== null) {
+    if (connection.clusterId === null && this.#cluster !== null) {
       // It may join any cluster, and would then serve calls on this connection.
       const text = `${member.address}: the node belongs to no cluster yet`;
       connection.close(new BalsaError("UNAVAILABLE", text));
@@ -541,11 +541,12 @@ export class Router implements ConnectionOwner {
   }
 
   /** Closes the connection if the node belongs to another cluster. Returns whether it may be used. */
-  #admit(member: Member, connection: Connection, clusterId: string): boolean {
+  #admit(member: Member, connection: Connection, clusterId: string | null): boolean {
     const { address } = member;
+    if (clusterId === null) return true;
     const cluster = { id: clusterId, address };
     if (!this.#isForeign(cluster)) {
-      if (clusterId !== "") member.isOwn = true;
+      member.isOwn = true;
       return true;
     }
     // If the node was replaced by another cluster's, or was only discovered, the client goes on with the others.

@@ -71,7 +71,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   #digests = 0;
   #idle: (() => void)[] = [];
   #incoming: IncomingFile | null = null;
-  #begun = "";
+  #begun: string | null = null;
   #copyNumber = 0;
   /** Serialises calls of `receive`, because they use the same file. */
   #receiving: Promise<unknown> = Promise.resolve();
@@ -84,11 +84,11 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
 
   // --- copies for other nodes ---------------------------------------------------------------------------------
 
-  offer(atLeast: LogIndex, id: string, done: Completion<OutgoingSnapshot>): void {
+  offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void {
     notify(this.#offer(atLeast, id), done);
   }
 
-  async #offer(atLeast: LogIndex, id: string): Promise<OutgoingSnapshot> {
+  async #offer(atLeast: LogIndex, id: string | null): Promise<OutgoingSnapshot> {
     const current = [...this.#copies].filter(({ isStale }) => !isStale);
     for (const copy of current) {
       // Prefer the copy of which the receiver already has a part.
@@ -184,7 +184,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
 
   // --- fetching a snapshot ------------------------------------------------------------------------------------
 
-  begun(): string {
+  begun(): string | null {
     return this.#begun;
   }
 
@@ -196,7 +196,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       this.#begun = (JSON.parse(text) as SnapshotManifest).id;
     } catch {
       // Missing or incomplete: the pages are still compared.
-      this.#begun = "";
+      this.#begun = null;
     }
   }
 
@@ -258,7 +258,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     const { directory } = this.#options;
     const { index, term, bytes, digest } = manifest;
     const expected = { index, term, bytes, digest };
-    this.#begun = "";
+    this.#begun = null;
     try {
       await this.#run({ kind: "check", path: directory.incoming, expected });
       await directory.keep(manifest);

@@ -61,7 +61,7 @@ export function currentIndex(
 
 function offer(files: SnapshotFiles, atLeast: number): Promise<OutgoingSnapshot> {
   return new Promise((resolve, reject) => {
-    files.offer(atLeast, "", (error, copy) => {
+    files.offer(atLeast, null, (error, copy) => {
       if (copy !== null) resolve(copy);
       else reject(new BalsaError("UNAVAILABLE", error?.message ?? "no copy was made"));
     });

@@ -117,7 +117,7 @@ export class SnapshotSource {
       () => this.#send({ kind: "keepAlive", keepAlive: {} }),
       KEEP_ALIVE_MS,
     );
-    this.#parts.files.offer(want.atLeast, want.begun, (error, snapshot) => {
+    this.#parts.files.offer(want.atLeast, want.begun || null, (error, snapshot) => {
       if (this.#waiting !== null) clearInterval(this.#waiting);
       if (this.#over) return snapshot?.release();
       if (snapshot === null) return this.#refuse(error?.message ?? "no copy could be made");

@@ -122,7 +122,7 @@ export class SnapshotTransfer implements SnapshotTransport {
       from: this.#options.id,
       to: from,
       atLeast,
-      begun: files.begun(),
+      begun: files.begun() ?? "",
     };
     const receiver = new SnapshotReceiver(socket, want, {
       silenceMs: this.#silenceMs,

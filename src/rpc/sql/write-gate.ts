@@ -94,15 +94,15 @@ export class WriteGate {
     if (request.noForward) return node.execute(request, sink);
     const allowedMs = request.timeoutMs === 0 ? defaultTimeoutMs : request.timeoutMs;
     const elsewhere = node.leaderElsewhere();
-    if (elsewhere !== "") return forwarder.forward(elsewhere, request, allowedMs, sink);
+    if (elsewhere !== null) return forwarder.forward(elsewhere, request, allowedMs, sink);
     // This node leads, or has just lost the leadership.
     const startedMs = performance.now();
     let cancelled = false;
     let running = node.execute(request, {
       done: (result, index) => sink.done(result, index),
       failed: (failure) => {
-        const leader = cancelled ? "" : this.#leaderFor(failure);
-        if (leader === "") {
+        const leader = cancelled ? null : this.#leaderFor(failure);
+        if (leader === null) {
           sink.failed(failure);
           return;
         }
@@ -123,16 +123,16 @@ export class WriteGate {
     const { node, forwarder } = this.#parts;
     return (call, sink) => {
       const leader = node.leaderElsewhere();
-      return leader === "" ? null : forwarder.forwardRead(leader, call, delegation, sink);
+      return leader === null ? null : forwarder.forwardRead(leader, call, delegation, sink);
     };
   }
 
-  /** Address of the leader to forward to; empty if unknown. */
-  #leaderFor(failure: Failure): string {
-    if (failure.code !== "NOT_LEADER" || failure.outcome !== "not-applied") return "";
+  /** Address of the leader to forward to; null if unknown. */
+  #leaderFor(failure: Failure): string | null {
+    if (failure.code !== "NOT_LEADER" || failure.outcome !== "not-applied") return null;
     const { leaderAddress, address } = this.#parts.node.status();
-    const leader = leaderAddress === "" ? (failure.facts["leader"] ?? "") : leaderAddress;
-    return leader === address ? "" : leader;
+    const leader = leaderAddress || failure.facts["leader"] || null;
+    return leader === address ? null : leader;
   }
 }
 
