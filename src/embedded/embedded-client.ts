@@ -1,4 +1,7 @@
-/** The client of an embedded node: its writes resolve when the node's own file has them (docs/decisions/embedded-node.md). */
+/**
+ * The client of an embedded node. Its writes resolve only once they are visible in the node's local database file.
+ * See docs/decisions/embedded-node.md.
+ */
 
 import { Client, type WriteResponse } from "../client/client.ts";
 import { Database } from "../client/database.ts";
@@ -16,18 +19,18 @@ import type { LocalFile } from "./local-file.ts";
 type Limits = Pick<CallOptions, "deadlineMs" | "signal">;
 
 const DEADLINE_MS = 10_000;
-/** Shortest wait for a write, whatever its deadline or signal: to give up makes `local` fail for all its callers. */
+/** Minimum time to wait for a write, regardless of its deadline or signal. Giving up makes `local` fail for every caller. */
 const WAIT_MS_MIN = 1_000;
 
-/** Waits until the file of an embedded node has log entries. */
+/** Waits for log entries to be applied to an embedded node's database file. */
 export class Replica {
-  /** The node has stopped by itself, and applies nothing any more. */
+  /** Whether the node has halted and no longer applies entries. */
   isHalted = false;
   readonly #id: number;
   readonly #file: LocalFile;
-  /** A client of this node alone. */
+  /** A client that connects only to this node. */
   readonly #own: Database;
-  /** The first index that did not arrive in time; 0: none. Writes do not wait until it has. */
+  /** The first index that was not applied in time, or 0. Writes skip the wait until that index has been applied. */
   #overdue = 0;
 
   constructor(id: number, file: LocalFile, options: ConnectOptions) {
@@ -37,21 +40,24 @@ export class Replica {
     this.#own = new Database(new Client(client), { ...call, observed: UNPUBLISHED });
   }
 
-  /** Waits for all writes that any client had acknowledged before. @throws as a linearizable read */
+  /** Waits until all previously acknowledged writes are applied locally. @throws the errors of a linearizable read */
   barrier(limits: Limits): Promise<void> {
     return this.#read({ ...limits, consistency: "linearizable" });
   }
 
-  /** Waits for this index. Never fails, because the write has taken effect: instead the file refuses reads while it is behind. */
-  async reach(index: number, waitMs: number): Promise<void> {
+  /**
+   * Waits until `index` is applied locally.
+   * Never rejects, because the write has already committed. On timeout, local reads fail until the node catches up.
+   */
+  async waitForIndex(index: number, waitMs: number): Promise<void> {
     if (this.#overdue !== 0 && this.#file.has(this.#overdue)) this.#overdue = 0;
-    if (this.#overdue !== 0 || this.isHalted) return this.#file.demand(index);
+    if (this.#overdue !== 0 || this.isHalted) return this.#file.requireIndex(index);
     try {
       const deadlineMs = Math.max(WAIT_MS_MIN, Math.floor(waitMs));
       await this.#read({ deadlineMs, consistency: "session", atLeast: index });
     } catch {
       this.#overdue ||= index;
-      this.#file.demand(index);
+      this.#file.requireIndex(index);
     }
   }
 
@@ -91,13 +97,13 @@ class EmbeddedClient extends Client {
   override write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
     const end = performance.now() + options.deadlineMs;
     return super.write(batch, options).then(async (response) => {
-      await this.replica.reach(response.index, end - performance.now());
+      await this.replica.waitForIndex(response.index, end - performance.now());
       return response;
     });
   }
 
   override awaitLocal({ deadlineMs }: ResolvedCallOptions): Promise<void> {
-    return this.replica.reach(this.seenIndex, deadlineMs);
+    return this.replica.waitForIndex(this.seenIndex, deadlineMs);
   }
 }
 
@@ -109,7 +115,7 @@ class EmbeddedDatabase extends Database {
     this.#replica = client.replica;
   }
 
-  /** Has no default deadline: the other instances of the app may be deployed much later. */
+  /** Waits for the cluster. There is no default deadline, because other instances may be deployed much later. */
   override async ready(options: CallOptions = {}): Promise<void> {
     while (options?.deadlineMs === undefined && !this.#replica.isHalted) {
       try {

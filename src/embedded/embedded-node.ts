@@ -1,7 +1,7 @@
 /**
- * A node inside an app: a client of the cluster, and synchronous reads of the node's own file.
- * The node runs on a thread of its own, so that a busy app delays no heartbeat. It handles no signals, and never ends the
- * process.
+ * Runs a node inside an application, and provides a cluster client and synchronous reads of the local database file.
+ * The node runs on a worker thread, so a busy application does not delay heartbeats. It installs no signal handlers and
+ * never exits the process.
  */
 
 import { join } from "node:path";
@@ -23,18 +23,19 @@ import { LocalDatabase } from "./local-database.ts";
 import { LocalFile } from "./local-file.ts";
 import type { FromNodeThread, NodeThreadData, ToNodeThread } from "./node-thread.ts";
 
-/** Beside this file: TypeScript when run from the sources, JavaScript when built. */
+/** The worker's entry point is TypeScript when running from source, and JavaScript when built. */
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const THREAD = new URL(IS_SOURCE ? "./node-thread.ts" : "./node-thread.js", import.meta.url);
-/** Then the thread is terminated, and its SQLite processes with it. */
+/** After this timeout, `close` terminates the thread and its SQLite processes. */
 const CLOSE_MS_MAX = 12_000;
 
 /**
- * Opens a node in this process. Resolves once it listens and its files are open. `await node.db.ready()` then waits for the other
- * nodes, without a time limit unless you give one, and the node logs which of them are missing.
+ * Starts a node in this process. Resolves once the node is listening and its files are open.
+ * Use `await node.db.ready()` to wait for the other nodes. That call has no default deadline, and the node logs which
+ * peers are missing.
  *
- * @throws BalsaError INVALID_ARGUMENT that names a bad or misspelt option; REFUSED beyond the loopback without `tls` or
- *   `insecure`; UNAVAILABLE if the port or the directory cannot be had.
+ * @throws BalsaError INVALID_ARGUMENT for an invalid or unknown option; REFUSED for a non-loopback address without `tls`
+ *   or `insecure`; UNAVAILABLE if the port or the directory cannot be used
  */
 export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise<EmbeddedNode> {
   checkEmbeddedOptions(given as EmbeddedNodeOptions);
@@ -69,7 +70,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
   return new EmbeddedNode({ thread, options, network, port, peers, extensions });
 }
 
-/** The function runs in the app's thread, because it cannot be sent to another one. */
+/** Answers the worker's credential requests on the application's thread, because functions cannot be sent to a worker. */
 function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials): void {
   const ask = async () => checkCredentials(await archiveCredentials());
   const answer = async (): Promise<void> => {
@@ -81,7 +82,7 @@ function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials)
   });
 }
 
-/** Resolves to the port. @throws what the thread failed with. */
+/** Waits for the node to open, and returns its port. @throws the error that the worker failed with */
 function opened(thread: Worker): Promise<number> {
   return new Promise((resolve, reject) => {
     thread.on("message", (message: FromNodeThread) => {
@@ -89,7 +90,9 @@ function opened(thread: Worker): Promise<number> {
       else if (message.kind === "failed") reject(toError(message.failure));
     });
     thread.once("error", reject);
-    thread.once("exit", () => reject(new BalsaError("INTERNAL", "the node's thread ended")));
+    thread.once("exit", () =>
+      reject(new BalsaError("INTERNAL", "the node's worker thread exited")),
+    );
   });
 }
 
@@ -102,21 +105,25 @@ interface Opened {
   readonly extensions: readonly Extension[];
 }
 
-/** A node that runs in this process; see `openNode`. */
+/** A node running in the current process. Use `openNode` to create one. */
 export class EmbeddedNode {
   readonly id: number;
-  /** HOST:PORT at which this process reaches the node. */
+  /** The HOST:PORT that this process can use to connect to the node. */
   readonly address: string;
-  /** A client of the cluster, this node first. Its writes resolve when `local` sees them. Closed with the node. */
+  /**
+   * A cluster client that tries this node first. Its writes resolve once they are visible to `local`. It is closed
+   * together with the node.
+   */
   readonly db: Database;
   /**
-   * Synchronous reads of this node's file. They see all finished writes of `db`, and fail with UNAVAILABLE while the node
-   * cannot get one. Writes of other clients arrive a moment later; `await barrier()` waits for those.
+   * Synchronous reads of this node's database file.
+   * Reads see every completed write made through `db`, and fail with UNAVAILABLE if the node has not been able to apply
+   * one. Writes from other clients become visible shortly after they commit; use `await barrier()` to wait for them.
    */
   readonly local: LocalDatabase;
   /**
-   * Resolves with the reason if the node stops by itself, for instance after a failed disk. Then the app should close it; it
-   * can continue as a client.
+   * Resolves with the error if the node halts, for example after a disk failure. The application should then close the
+   * node, and can carry on as a regular client.
    */
   readonly halted: Promise<Error>;
   readonly #thread: Worker;
@@ -125,7 +132,7 @@ export class EmbeddedNode {
   readonly #ended: Promise<void>;
   #closing: Promise<void> | null = null;
 
-  /** Made by `openNode`. */
+  /** Use `openNode` instead of calling this constructor. */
   constructor({ thread, options, network, port, peers, extensions }: Opened) {
     this.id = options.id;
     this.#thread = thread;
@@ -151,16 +158,16 @@ export class EmbeddedNode {
   }
 
   /**
-   * Waits until `local` sees all writes that any client had acknowledged before this call. Costs one round to a majority, like
-   * a linearizable read, and fails like one.
+   * Waits until every write acknowledged to any client before this call is visible to `local`.
+   * Like a linearizable read, this costs one round trip to a majority and can fail with the same errors.
    */
   async barrier(options: Pick<CallOptions, "deadlineMs" | "signal"> = {}): Promise<void> {
     await this.#replica.barrier(options);
   }
 
   /**
-   * Stops the node in order, as `balsa serve` does at SIGTERM: hands the leadership over, and closes all files and
-   * connections. Can be called more than once.
+   * Shuts the node down gracefully, as `balsa serve` does on SIGTERM: transfers leadership, then closes all files and
+   * connections. This method is idempotent.
    */
   close(): Promise<void> {
     this.#closing ??= this.#close();

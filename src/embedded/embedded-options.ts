@@ -12,21 +12,21 @@ import type { OwnTlsOptions } from "../tls/credentials.ts";
 
 export interface EmbeddedNodeOptions
   extends Omit<ArchivingNodeOptions, "advertise" | "peers" | "extensions" | "isReadLocally"> {
-  /** HOST:PORT to bind, for peers and other clients; port 0 only with `advertise`. */
+  /** The HOST:PORT to listen on for peers and clients. Port 0 requires `advertise`. */
   readonly listen: string;
-  /** HOST:PORT at which other nodes and clients reach it. Default `listen`. */
+  /** The HOST:PORT that other nodes and clients use to reach this node. Defaults to `listen`. */
   readonly advertise?: string;
-  /** This node's certificate, its key and the CA, from `balsa cert`: each the path of a file, or PEM text. */
+  /** This node's certificate, key and CA from `balsa cert`, each as a file path or PEM text. */
   readonly tls?: OwnTlsOptions;
-  /** Allows connections without encryption, also from other machines. Default false, but without `tls` on the loopback. */
+  /** Allows unencrypted connections, even from other hosts. Defaults to false, which still permits loopback without `tls`. */
   readonly insecure?: boolean;
-  /** More names by which HTTP clients without TLS may address it; `.example.com` allows subdomains. Default none. */
+  /** Additional host names that HTTP clients may use without TLS. `.example.com` matches all subdomains. */
   readonly allowedHosts?: readonly string[];
-  /** HOST:PORT of each founding member by id, this node included; not needed with `join`. */
+  /** The HOST:PORT of each initial member by id, including this node. Not needed with `join`. */
   readonly peers?: ReadonlyMap<number, string> | { readonly [id: number]: string };
-  /** SQLite extensions, the same on all nodes; also loaded into this process, for `local`. Default none. */
+  /** SQLite extensions, which must be identical on all nodes. They are also loaded into this process for `local`. */
   readonly extensions?: readonly ExtensionOptions[];
-  /** Level of the node's log on standard error. Default `warn`. */
+  /** The minimum level that the node logs to standard error. Defaults to `warn`. */
   readonly logLevel?: LogLevel;
 }
 

@@ -1,4 +1,4 @@
-/** The public interface for apps that run a node in their process: the import "balsa/embedded". */
+/** The `balsa/embedded` entry point, for applications that run a node in their own process. */
 
 export { EmbeddedNode, openNode } from "./embedded-node.ts";
 export type { EmbeddedNodeOptions } from "./embedded-options.ts";

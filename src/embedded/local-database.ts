@@ -1,4 +1,4 @@
-/** Synchronous reads of the node's database file in the app's own process, as fast as better-sqlite3 itself. */
+/** Synchronous, in-process reads of the node's database file, as fast as using better-sqlite3 directly. */
 
 import { types } from "node:util";
 import { type Given, toArgs } from "../client/args.ts";
@@ -12,23 +12,24 @@ import { type LocalFile, localFailure, type Prepared, type RowFormat } from "./l
 const PREPARED_MAX = 500;
 const ROWS: RowFormat = { pluck: false, raw: false, safeIntegers: false };
 
-/** A read-only view of the node's own file; see `EmbeddedNode.local`. */
+/** A read-only view of the node's local database file. See `EmbeddedNode.local`. */
 export class LocalDatabase {
   readonly #file: LocalFile;
   readonly #statements = new Map<string, LocalStatement<object>>();
 
-  /** Made by `openNode`. */
+  /** Use `EmbeddedNode.local` instead of calling this constructor. */
   constructor(file: LocalFile) {
     this.#file = file;
   }
 
   /**
-   * Prepares a statement that reads. The same text gives the same object.
+   * Prepares a read-only statement. Statements are cached by their SQL text.
    *
-   * Refused as on a node: statements that write, Balsa's own tables, and pragmas that change the connection.
+   * Writes, access to Balsa's internal tables, and pragmas that modify the connection are rejected, as they are on a node.
    *
-   * @throws BalsaError REFUSED, which says why; INVALID_ARGUMENT for another number of statements; UNAVAILABLE while this
-   *   node has no database yet, or lacks a write of `node.db`; CLOSED after the node was closed; SqlError if it does not parse.
+   * @throws BalsaError REFUSED if the statement is not allowed; INVALID_ARGUMENT unless `sql` is exactly one statement;
+   * UNAVAILABLE if the node has no database yet or has not applied a write from `node.db`; CLOSED after the node is closed
+   * @throws SqlError if SQLite cannot prepare the statement
    */
   prepare<R extends object = Row>(sql: string): LocalStatement<R> {
     let statement = this.#statements.get(sql);
@@ -41,7 +42,8 @@ export class LocalDatabase {
   }
 
   /**
-   * A read with its values, as `db.sql`. @throws as `db.sql`; its methods throw as `prepare`.
+   * Builds a query from a tagged template, like `db.sql`.
+   * @throws the same errors as `db.sql`. The query's methods throw the same errors as `prepare`.
    * @example
    * const city = node.local.sql<City>`SELECT * FROM city WHERE id = ${id}`.get();
    */
@@ -51,35 +53,40 @@ export class LocalDatabase {
   ): LocalQuery<R> => new LocalQuery<R>(strings, values, this);
 
   /**
-   * The log index of the data that is read here: now, or of the transaction. It includes each write whose `RunResult.index` is
-   * not higher. As `atLeast` of a session read, it makes sure that the read sees no older data.
+   * The log index of the local data, or of the current transaction's snapshot.
+   * The data includes every write whose `RunResult.index` is at most this value. Pass it as `atLeast` to a session read to
+   * ensure that the read does not return older data.
    *
-   * @throws BalsaError UNAVAILABLE or CLOSED, as `prepare`.
+   * @throws BalsaError UNAVAILABLE or CLOSED, as for `prepare`
    */
   get index(): number {
     return this.#file.appliedIndex();
   }
 
   /**
-   * Runs the function, which must not be async, in one snapshot. It blocks no writer.
+   * Runs a synchronous function against a single snapshot, without blocking writes.
    *
-   * @throws BalsaError INVALID_ARGUMENT for an async function, or while an iterator is open; what the function throws.
+   * @throws BalsaError INVALID_ARGUMENT if the function is async or an iterator is open; any error that the function
+   * throws
    */
   transaction<T>(read: () => T): T {
     return this.#file.transaction(() => {
       const result = read();
       if (!types.isPromise(result)) return result;
       result.catch(() => undefined);
-      throw new BalsaError("INVALID_ARGUMENT", "the function of node.local.transaction is async");
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        "the function passed to node.local.transaction must not be async",
+      );
     });
   }
 }
 
-/** What `node.local.sql` returns: a statement with its values, and methods of `LocalStatement` without arguments. */
+/** A statement with bound values, as returned by `node.local.sql`. Its methods take no arguments. */
 export class LocalQuery<R extends object = Row> extends SqlFragment {
   readonly #local: LocalDatabase;
 
-  /** Made by `LocalDatabase.sql`. */
+  /** Use `LocalDatabase.sql` instead of calling this constructor. */
   constructor(
     strings: TemplateStringsArray,
     values: readonly TemplateValue[],
@@ -107,39 +114,40 @@ export class LocalQuery<R extends object = Row> extends SqlFragment {
   }
 }
 
-/** A prepared statement on a node's own file, with better-sqlite3's methods. */
+/** A prepared statement on the node's local database file, with the same methods as in better-sqlite3. */
 export class LocalStatement<R extends object = Row> {
-  /** The text of the statement. */
+  /** The SQL text of the statement. */
   readonly source: string;
-  readonly #form: RowFormat;
+  readonly #format: RowFormat;
   readonly #file: LocalFile;
-  /** The connection and schema for which `#prepared` was prepared. */
+  /** Identifies the connection and schema version that `#prepared` belongs to. */
   #schema: object;
   #prepared: Prepared;
 
-  /** Made by `LocalDatabase.prepare`. */
-  constructor(file: LocalFile, source: string, form: RowFormat) {
+  /** Use `LocalDatabase.prepare` instead of calling this constructor. */
+  constructor(file: LocalFile, source: string, format: RowFormat) {
     this.source = source;
-    this.#form = form;
+    this.#format = format;
     this.#file = file;
     file.connect();
     this.#schema = file.schema;
     try {
-      this.#prepared = file.prepare(source, form);
+      this.#prepared = file.prepare(source, format);
     } catch (error) {
       throw withSql(error, source);
     }
   }
 
   /**
-   * The first row, or undefined if there is none.
+   * Returns the first row, or undefined if there are no rows.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the parameters do not fit; SqlError.
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters
+   * @throws SqlError if the query fails
    */
   get<N>(...args: Given<N>): R | undefined {
     const call = this.#start("local.get", args);
     try {
-      return this.#file.query(() => this.#current().get(...ready(args))) as R | undefined;
+      return this.#file.query(() => this.#current().get(...convertArgs(args))) as R | undefined;
     } catch (error) {
       return fail(error, this.source, call);
     } finally {
@@ -147,11 +155,11 @@ export class LocalStatement<R extends object = Row> {
     }
   }
 
-  /** All rows. @throws as `get`. */
+  /** Returns all rows. @throws the same errors as `get` */
   all<N>(...args: Given<N>): R[] {
     const call = this.#start("local.all", args);
     try {
-      return this.#file.query(() => this.#current().all(...ready(args))) as R[];
+      return this.#file.query(() => this.#current().all(...convertArgs(args))) as R[];
     } catch (error) {
       return fail(error, this.source, call);
     } finally {
@@ -160,39 +168,39 @@ export class LocalStatement<R extends object = Row> {
   }
 
   /**
-   * Iterates over the rows. An open iterator keeps its snapshot, so the node's WAL grows: do not leave one open.
-   * @throws as `get`, also during the iteration.
+   * Iterates over the rows. Always finish or close the iterator: it holds a snapshot, which makes the node's WAL grow.
+   * @throws the same errors as `get`, including during iteration
    */
   iterate<N>(...args: Given<N>): IterableIterator<R> {
     const call = this.#start("local.iterate", args);
     try {
       this.#file.connect();
-      // A separate statement, so that this one can be executed while the iterator is open.
-      const rows = this.#file.prepare(this.source, this.#form).iterate(...ready(args));
+      // Use a separate statement, so that this one can still run while the iterator is open.
+      const rows = this.#file.prepare(this.source, this.#format).iterate(...convertArgs(args));
       return new LocalRows(rows as IterableIterator<R>, this.source, call);
     } catch (error) {
       return fail(error, this.source, call);
     }
   }
 
-  /** The columns of its result, as `Statement.columns`. @throws SqlError if it no longer fits the schema. */
+  /** Describes the result columns, like `Statement.columns`. @throws SqlError if a schema change invalidated the statement */
   columns(): ColumnDefinition[] {
     return this.#file.query(() => this.#current().columns());
   }
 
-  /** The same statement, giving only the first column of each row. */
+  /** Returns a copy of the statement that yields only the first column of each row. */
   pluck(): LocalStatement<R> {
-    return new LocalStatement<R>(this.#file, this.source, { ...this.#form, pluck: true });
+    return new LocalStatement<R>(this.#file, this.source, { ...this.#format, pluck: true });
   }
 
-  /** The same statement, giving each row as an array. */
+  /** Returns a copy of the statement that yields each row as an array. */
   raw(): LocalStatement<R> {
-    return new LocalStatement<R>(this.#file, this.source, { ...this.#form, raw: true });
+    return new LocalStatement<R>(this.#file, this.source, { ...this.#format, raw: true });
   }
 
-  /** The same statement, giving every INTEGER as a bigint; else those beyond 2^53 lose their last digits. */
+  /** Returns a copy of the statement that yields integers as bigints. Otherwise, integers above 2^53 lose precision. */
   safeIntegers(): LocalStatement<R> {
-    return new LocalStatement<R>(this.#file, this.source, { ...this.#form, safeIntegers: true });
+    return new LocalStatement<R>(this.#file, this.source, { ...this.#format, safeIntegers: true });
   }
 
   /** Publishes the start of a call, if there are subscribers. */
@@ -206,21 +214,21 @@ export class LocalStatement<R extends object = Row> {
   #current(): Prepared {
     const { schema } = this.#file;
     if (schema !== this.#schema) {
-      this.#prepared = this.#file.prepare(this.source, this.#form);
+      this.#prepared = this.#file.prepare(this.source, this.#format);
       this.#schema = schema;
     }
     return this.#prepared;
   }
 }
 
-/** Converts an error, ends the call with it, and throws it. */
+/** Converts an error, publishes it to subscribers, and throws it. */
 function fail(cause: unknown, sql: string, call: ObservedCall | undefined): never {
   const error = withSql(localFailure(cause), sql);
   call?.fail(error);
   throw error;
 }
 
-/** Converts the errors of an iterator, and publishes its end. */
+/** Wraps a row iterator to convert its errors and publish the end of the call. */
 class LocalRows<R> implements IterableIterator<R> {
   readonly #rows: IterableIterator<R>;
   readonly #sql: string;
@@ -254,19 +262,21 @@ class LocalRows<R> implements IterableIterator<R> {
 }
 
 /** Converts the arguments in place. */
-function ready(given: readonly unknown[]): readonly unknown[] {
+function convertArgs(given: readonly unknown[]): readonly unknown[] {
   const args = given as unknown[];
-  for (let at = 0; at < args.length; at += 1) args[at] = bound(args[at] as BindValue | Args);
+  for (let at = 0; at < args.length; at += 1) args[at] = convertValue(args[at] as BindValue | Args);
   return args;
 }
 
-/** Binds integral numbers as INTEGER, as the client does; better-sqlite3 alone would bind them as REAL. */
-function bound(given: BindValue | Args): unknown {
+/** Converts a value for binding. Whole numbers bind as INTEGER, as in the client; better-sqlite3 would bind them as REAL. */
+function convertValue(given: BindValue | Args): unknown {
   if (typeof given === "number") return Number.isSafeInteger(given) ? BigInt(given) : given;
   if (typeof given === "boolean") return given ? 1n : 0n;
   if (typeof given !== "object" || given === null || ArrayBuffer.isView(given)) return given;
   if (given instanceof Real) return given.value;
   if (types.isDate(given)) return given.toISOString();
-  if (Array.isArray(given)) return given.map(bound);
-  return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, bound(value)]));
+  if (Array.isArray(given)) return given.map(convertValue);
+  return Object.fromEntries(
+    Object.entries(given).map(([name, value]) => [name, convertValue(value)]),
+  );
 }

@@ -1,4 +1,4 @@
-/** An app's read-only connection to its node's database file. It reconnects when a snapshot has replaced the file. */
+/** The application's read-only connection to its node's database file. Reconnects when a snapshot replaces the file. */
 
 import { statSync } from "node:fs";
 import Database from "better-sqlite3";
@@ -16,14 +16,14 @@ import type { ColumnDefinition } from "../model/result.ts";
 import { isError } from "../std/error-message.ts";
 import { performance } from "../std/timers.ts";
 
-/** The form of the rows; see better-sqlite3's methods with these names. */
+/** How rows are returned. See the better-sqlite3 methods of the same names. */
 export interface RowFormat {
   readonly pluck: boolean;
   readonly raw: boolean;
   readonly safeIntegers: boolean;
 }
 
-/** A prepared statement. Its arguments are converted already. */
+/** A prepared statement that expects arguments already converted for better-sqlite3. */
 export interface Prepared {
   get(...args: readonly unknown[]): unknown;
   all(...args: readonly unknown[]): unknown[];
@@ -33,10 +33,10 @@ export interface Prepared {
 
 /** The writer holds its lock only briefly. */
 const BUSY_TIMEOUT_MS = 1_000;
-/** Interval at which reads check whether the file was replaced: a check costs about as much as a read. */
+/** How often reads check whether the file was replaced. A check costs about as much as a read. */
 const CHECK_MS = 100;
 
-/** Not in the signature of a public method: the package's types would need those of better-sqlite3. */
+/** An open connection. Keep this out of public signatures, or our declarations would depend on better-sqlite3's types. */
 interface Connection {
   readonly database: Database.Database;
   readonly schema: SchemaWatch;
@@ -53,48 +53,51 @@ export class LocalFile {
   #checkAtMs = 0;
   #inTransaction = false;
   #closed = false;
-  /** Reads fail until the file has this log index; 0: none is missing. */
-  #demanded = 0;
+  /** Reads fail until this log index is applied. 0 if the file is up to date. */
+  #requiredIndex = 0;
 
-  /** @param path of main.db. @param extensions as the node has them. */
+  /**
+   * @param path the path of main.db
+   * @param extensions the extensions that the node has loaded
+   */
   constructor(path: string, extensions: readonly Extension[] = []) {
     this.#path = path;
     this.#extensions = extensions;
   }
 
-  /** Changes with the schema: then statements must be prepared again. Up to date inside `query` and `transaction`. */
+  /** A token that changes whenever statements must be prepared again. It is current inside `query` and `transaction`. */
   get schema(): object {
     return this.#schema;
   }
 
-  /** Connects to the present file. A transaction keeps its connection. */
+  /** Connects to the current file, unless a transaction is in progress. */
   connect(): void {
     this.#current();
   }
 
-  /** @returns the connection to the present file, or that of the transaction */
+  /** Returns the connection to the current file, or the connection of the transaction in progress. */
   #current(): Connection {
     if (!this.#inTransaction && performance.now() >= this.#checkAtMs) this.refresh();
-    if (this.#demanded !== 0 && !this.#inTransaction) this.#checkDemand();
+    if (this.#requiredIndex !== 0 && !this.#inTransaction) this.#checkRequiredIndex();
     return this.#connection ?? this.#open();
   }
 
-  /** Refuses reads until the file has this log index. */
-  demand(index: number): void {
-    this.#demanded = Math.max(this.#demanded, index);
+  /** Makes reads fail until this log index is applied. */
+  requireIndex(index: number): void {
+    this.#requiredIndex = Math.max(this.#requiredIndex, index);
   }
 
-  #checkDemand(): void {
-    if (!this.#closed && !this.has(this.#demanded)) {
+  #checkRequiredIndex(): void {
+    if (!this.#closed && !this.has(this.#requiredIndex)) {
       const message =
-        `this node has not yet applied a write of node.db (log entry ${this.#demanded}), so node.local would miss it: ` +
+        `this node has not yet applied a write from node.db (log entry ${this.#requiredIndex}), so node.local would miss it: ` +
         "read through node.db, or await node.barrier(); node.db.status() shows why the node is behind";
       throw new BalsaError("UNAVAILABLE", message);
     }
-    this.#demanded = 0;
+    this.#requiredIndex = 0;
   }
 
-  /** Whether the file has this log index; false if it cannot be read. */
+  /** Whether this log index has been applied. Returns false if the file cannot be read. */
   has(index: number): boolean {
     try {
       this.advance();
@@ -104,7 +107,7 @@ export class LocalFile {
     }
   }
 
-  /** Makes later reads see all that is in the file now. An open iterator keeps its snapshot, and so its connection. */
+  /** Ensures that subsequent reads see the file's current contents. An open iterator keeps its snapshot and connection. */
   advance(): void {
     if (this.#inTransaction) return;
     try {
@@ -116,7 +119,7 @@ export class LocalFile {
     this.refresh();
   }
 
-  /** Like `connect`, but checks in any case whether the file was replaced. */
+  /** Like `connect`, but always checks whether the file was replaced. */
   refresh(): void {
     const isOpen = this.#connection !== null;
     if (isOpen && this.#inTransaction) return;
@@ -125,14 +128,17 @@ export class LocalFile {
     if (!isOpen || (inode !== undefined && inode !== this.#inode)) this.#open();
   }
 
-  /** @throws BalsaError REFUSED for statements that do not only read, INVALID_ARGUMENT for another number of statements */
+  /**
+   * Prepares a query.
+   * @throws BalsaError REFUSED if it is not read-only; INVALID_ARGUMENT unless `sql` is exactly one statement
+   */
   prepare(sql: string, { pluck, raw, safeIntegers }: RowFormat): Prepared {
-    const { text, onlyTells } = checked(sql);
+    const { text, onlyTells } = checkStatement(sql);
     const { database } = this.#connection ?? this.#open();
     try {
       const statement = database.prepare(text);
       if (!statement.reader || !(statement.readonly || onlyTells))
-        throw refused("it does not read");
+        throw refused("the statement is not a query");
       if (pluck) statement.pluck(true);
       if (raw) statement.raw(true);
       if (safeIntegers) statement.safeIntegers(true);
@@ -142,30 +148,30 @@ export class LocalFile {
     }
   }
 
-  /** @returns the applied log index of the file, or of the transaction's snapshot */
+  /** Returns the applied log index of the file, or of the transaction's snapshot. */
   appliedIndex(): number {
     return indexOf(this.#current());
   }
 
-  /** Runs a query that was prepared under the present `schema`. */
+  /** Runs a query that was prepared for the current `schema`. */
   query<T>(read: () => T): T {
-    return this.#during(read, true);
+    return this.#inSnapshot(read, true);
   }
 
-  /** Runs `read` in one snapshot. */
+  /** Runs `read` against a single snapshot. */
   transaction<T>(read: () => T): T {
-    return this.#during(read, false);
+    return this.#inSnapshot(read, false);
   }
 
-  /** `mayShare`: while an open iterator prevents a transaction, its snapshot is used. */
-  #during<T>(read: () => T, mayShare: boolean): T {
+  /** Runs `read` in a transaction. If an open iterator prevents that, `mayShare` allows using the iterator's snapshot. */
+  #inSnapshot<T>(read: () => T, mayShare: boolean): T {
     const connection = this.#current();
     if (this.#inTransaction) return read();
     try {
       connection.begin.run();
     } catch (error) {
       if (!isNamed(error, "TypeError")) throw localFailure(error);
-      if (!mayShare) throw openIterator(error);
+      if (!mayShare) throw openIteratorError(error);
       this.#renewSchema(connection);
       return read();
     }
@@ -195,11 +201,11 @@ export class LocalFile {
       if (!database.open || !database.inTransaction) return;
       // An open iterator keeps this snapshot; later reads use a new connection.
       if (connection === this.#connection) this.#drop();
-      throw isNamed(error, "TypeError") ? openIterator(error) : localFailure(error);
+      throw isNamed(error, "TypeError") ? openIteratorError(error) : localFailure(error);
     }
   }
 
-  /** An iterator that is still open keeps its connection until it ends. */
+  /** Closes the file. An open iterator keeps its connection until it finishes. */
   close(): void {
     this.#closed = true;
     this.#drop();
@@ -226,7 +232,7 @@ export class LocalFile {
     return connection;
   }
 
-  /** Does not open the file: closing it would drop SQLite's locks. */
+  /** Returns the file's inode without opening it, because closing a descriptor would release SQLite's POSIX locks. */
   #inodeNow(): bigint | undefined {
     return statSync(this.#path, { bigint: true, throwIfNoEntry: false })?.ino;
   }
@@ -237,7 +243,7 @@ export class LocalFile {
     try {
       old?.database.close();
     } catch {
-      // An iterator is open on it: the connection is closed when that is garbage-collected.
+      // An iterator is still open. The connection closes when the iterator is garbage-collected.
     }
   }
 }
@@ -246,8 +252,8 @@ function indexOf({ database }: Connection): number {
   return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck(true).get());
 }
 
-/** Checks the statement as a node's readers do. */
-function checked(sql: string): ReadingText {
+/** Validates a statement with the same rules as a node's readers. */
+function checkStatement(sql: string): ReadingText {
   if (typeof sql !== "string") {
     throw new BalsaError("INVALID_ARGUMENT", `a statement is text, not ${typeof sql}`);
   }
@@ -260,27 +266,27 @@ function checked(sql: string): ReadingText {
 }
 
 function refused(why: string): BalsaError {
-  return new BalsaError("REFUSED", `node.local only reads, all else is for node.db: ${why}`);
+  return new BalsaError("REFUSED", `node.local is read-only, so use node.db instead: ${why}`);
 }
 
-/** Converts an error of better-sqlite3 to one of the two classes that Balsa throws. */
+/** Converts a better-sqlite3 error to a `SqlError` or `BalsaError`. */
 export function localFailure(error: unknown): unknown {
   if (error instanceof Database.SqliteError) return new SqlError(error.code, error.message);
   if (!isNamed(error, "TypeError") && !isNamed(error, "RangeError")) return error;
   const { message } = error;
-  if (message.includes("busy executing a query")) return openIterator(error);
+  if (message.includes("busy executing a query")) return openIteratorError(error);
   return new BalsaError("INVALID_ARGUMENT", message, { cause: error });
 }
 
-/** While an iterator is open, no transaction can begin or end. */
-function openIterator(cause: unknown): BalsaError {
+/** Creates the error for beginning or ending a transaction while an iterator is open. */
+function openIteratorError(cause: unknown): BalsaError {
   const message =
-    "an iterator of node.local is open: a transaction can neither begin nor end before it has ended. Read it to " +
-    "its end, leave its loop, or take all()";
+    "cannot begin or end a transaction while a node.local iterator is open: " +
+    "finish the iteration, break out of the loop, or use all()";
   return new BalsaError("INVALID_ARGUMENT", message, { cause });
 }
 
-/** In jest, the errors of a native module are of another realm. */
+/** Checks an error by name, because under Jest, errors from native modules belong to another realm. */
 function isNamed(error: unknown, name: string): error is Error {
   return isError(error) && error.name === name;
 }

@@ -1,4 +1,7 @@
-/** The thread of an embedded node: runs the node, and reports to the app's thread when it is open, has failed or has halted. */
+/**
+ * The worker thread of an embedded node. It notifies the application's thread when the node opens, fails to open, or
+ * halts.
+ */
 
 import { parentPort, workerData } from "node:worker_threads";
 import type { ArchiveCredentials, ProvidedCredentials } from "../archive/s3-store.ts";
@@ -13,13 +16,13 @@ import { invariant } from "../std/invariant.ts";
 /** Passed to the thread when it starts. */
 export interface NodeThreadData {
   readonly options: Omit<NodeOptions, "advertise">;
-  /** The app's thread returns the archive's credentials. */
+  /** Whether the application's thread provides the archive credentials. */
   readonly hasCredentials: boolean;
   readonly network: NetworkConfig;
   readonly logLevel: LogLevel;
 }
 
-/** `credentials` null: the app's function has failed. */
+/** A message to the worker. `credentials` is null if the application's callback failed. */
 export type ToNodeThread =
   | { readonly kind: "stop" }
   | { readonly kind: "credentials"; readonly credentials: ProvidedCredentials | null };
@@ -29,9 +32,9 @@ export type FromNodeThread =
   | { readonly kind: "halted"; readonly message: string }
   | { readonly kind: "credentials-needed" };
 
-/** Most time to write the last log lines. */
+/** Maximum time to wait for the log to be flushed on exit. */
 const FLUSH_MS_MAX = 1_000;
-/** Interval of checks for missing peers, and after how many an unchanged warning is repeated. */
+/** How often to check for missing peers, and how many checks pass before an unchanged warning is repeated. */
 const WAITING_MS = 1_000;
 const WAITING_REPEAT = 30;
 
@@ -42,13 +45,13 @@ const { options, hasCredentials, network, logLevel } = workerData as NodeThreadD
 const writer = new LogWriter(2);
 const logger = openLogger({ level: logLevel, format: "auto", base: { node: options.id } }, writer);
 
-/** Only one call waits at a time. */
+/** Requests credentials from the application's thread. At most one request is pending at a time. */
 const archiveCredentials: ArchiveCredentials = () =>
   new Promise((resolve, reject) => {
     const receive = (message: ToNodeThread): void => {
       if (message.kind !== "credentials") return;
       port.off("message", receive);
-      if (message.credentials === null) reject(new Error("the app's function has failed"));
+      if (message.credentials === null) reject(new Error("the archiveCredentials callback failed"));
       else resolve(message.credentials);
     };
     port.on("message", receive);
@@ -72,20 +75,20 @@ try {
   await end();
 }
 
-/** An app that waits for its cluster would otherwise hang without a word. */
+/** Logs which peers are missing. Otherwise an application that is waiting for its cluster would hang silently. */
 function warnWhileWaiting(waitingFor: () => string): void {
-  let last = "";
+  let last: string | null = null;
   let checks = 0;
   setInterval(() => {
     const text = waitingFor();
     checks = text === last ? checks + 1 : 0;
     last = text;
-    // From the second check on: nodes that start together need a moment.
+    // Skip the first check, because nodes that start together need a moment to connect.
     if (text !== "" && checks % WAITING_REPEAT === 1) logger.warn({}, text);
   }, WAITING_MS);
 }
 
-/** Ends the thread explicitly: after a stop that timed out, something is still open. */
+/** Exits the thread explicitly, because handles may still be open after a shutdown has timed out. */
 async function end(): Promise<void> {
   await writer.flush(FLUSH_MS_MAX);
   process.exit();

@@ -44,7 +44,7 @@ export function dialNode(
         const problem = own.track(secure, secureContext)
           ? problemOf(secure, to)
           : "its CA was removed";
-        if (problem === "") return events.connected(secure);
+        if (problem === null) return events.connected(secure);
         secure.destroy();
         events.failed(new Error(problem));
       },
@@ -76,8 +76,8 @@ function report(socket: Socket, event: "connect" | "secureConnect", events: Dial
   });
 }
 
-/** Why the process that answered cannot be the wanted node; empty if it can. */
-function problemOf(socket: Socket, to: NodeId): string {
+/** Why the process that answered cannot be the wanted node; null if it can. */
+function problemOf(socket: Socket, to: NodeId): string | null {
   const identity = identityOf(socket);
   if (identity.kind === "node") return mismatchOf(identity, to);
   return "the certificate of the node is not a node's: make one with balsa cert --nodes";

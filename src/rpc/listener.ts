@@ -204,14 +204,14 @@ export class Listener {
     return false;
   }
 
-  /** Why this node does not accept the connection; empty if it does. */
-  #refusalOf(socket: Socket, found: Protocol): string {
+  /** Why this node does not accept the connection; null if it does. */
+  #refusalOf(socket: Socket, found: Protocol): string | null {
     const { tls } = this.#options;
     const endpoint = found === "peer" || found === "snapshot" ? "node" : "client";
-    let refusal = tls == null ? "" : refusalOf(endpoint, identityOf(socket), tls.allowsPlain);
+    let refusal = tls == null ? null : refusalOf(endpoint, identityOf(socket), tls.allowsPlain);
     if (found === "tls" && tls == null)
       refusal = "it uses TLS, and this node has no certificates (--tls-cert)";
-    if (refusal !== "") {
+    if (refusal !== null) {
       this.#log.write(
         "warn",
         { remote: socket.remoteAddress ?? "" },
@@ -229,7 +229,7 @@ export class Listener {
     }
     socket.pause();
     const refusal = this.#refusalOf(socket, found);
-    if (refusal !== "" && found !== "tls" && found !== "other") {
+    if (refusal !== null && found !== "tls" && found !== "other") {
       // Counted as a client until it has read the reason.
       if (!this.#admit(socket)) return;
       socket.unshift(seen);

@@ -86,14 +86,14 @@ export class NodeTls {
     const copy = `copy node-${id}.pem and node-${id}.key over the node's files`;
     const renew = `run balsa cert --renew, and ${copy}`;
     const problems: Problem[] = [];
-    if (timeFault !== "") {
+    if (timeFault !== null) {
       const fix = `check the node's clock; ${renew}`;
       problems.push(problem("CERTIFICATE_INVALID", `${subject} ${timeFault}`, fix));
     } else if (expiresMs - Date.now() <= WARN_BEFORE_DAYS * DAY_MS) {
       const message = `${subject} or its CA expires at ${new Date(expiresMs).toISOString()}`;
       problems.push(problem("CERTIFICATE_EXPIRING", message, renew));
     }
-    if (hostFault !== "") {
+    if (hostFault !== null) {
       const fix = `run balsa cert --replace --nodes ${id}=${this.#host}, and ${copy}`;
       problems.push(problem("CERTIFICATE_WRONG_HOST", `${subject} ${hostFault}`, fix));
     }

@@ -1,9 +1,9 @@
-/** Refuses data directories on network file systems. */
+/** Rejects data directories on network file systems. */
 
 import { statfsSync } from "node:fs";
 import { BalsaError } from "../model/errors.ts";
 
-/** Types that statfs reports on Linux (linux/magic.h, and cifs). */
+/** File system types as reported by statfs on Linux (see linux/magic.h and the cifs driver). */
 const NETWORK_TYPES: ReadonlyMap<number, string> = new Map([
   [0x6969, "NFS"],
   [0x517b, "SMB"],
@@ -11,7 +11,11 @@ const NETWORK_TYPES: ReadonlyMap<number, string> = new Map([
   [0xfe53_4d42, "SMB"],
 ]);
 
-/** @param typeOf reports the type of the file system that holds the directory @throws BalsaError REFUSED with the reason */
+/**
+ * Checks that a directory is on a local disk.
+ * @param typeOf returns the type of the file system that contains a path
+ * @throws BalsaError REFUSED if the directory is on a network file system
+ */
 export function demandLocalDisk(
   dir: string,
   typeOf = (path: string): number => statfsSync(path).type,
@@ -19,7 +23,7 @@ export function demandLocalDisk(
   const name = NETWORK_TYPES.get(typeOf(dir));
   if (name === undefined) return;
   const message =
-    `${dir} is on a network file system (${name}), where locks and syncs do not protect a database: ` +
-    "use a disk of this machine for each node. An archive (--archive) may be there";
+    `${dir} is on a network file system (${name}), where locking and fsync are not reliable enough for a database: ` +
+    "give each node a local disk. Only the archive (--archive) may be on a network file system";
   throw new BalsaError("REFUSED", message);
 }

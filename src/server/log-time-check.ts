@@ -1,13 +1,13 @@
-/** Reports log time that is ahead of the clocks. It never runs back, so it stands still after a clock was set back. */
+/** Detects when log time is ahead of the nodes' clocks. Log time never decreases, so it stalls after a clock is set back. */
 
 import { type Problem, problem } from "../model/problems.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import type { LogReader } from "../raft/effect.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
-/** Several times what log time may differ from the clocks of a majority. */
+/** The reporting threshold, which is several times the normal skew between log time and the majority's clocks. */
 const AHEAD_MS_MAX = 5_000;
-/** Entries without a time, such as those of elections, that are skipped at the end of the log. */
+/** Maximum number of trailing entries without a timestamp, such as election no-ops, to skip. */
 const SKIPPED_MAX = 16;
 
 interface CheckedNode {
@@ -17,7 +17,7 @@ interface CheckedNode {
 
 export class LogTimeCheck {
   readonly #log: LogReader;
-  /** The last entry that was read, and the log time there. */
+  /** The index of the last entry read, and the log time at that entry. */
   #index = 0;
   #timeMs = 0;
 
@@ -25,7 +25,7 @@ export class LogTimeCheck {
     this.#log = log;
   }
 
-  /** Only the leader reports it, by the clocks of a majority. */
+  /** Compares log time with the majority's clocks. Only the leader reports a problem. */
   problems(node: CheckedNode, wallMs = Date.now()): Problem[] {
     const { role, appliedIndex } = node.status();
     if (role !== "leader") return [];
@@ -36,8 +36,8 @@ export class LogTimeCheck {
       new Date(timeMs).toISOString(),
       Math.round((timeMs - clockMs) / 1_000),
     ];
-    const message = `log time is ${time}, ${seconds} s ahead of the clocks: writes get that time as 'now' and in the backup`;
-    const fix = `set the clocks if they are behind; otherwise it ends at ${time}, and until then restore with --index, not --at`;
+    const message = `log time is ${time}, ${seconds} s ahead of the clocks: writes use that time for 'now' and in the backup`;
+    const fix = `correct the clocks if they are behind; otherwise this resolves itself at ${time}. Until then, restore with --index, not --at`;
     return [problem("LOG_TIME_AHEAD", message, fix)];
   }
 
@@ -52,7 +52,7 @@ export class LogTimeCheck {
       }
       this.#index = last;
     } catch {
-      // A log that cannot be read is reported as a problem of the disk.
+      // An unreadable log is reported separately, as a disk problem.
     }
     return this.#timeMs;
   }

@@ -1,4 +1,4 @@
-/** Runs `balsa serve` as a child process, which stops when its parent ends. */
+/** Runs `balsa serve` as a child process that stops when its parent exits. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
@@ -8,32 +8,32 @@ import { fileURLToPath } from "node:url";
 import { PRIVATE_FILE } from "../std/files.ts";
 import { ownEnvironment } from "../std/own-environment.ts";
 
-/** The built command, also when this file runs from source. */
+/** The compiled CLI, which is used even when this file runs from source. */
 const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
 
-/** Variables that are meant for clients in the parent's environment; nodes get flags. */
+/** These variables configure the parent's clients. Nodes receive their TLS settings as flags. */
 const NO_TLS = { BALSA_TLS_CA: undefined, BALSA_TLS_CERT: undefined, BALSA_TLS_KEY: undefined };
 
-/** Several nodes share the machine: a collector with helper threads would slow the others down. */
+/** Several nodes share one host, where parallel garbage collection in one node would slow down the others. */
 const V8_FLAGS = ["--single-threaded-gc"];
 
 export interface NodeProcessOptions {
   readonly id: number;
-  /** HOST:PORT where it listens. */
+  /** The HOST:PORT to listen on. */
   readonly endpoint: string;
-  /** Its data directory. */
+  /** The data directory. */
   readonly dir: string;
-  /** Its log: a file to append to, or a function that receives each line. */
+  /** Where to send the log: a file to append to, or a function that receives each line. */
   readonly log: string | ((line: string) => void);
-  /** HOST:PORT by id, as this node reaches its peers; null: it waits until a cluster adds it. */
+  /** The HOST:PORT of each peer, by id. If null, the node waits to be added to a cluster. */
   readonly peers: ReadonlyMap<number, string> | null;
-  /** Further flags of `balsa serve`. */
+  /** Additional flags for `balsa serve`. */
   readonly args: readonly string[];
-  /** Added to the variables of this process, whose NODE_OPTIONS are not inherited. */
+  /** Additional environment variables. The node inherits this process's environment, except for NODE_OPTIONS. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
-/** The arguments of `balsa` that start a node. */
+/** Returns the `balsa` arguments that start a node. */
 export function serveCommand(options: NodeProcessOptions): string[] {
   const { id, dir, endpoint, peers, args } = options;
   const list = [...(peers ?? [])].map(([peer, address]) => `${peer}=${address}`).join(",");
@@ -62,36 +62,36 @@ export class NodeProcess {
     return this.options.dir;
   }
 
-  /** null when it does not run. */
+  /** The process id, or null if the node is not running. */
   get pid(): number | null {
     return this.#child?.pid ?? null;
   }
 
-  /** Resolves when the process has ended, with its exit status or signal. Until then this process stays alive. */
+  /** Resolves with the exit status or signal once the node exits. Keeps the parent process alive until then. */
   get exited(): Promise<string> {
     this.#child?.ref();
     return this.#exited;
   }
 
-  /** Lets this process end while the node runs, which then stops too. */
+  /** Allows the parent process to exit while the node is running. The node then stops too. */
   unref(): void {
     this.#child?.unref();
     (this.#child?.stdin as Socket | undefined)?.unref();
   }
 
-  /** Does nothing if it runs. @param more flags for this run only */
+  /** Starts the node unless it is already running. @param more additional flags for this run only */
   start(more: readonly string[] = []): void {
     if (this.#child !== null) return;
     const { log, env } = this.options;
     const output = typeof log === "string" ? openSync(log, "a", PRIVATE_FILE) : "pipe";
     const child = spawn(
       process.execPath,
-      // With --until-eof the node stops at the end of its standard input, also if the parent is killed.
+      // With --until-eof, the node stops when its standard input closes, even if the parent is killed.
       [...V8_FLAGS, MAIN, ...serveCommand(this.options), "--until-eof", ...more],
       {
         stdio: ["pipe", "ignore", output],
         env: { ...ownEnvironment(), ...NO_TLS, ...env },
-        // Ctrl-C in the terminal reaches the parent only, which stops its nodes.
+        // Ctrl-C then reaches only the parent, which stops its nodes.
         detached: true,
       },
     );
@@ -115,20 +115,20 @@ export class NodeProcess {
     this.#child?.kill(signal);
   }
 
-  /** Sends SIGKILL; resolves when the process has ended. */
+  /** Sends SIGKILL and waits for the process to exit. */
   async kill(): Promise<void> {
     this.signal("SIGKILL");
     await this.exited;
   }
 
-  /** Stops the node cleanly, also if it is paused. */
+  /** Stops the node gracefully, even if it is paused. */
   async stop(): Promise<void> {
     this.signal("SIGCONT");
     this.signal("SIGTERM");
     await this.exited;
   }
 
-  /** Returns the last lines of its log file. */
+  /** Returns the last lines of the node's log file. */
   lastWords(lines = 10): string {
     const { log } = this.options;
     try {

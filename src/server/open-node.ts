@@ -1,4 +1,4 @@
-/** Opens a node's files and processes, and starts the node with them. */
+/** Opens a node's data directory, spawns its child processes, and starts the node. */
 
 import { statfs } from "node:fs";
 import { totalmem } from "node:os";
@@ -41,18 +41,18 @@ import { LogTimeCheck } from "./log-time-check.ts";
 const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
 
 export interface ArchivingNodeOptions extends NodeOptions {
-  /** Returns the credentials of a bucket. Default: the AWS SDK's provider chain, which includes IAM roles. */
+  /** Provides the credentials for an S3 archive. Defaults to the AWS SDK's provider chain, which supports IAM roles. */
   readonly archiveCredentials?: ArchiveCredentials;
 }
 
 export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges"> {
   readonly engine: Pick<ProcessEngine, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
-  /** Null without an archive. */
+  /** Null if no archive is configured. */
   readonly archiver: Pick<Archiver, "state" | "archived"> | null;
-  /** HOST:PORT at which this node reaches that one; empty: unknown. */
+  /** Returns the HOST:PORT that this node uses to reach the given node, if it is known. */
   routeTo(id: NodeId): string;
-  /** Called when the node has stopped by itself: the process should end. */
+  /** Called when the node halts after a fatal error. The process should then exit. */
   onHalt: (error: Error) => void;
   stop(): Promise<void>;
 }
@@ -61,15 +61,14 @@ interface NetworkParts {
   readonly transport: Transport;
   readonly snapshots: SnapshotTransport;
   readonly logger: Logger;
-  /** Such as an expired certificate. */
+  /** Returns additional problems to report, such as an expired certificate. */
   readonly problems?: () => Problem[];
 }
 
 /**
- * Opens `options.dir` and starts the node. Resolves once its files are open; it may still wait for its peers.
+ * Opens `options.dir` and starts the node. Resolves once the files are open, possibly before any peer has connected.
  *
- * @throws BalsaError INVALID_ARGUMENT for a bad option, or an extension that cannot be used; UNAVAILABLE if the directory
- * cannot be used.
+ * @throws BalsaError INVALID_ARGUMENT for an invalid option or extension; UNAVAILABLE if the directory cannot be used
  */
 export async function openNode(
   options: ArchivingNodeOptions,
@@ -117,7 +116,7 @@ export async function openNode(
     const outside = { contentReader: files, problems, ...hooksOf(archiver) };
     const node: Node = new Node(config, { ...own, ...rest, ...outside, disk: reserve });
     snapshots.start(engine.snapshots, () => node.status());
-    // The method below replaces the node's own.
+    // Keep the original method, because `stop` below overwrites it.
     const stopNode = node.stop.bind(node);
     const stop = () =>
       new Promise<void>((resolve) => {
@@ -125,7 +124,7 @@ export async function openNode(
           snapshots.stop(() => engine.close(() => resolve(lock.release())));
         });
       });
-    // The files in the directory may no longer be this node's.
+    // If a log file has disappeared, the directory may no longer belong to this node.
     node.watch(() => {
       if (log.missingFile !== null) archiver?.stop();
     });
@@ -140,7 +139,7 @@ export async function openNode(
   }
 }
 
-/** The node keeps its log for the archiver, also while it stops. */
+/** Returns the hooks that make the node retain its log for the archiver, including during shutdown. */
 function hooksOf(archiver: Archiver | null) {
   if (archiver === null) return {};
   const beforeLogCloses = (done: () => void) => void archiver.close().then(done);
@@ -178,7 +177,8 @@ function createArchiver(
 }
 
 /**
- * Opens the log. A damaged one is set aside, and the cluster readmits the node; a single node refuses to start.
+ * Opens the log. A corrupt log is moved aside so that the cluster can readmit the node; a single-node cluster fails to
+ * start instead.
  * @throws LogUntrustedError, LogOpenError
  */
 async function openTrustedLog(
@@ -189,21 +189,21 @@ async function openTrustedLog(
 ): Promise<Log> {
   const { dir, scrubIntervalMs, id: nodeId } = config;
   const open = () => openLog({ dir: join(dir, "log"), nodeId, scrubIntervalMs, disk });
-  const isAlone = config.peers.size <= 1 && !isJoining;
-  const lone = isAlone ? null : setLoneDatabaseAside(dir);
+  const isSingleNode = config.peers.size <= 1 && !isJoining;
+  const lone = isSingleNode ? null : setLoneDatabaseAside(dir);
   if (lone !== null) {
-    const what = "the log is gone: the database was set aside, and this node waits";
-    logger.error({ aside: lone }, `${what} until the leader readmits it`);
+    const what = "the log is missing: the database was set aside, and this node is waiting";
+    logger.error({ aside: lone }, `${what} for the leader to readmit it`);
   }
   let log: Log;
   try {
     log = open();
   } catch (error) {
-    if (!(error instanceof LogUntrustedError) || isAlone) throw error;
+    if (!(error instanceof LogUntrustedError) || isSingleNode) throw error;
     const aside = setLogAside(dir);
     logger.error(
       { aside, error: error.message },
-      "the log is damaged: it was set aside, and this node waits until the leader readmits it",
+      "the log is damaged: it was set aside, and this node is waiting for the leader to readmit it",
     );
     log = open();
   }
@@ -211,7 +211,7 @@ async function openTrustedLog(
   return log;
 }
 
-/** Less than the default if the machine or the process's cgroup has little memory: the node and its readers need the rest. */
+/** Returns the writer's memory limit, reduced on small hosts and cgroups to leave room for the node and its readers. */
 function defaultMemoryBytes(): number {
   const share = 0.4 * Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
   return Math.round(Math.min(DEFAULT_LIMITS.memoryBytes, Math.max(MEMORY_BYTES_MIN, share)));
@@ -223,7 +223,7 @@ export const space: FreeSpace = {
   },
 };
 
-/** Creates the directory and its parents durably, if they are missing. @throws the file system's error */
+/** Durably creates the directory and any missing parents. @throws the underlying file system error */
 export function makeDataDirectory(dir: string): void {
   makeDirectoryDurably(dir);
 }
@@ -234,7 +234,7 @@ function makeDirectory(dir: string): void {
   } catch (error) {
     throw new BalsaError(
       "UNAVAILABLE",
-      `cannot make the data directory ${dir}: ${messageOf(error)}`,
+      `cannot create the data directory ${dir}: ${messageOf(error)}`,
       {
         cause: error,
       },

@@ -1,6 +1,6 @@
 /**
- * Recovers from the permanent loss of a majority: makes a stopped node the only member of a new cluster, with its data
- * (docs/decisions/membership.md). The new cluster id keeps the other nodes of the old cluster out.
+ * Recovers from the permanent loss of a majority by making a stopped node the only member of a new cluster.
+ * The node keeps its data, and the new cluster id locks out the old members (see docs/decisions/membership.md).
  */
 
 import { randomBytes } from "node:crypto";
@@ -23,19 +23,19 @@ import { type EntryId, votersOnly } from "../raft/entry.ts";
 export interface RecoveredNode {
   readonly id: number;
   readonly clusterId: string;
-  /** The last entry of its log. All entries are kept, also uncommitted ones. */
+  /** The index of the last log entry. All entries are kept, including uncommitted ones. */
   readonly lastIndex: number;
 }
 
 /**
- * `dir`: the data directory of a stopped node. Writes that only other nodes had acknowledged are lost.
+ * Turns the data directory of a stopped node into a single-node cluster. Writes that never reached this node are lost.
  *
- * @throws BalsaError INVALID_ARGUMENT if it is none, or never took part; FILE_CHANGED if the database was changed from outside,
- * and is not accepted so; what opening log and database throw
+ * @throws BalsaError INVALID_ARGUMENT if `dir` is not a data directory or the node never joined a cluster; FILE_CHANGED if
+ * the database was modified externally and `acceptChangedFile` is false; any error from opening the log or database
  */
 export async function recoverNode(dir: string, acceptChangedFile = false): Promise<RecoveredNode> {
   if (!existsSync(join(dir, "log")) || !existsSync(join(dir, "main.db"))) {
-    throw new BalsaError("INVALID_ARGUMENT", `${dir} is not the directory of a node`);
+    throw new BalsaError("INVALID_ARGUMENT", `${dir} is not a node's data directory`);
   }
   const lock = DirectoryLock.take(dir);
   try {
@@ -52,10 +52,10 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
   try {
     const { phase } = log.identity;
     if (phase !== "formed") {
-      const message = `node ${id} has no data of a cluster: it is ${phase}`;
+      const message = `node ${id} has no cluster data to recover: its state is ${phase}`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
-    // Completes an interrupted replacement of the database: the next start would otherwise overwrite the new configuration.
+    // Finish any interrupted snapshot installation, or the next start would overwrite the new configuration.
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
     await new SnapshotDirectory(dir).recover({ index: dropped, term: log.term(dropped) }, holds);
@@ -63,15 +63,15 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     const path = join(dir, "main.db");
     const seal = new FileSeal(path);
     const found = seal.check();
-    if (found.kind === "changed" && !acceptChangedFile) throw changedMeanwhile(dir, found.what);
+    if (found.kind === "changed" && !acceptChangedFile) throw fileChangedError(dir, found.what);
     if (found.kind === "changed") inspectDatabase(path);
     seal.forget();
-    // The database first: after a crash in between, the command can be run again.
+    // Update the database before the log, so that the command can be rerun after a crash between the two.
     const engine = new StateMachine({ path });
     try {
       demandMatchingLog(log, engine.state);
       const { appliedIndex, appliedTerm } = engine.state;
-      // Overrides all configurations in the log.
+      // This supersedes every configuration in the log.
       engine.configure({ ...votersOnly([id]), index: lastIndex });
       engine.commit({ index: appliedIndex, term: appliedTerm });
       if (engine.checkpoint()?.complete !== true) throw new Error("the database cannot be synced");
@@ -91,10 +91,10 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
   }
 }
 
-function changedMeanwhile(dir: string, what: string): BalsaError {
+function fileChangedError(dir: string, what: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `${dir}/main.db was changed from outside: ${what}. Choose another node, or restore the file that the node left; to ` +
-      "accept this one as it is, add --accept-changed-file",
+    `${dir}/main.db was changed from outside: ${what}. Choose another node or restore the original file. To ` +
+      "accept the modified file, add --accept-changed-file",
   );
 }

@@ -1,6 +1,6 @@
 /**
- * Runs a node with its port, transport and RPC server, and starts and stops them in order.
- * `balsa serve` runs it on the main thread, an embedded node on a thread of its own.
+ * Runs a node together with its listener, peer transport and RPC server, and starts and stops them in the right order.
+ * `balsa serve` calls this on the main thread; an embedded node calls it on a worker thread.
  */
 
 import { LibsqlThreads } from "../libsql/thread-client.ts";
@@ -20,43 +20,43 @@ import type { NodeEvent } from "./logging/log-line.ts";
 import { NodeMonitor } from "./metrics/node-monitor.ts";
 import { type ArchivingNodeOptions, openNode, type RunningNode, space } from "./open-node.ts";
 
-/** How other processes reach a node. */
+/** The validated network settings of a node. */
 export interface NetworkConfig {
   readonly listen: Address;
   readonly advertise: Address;
-  /** Absent: connections are not encrypted. */
+  /** If omitted, connections are not encrypted. */
   readonly tls?: TlsOptions;
-  /** Connections without TLS are accepted, also from other machines. */
+  /** Whether to accept connections without TLS, even from other hosts. */
   readonly insecure: boolean;
-  /** Names by which HTTP clients without TLS may address it. */
+  /** Host names that HTTP clients may use when they connect without TLS. */
   readonly allowedHosts: readonly string[];
 }
 
 export interface NetworkOptions {
-  /** HOST:PORT. */
+  /** The HOST:PORT to listen on. */
   readonly listen: string;
-  /** Default: as `listen`, or `listed` if that is a wildcard such as 0.0.0.0. */
+  /** Defaults to `listen`, or to `listed` if `listen` is a wildcard such as 0.0.0.0. */
   readonly advertise?: string | undefined;
-  /** HOST:PORT of this node in its list of peers. */
+  /** This node's HOST:PORT in the peer list. */
   readonly listed?: string | undefined;
   readonly tls?: TlsOptions | undefined;
-  /** Besides the names in the three addresses above. */
+  /** Host names to allow in addition to those in `listen`, `advertise` and `listed`. */
   readonly allowedHosts?: readonly string[] | undefined;
   readonly insecure: boolean;
 }
 
 export interface ServedNode {
   readonly node: RunningNode;
-  /** Where it listens; the port is the real one. */
+  /** The bound address, with the actual port. */
   readonly address: Address;
-  /** Stops in order. @returns false if something was still open after eight seconds */
+  /** Shuts down gracefully. @returns false if the shutdown timed out */
   stop(): Promise<boolean>;
 }
 
-/** Most time for a stop. */
+/** The timeout for a graceful shutdown. */
 const STOP_MS_MAX = 8_000;
 
-/** @throws BalsaError INVALID_ARGUMENT or REFUSED */
+/** Validates the network options and applies their defaults. @throws BalsaError INVALID_ARGUMENT or REFUSED */
 export function checkNetwork(options: NetworkOptions): NetworkConfig {
   const { tls, insecure } = options;
   const listen = parseAddress(options.listen);
@@ -65,7 +65,7 @@ export function checkNetwork(options: NetworkOptions): NetworkConfig {
   if (tls === undefined) checkExposure({ listen, advertise, insecure });
   if (isWildcard(advertise)) {
     const text = formatAddress(advertise);
-    const message = `no other node can connect to ${text}: set --advertise to the address at which others reach this node`;
+    const message = `no other node can connect to ${text}: set --advertise to the address that other nodes should use`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
   const listed = options.listed === undefined ? [] : [parseAddress(options.listed).host];
@@ -73,12 +73,15 @@ export function checkNetwork(options: NetworkOptions): NetworkConfig {
   return { listen, advertise, insecure, allowedHosts, ...(tls === undefined ? {} : { tls }) };
 }
 
-/** An address to listen on, but not to connect to. */
+/** Whether this is a wildcard address, which can be bound but not connected to. */
 function isWildcard({ host }: Address): boolean {
   return /^(0\.0\.0\.0|[:0]*)$/.test(host);
 }
 
-/** @throws BalsaError if the port cannot be had, an option is bad, or the directory cannot be used. */
+/**
+ * Starts a node and its server.
+ * @throws BalsaError if the port cannot be bound, an option is invalid, or the directory cannot be used
+ */
 export async function serveNode(
   options: Omit<ArchivingNodeOptions, "advertise">,
   { listen, advertise, tls: files, insecure, allowedHosts }: NetworkConfig,
@@ -89,7 +92,7 @@ export async function serveNode(
     files === undefined
       ? null
       : new NodeTls({ id, files, host: advertise.host, allowsPlain: insecure, logger });
-  // The port first: a second process must not touch the files.
+  // Bind the port first, so that a duplicate process fails before it touches any files.
   const listener = await Listener.bind({ listen, logger, tls });
   const platform = ownPlatform(describeExtensions(extensions));
   const transport = new PeerTransport({ id, peers, logger, platform, tls });
@@ -148,9 +151,9 @@ export async function serveNode(
   return { node, address, stop: () => stopInOrder(served, server, logger) };
 }
 
-/** Logs each change of the leader and of the role, and the end of a time without service. The node logs why that began. */
+/** Logs leader and role changes, and when the node becomes available again. The node itself logs why it was unavailable. */
 function logChanges(node: RunningNode, logger: Logger): void {
-  let leadership = "";
+  let leadership: string | null = null;
   let wasServing = true;
   node.watch((status: LocalStatus) => {
     const now = `${status.role} ${status.term} ${status.leader}`;
@@ -165,7 +168,7 @@ function logChanges(node: RunningNode, logger: Logger): void {
   });
 }
 
-/** The node first: it answers pending requests through the server. */
+/** Stops the node before the server, because the node still needs the server to answer pending requests. */
 async function stopInOrder(
   node: RunningNode,
   server: RunningServer,

@@ -1,13 +1,13 @@
 /**
- * CRC-32 (IEEE). Short inputs are computed in JavaScript, because a call into native code costs more than some hundred
- * bytes.
+ * CRC-32 (IEEE). Short inputs are processed in JavaScript, because a native call costs more than checksumming a few
+ * hundred bytes.
  */
 
 import { crc32 } from "node:zlib";
 
 const NATIVE_FROM_BYTES = 448;
 
-/** Table n: the checksum of a byte that n others follow (Intel's "slicing by 8"). */
+/** Table n holds the checksum of a byte followed by n zero bytes (Intel's "slicing-by-8"). */
 const TABLES = Array.from({ length: 8 }, () => new Int32Array(256));
 const [T0, T1, T2, T3, T4, T5, T6, T7] = TABLES as Tables;
 type Table = Int32Array;
@@ -26,7 +26,7 @@ for (let byte = 0; byte < 256; byte += 1) {
   }
 }
 
-/** Checksum of bytes[from .. to) after others with the checksum `before`. An unsigned 32-bit number. */
+/** Returns the unsigned 32-bit checksum of bytes[from .. to), continuing from the checksum `before`. */
 export function checksum(bytes: Uint8Array, from: number, to: number, before = 0): number {
   if (to - from >= NATIVE_FROM_BYTES) return crc32(bytes.subarray(from, to), before);
   const at = from + ((to - from) & ~7);

@@ -1,4 +1,4 @@
-/** A double-ended queue with amortised constant time. */
+/** A double-ended queue with amortized constant-time `push` and `shift`. */
 export class Deque<T> {
   #items: (T | undefined)[] = [];
   #head = 0;
@@ -35,13 +35,13 @@ export class Deque<T> {
     return item;
   }
 
-  /** Puts items before all others, keeping their order. */
+  /** Inserts items at the front, preserving their order. */
   unshift(items: readonly T[]): void {
     this.#items = [...items, ...this.#items.slice(this.#head)];
     this.#head = 0;
   }
 
-  /** Takes everything out. */
+  /** Removes and returns all items. */
   drain(): T[] {
     const items = this.#items.slice(this.#head) as T[];
     this.#items = [];
@@ -49,7 +49,7 @@ export class Deque<T> {
     return items;
   }
 
-  /** Keeps what passes, in order; returns the rest. */
+  /** Keeps the items that match the predicate, in order, and returns the removed items. */
   filter(keep: (item: T) => boolean): T[] {
     const out: T[] = [];
     const kept: T[] = [];
@@ -60,7 +60,7 @@ export class Deque<T> {
   }
 }
 
-/** A queue whose items can be cancelled in amortised constant time: at most half of its places hold cancelled ones. */
+/** A queue with amortized constant-time cancellation. It is compacted when more than half of its items are cancelled. */
 export class CancellableQueue<T> extends Deque<T> {
   readonly #isCancelled: (item: T) => boolean;
   #cancelled = 0;
@@ -70,18 +70,18 @@ export class CancellableQueue<T> extends Deque<T> {
     this.#isCancelled = isCancelled;
   }
 
-  /** Items that are not cancelled. */
+  /** The number of items that are not cancelled. */
   get size(): number {
     return this.length - this.#cancelled;
   }
 
-  /** One of the items in it has just been cancelled. */
+  /** Records that an item in the queue has been cancelled. */
   cancelled(): void {
     this.#cancelled += 1;
     if (this.#cancelled * 2 > this.length) this.filter(() => true);
   }
 
-  /** The first that is not cancelled. */
+  /** Returns the first item that is not cancelled. */
   override first(): T | undefined {
     let item = super.first();
     while (item !== undefined && this.#isCancelled(item)) {
@@ -96,12 +96,12 @@ export class CancellableQueue<T> extends Deque<T> {
     return this.first() === undefined ? undefined : super.shift();
   }
 
-  /** Those that are not cancelled. */
+  /** Empties the queue and returns the items that are not cancelled. */
   override drain(): T[] {
     return this.filter(() => false);
   }
 
-  /** The same for items that are not cancelled. */
+  /** Like `Deque.filter`, but discards cancelled items first. */
   override filter(keep: (item: T) => boolean): T[] {
     super.filter((item) => !this.#isCancelled(item));
     this.#cancelled = 0;

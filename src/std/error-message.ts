@@ -1,4 +1,4 @@
-/** Errors of any realm: in jest, those of Node's own modules are no instances of the test's `Error`. */
+/** Error helpers that work across realms. Under Jest, errors from Node's built-in modules fail `instanceof Error`. */
 
 import { types } from "node:util";
 
@@ -6,7 +6,7 @@ export function isError(error: unknown): error is Error {
   return error instanceof Error || types.isNativeError(error);
 }
 
-/** Returns the message of anything that was thrown. */
+/** Returns the message of any thrown value. */
 export function messageOf(error: unknown): string {
   return isError(error) ? error.message : String(error);
 }

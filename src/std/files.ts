@@ -1,13 +1,13 @@
-/** Private files, complete writes, syncing of files and directories, and their removal. */
+/** File system helpers for creating private files, writing, syncing and removing. */
 
 import { closeSync, fsyncSync, openSync, rmSync, statSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 
-/** Modes of everything that holds data: only its owner may read it. */
+/** Permissions for files and directories that hold data. Only the owner has access. */
 export const PRIVATE_FILE = 0o600;
 export const PRIVATE_DIRECTORY = 0o700;
 
-/** Replaces a file by an empty, private one. SQLite would create it readable by all, but keeps the mode that it finds. */
+/** Replaces a file with an empty, private one. SQLite would create it world-readable, but preserves an existing mode. */
 export function createPrivateFile(path: string): void {
   rmSync(path, { force: true });
   closeSync(openSync(path, "wx", PRIVATE_FILE));
@@ -18,7 +18,7 @@ export function fileSize(path: string): number {
   return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }
 
-/** Writes all bytes at a position; a single call of `write` may write fewer. */
+/** Writes all bytes at the given position, retrying after short writes. */
 export async function writeFully(file: FileHandle, bytes: Uint8Array, at: number): Promise<void> {
   for (let written = 0; written < bytes.length; ) {
     const rest = bytes.length - written;
@@ -26,7 +26,7 @@ export async function writeFully(file: FileHandle, bytes: Uint8Array, at: number
   }
 }
 
-/** Makes the content of a file durable, or the names in a directory. */
+/** Flushes a file's contents or a directory's entries to disk. */
 export async function syncPath(path: string): Promise<void> {
   const file = await open(path, "r");
   try {
@@ -36,7 +36,7 @@ export async function syncPath(path: string): Promise<void> {
   }
 }
 
-/** Like `syncPath`, blocking. */
+/** The synchronous version of `syncPath`. */
 export function syncPathNow(path: string): void {
   const file = openSync(path, "r");
   try {
@@ -48,7 +48,7 @@ export function syncPathNow(path: string): void {
 
 const REMOVALS_MAX = 20;
 
-/** Removes a directory in which ending processes may still create files, which `maxRetries` alone does not remove. */
+/** Removes a directory in which exiting processes may still create files. `maxRetries` alone does not handle that case. */
 export function removeDirectory(path: string): void {
   for (let attempt = 1; ; attempt += 1) {
     try {

@@ -1,13 +1,13 @@
-/** Splits a byte stream into frames: a header of fixed size, then the payload. */
+/** Splits a byte stream into frames, each consisting of a fixed-size header and a payload. */
 
-// Imported because the global of this name is a slow getter.
+// Imported explicitly, because the global `Buffer` is a slow getter.
 import { Buffer } from "node:buffer";
 
 export interface FrameFormat {
   readonly headerBytes: number;
-  /** Reads the length of the payload. @throws Error if it is too large */
+  /** Reads the payload length from a header. @throws Error if the payload is too large */
   payloadBytes(header: Buffer, offset: number): number;
-  /** `payload` is a view of the chunk if that contains the whole frame; otherwise a copy. */
+  /** Receives a frame. `payload` is a view into the chunk if the chunk contains the whole frame, and a copy otherwise. */
   frame(payload: Buffer, header: Buffer, offset: number): void;
 }
 
@@ -37,7 +37,7 @@ export class FrameParser {
     if (offset < chunk.length) this.#keep(chunk, offset);
   }
 
-  /** Copies bytes of a frame that spans several chunks. @returns the offset after them */
+  /** Buffers part of a frame that spans several chunks. @returns the offset after the consumed bytes */
   #keep(chunk: Buffer, from: number): number {
     const header = this.#header;
     let offset = from;

@@ -1,10 +1,11 @@
 /**
- * A hash table of items by their ids, with open addressing. Used instead of a Map where items come and go all the time: the
- * tables that a Map has replaced keep later entries from being collected young (a quarter of a client's time).
+ * An open-addressing hash table of items, keyed by id.
+ * Use it instead of a Map when entries are added and removed constantly. A Map's discarded backing stores keep newer
+ * entries alive through minor garbage collections, which took a quarter of the client's CPU time.
  */
 
 const SLOTS_MIN = 64;
-/** Spreads ids that have their low bits in common (Knuth's multiplicative hashing: 2^32 by the golden ratio). */
+/** Spreads ids that share their low bits (Knuth's multiplicative hashing: 2^32 divided by the golden ratio). */
 const SPREAD = 0x9e3779b1;
 
 export class IdTable<T extends { readonly id: number }> {
@@ -24,14 +25,14 @@ export class IdTable<T extends { readonly id: number }> {
     return this.get(id) !== null;
   }
 
-  /** Its id must not be in use. */
+  /** Adds an item. Its id must not already be in the table. */
   add(item: T): void {
     if (this.#size * 2 >= this.#slots.length) this.#grow();
     this.#slots[this.#find(item.id)] = item;
     this.#size += 1;
   }
 
-  /** Does nothing if there is none. Items after it that its slot had displaced move up. */
+  /** Removes an item if it exists, and shifts colliding items back to close the gap. */
   delete(id: number): void {
     let hole = this.#find(id);
     if (this.#slots[hole] === null) return;
@@ -48,7 +49,7 @@ export class IdTable<T extends { readonly id: number }> {
     }
   }
 
-  /** In no order. */
+  /** Returns the items in unspecified order. */
   values(): T[] {
     return this.#slots.filter((item) => item !== null);
   }
@@ -63,7 +64,7 @@ export class IdTable<T extends { readonly id: number }> {
     return (Math.imul(id, SPREAD) >>> 8) & this.#mask;
   }
 
-  /** The slot of the item, or the one where it would be put. */
+  /** Returns the slot that holds this id, or the empty slot where it would be inserted. */
   #find(id: number): number {
     let at = this.#home(id);
     for (;;) {

@@ -1,6 +1,6 @@
-/** Assertions about the program itself, never about data from a disk, the network or a caller. */
+/** Assertions for internal invariants. Do not use them to validate data from disk, the network or callers. */
 
-/** A bug in Balsa. The node must halt. */
+/** Indicates a bug in Balsa. The node must halt. */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";
 }
@@ -9,7 +9,7 @@ export function invariant(condition: boolean, message: string): asserts conditio
   if (!condition) throw new InvariantViolation(message);
 }
 
-/** Marks a branch that the types exclude. */
+/** Marks a branch that the type checker has proven unreachable. */
 export function unreachable(value: never): never {
   throw new InvariantViolation(`unreachable: ${JSON.stringify(value)}`);
 }

@@ -1,4 +1,4 @@
-/** Counters and histograms for monitoring. Updating them allocates nothing. */
+/** Counters and histograms for monitoring. Updates do not allocate. */
 
 const BUCKETS = 16;
 
@@ -9,9 +9,9 @@ export const BUCKET_BOUNDS_MS: readonly number[] = Array.from(
 );
 const LONGEST_MS = 0.25 * 2 ** (BUCKETS - 1);
 
-/** Distribution of durations. */
+/** A histogram of durations. */
 export class Histogram {
-  /** Durations in each bucket, not cumulative. The last one has those above all bounds. */
+  /** The non-cumulative count for each bucket. The last bucket counts durations above the highest bound. */
   readonly counts: Float64Array = new Float64Array(BUCKETS + 1);
   sumMs = 0;
 
@@ -28,11 +28,11 @@ function bucketOf(durationMs: number): number {
   return 32 - Math.clz32(Math.ceil(4 * durationMs) - 1);
 }
 
-/** Events by kind. The kinds must be few, and must not come from users. */
+/** Counts events by kind. The set of kinds must be small, and must not depend on user input. */
 export class EventCounter {
   readonly #counts: Map<string, number>;
 
-  /** `kinds`: reported before their first event, so that monitoring sees the first one as an increase. */
+  /** @param kinds kinds to report as zero initially, so that monitoring sees their first event as an increase */
   constructor(kinds: readonly string[] = []) {
     this.#counts = new Map(kinds.map((kind) => [kind, 0]));
   }

@@ -2,7 +2,7 @@
 
 let own: string | null = null;
 
-/** For example `x64 glibc`. */
+/** Returns the CPU architecture and C library, for example `x64 glibc`. */
 export function processorAndLibrary(): string {
   own ??= `${process.arch} ${cLibrary()}`;
   return own;

@@ -1,20 +1,21 @@
-/** Keeps tokens, passwords and keys out of messages that quote what a user has given. */
+/** Redacts tokens, passwords and keys in messages that quote user input. */
 
 const TOKEN = /balsa_[\w-]{40,}/g;
-/** `NAME:PASSWORD@`, or anything between `//` and `@`. The bounds keep a long message fast. */
+/** Matches `NAME:PASSWORD@`, or anything between `//` and `@`. The length limits keep matching fast on long messages. */
 const USER_INFO = /(?<=:\/\/)(?!\/)\S{0,500}@|(?<![^\s'"=])[^\s'"=:/]*:(?!\/\/)\S{0,500}@/g;
 const QUERY = /(balsa\w*:\/\/[^\s?]{0,2000}\?)[^\s'"]*/gi;
-/** A word, a number or an address. Tokens and keys are longer, or have other characters. */
-const HARMLESS = /^[\w.:[\] -]{0,40}$/;
+/** Matches a word, number or address. Tokens and keys are longer or contain other characters. */
+const SAFE_TO_SHOW = /^[\w.:[\] -]{0,40}$/;
 
-/** A message of other code, without tokens and without the credentials and parameters of URLs. */
+/** Redacts tokens, URL credentials and URL parameters in a message from third-party code. */
 export function hideSecrets(message: string): string {
   return message.replace(USER_INFO, "***@").replace(QUERY, "$1***").replace(TOKEN, "balsa_***");
 }
 
-/** A wrong value for an error message. It is left out if it may contain a secret. */
+/** Formats an invalid value for an error message, or redacts it if it might contain a secret. */
 export function showValue(value: unknown): string {
   const text = String(value);
-  if (!HARMLESS.test(text) || text.includes("balsa_")) return "*** (hidden: it may be a secret)";
+  if (!SAFE_TO_SHOW.test(text) || text.includes("balsa_"))
+    return "*** (hidden: it may be a secret)";
   return typeof value === "string" ? `"${text}"` : text;
 }

@@ -1,6 +1,6 @@
 /**
- * Node's own timers and clock, for code that runs in the user's process. Fake timers of a test runner replace the global ones,
- * which would stop every call. See docs/decisions/fake-timers.md.
+ * Node's real timers and clock, for code that runs in the user's process.
+ * Test runners can replace the global timers with fakes, which would stall every call. See docs/decisions/fake-timers.md.
  */
 
 import timers from "node:timers";
@@ -9,23 +9,23 @@ import { runInThisContext } from "node:vm";
 
 export { performance } from "node:perf_hooks";
 
-/** Under jest, `globalThis` is that of a sandbox, and only that one is faked. */
+/** The real global object. Under Jest, `globalThis` is a sandbox, and only the sandbox's timers are faked. */
 const main: typeof globalThis = runInThisContext("globalThis");
 
-/** Recognizes those of jest, vitest and sinon, and those of node:test. A wrapper for tracing is not fake. */
+/** Detects the fake timers of Jest, Vitest, Sinon and node:test. Tracing wrappers do not count as fakes. */
 function areFake(owner: { readonly [name in "setTimeout" | "setImmediate"]: { name: string } }) {
   const isFake = (timer: { name: string }) => "clock" in timer || timer.name.startsWith("bound #");
   return isFake(owner.setTimeout) || isFake(owner.setImmediate);
 }
 
-/** Whether the global timers are fake. Always true in jest, whose fakes would also stop connections that are open by then. */
+/** Whether the global timers may be fake. Always true under Jest, where fakes also stall connections opened earlier. */
 export function mayBeFaked(): boolean {
   return main !== globalThis || areFake(main);
 }
 
 const areReal = !areFake(timers);
 
-/** For fake timers that were installed before this file was loaded. None of them replaces the prototype of `scheduler`. */
+/** A fallback timer for when fakes were installed before this file loaded. No fake replaces the prototype of `scheduler`. */
 class SchedulerTimer {
   readonly #run: () => void;
   readonly #delayMs: number;
@@ -70,7 +70,7 @@ export function setInterval(run: () => void, delayMs: number): NodeJS.Timeout {
   return timer;
 }
 
-/** Also ends an interval. */
+/** Cancels a timeout or an interval. */
 export const clearTimeout: (timer: NodeJS.Timeout | undefined) => void = areReal
   ? timers.clearTimeout
   : (timer) => timer?.close();

@@ -1,6 +1,7 @@
 /**
- * A limit that users share. One user may use all of it. Once it is reached, users that have at most an eighth of it are still
- * admitted, until the total is twice the limit.
+ * A resource limit shared between users.
+ * A single user may consume the entire limit. Once it is reached, users that consume at most an eighth of the limit are
+ * still admitted, until the total reaches twice the limit.
  */
 export class UserLimit {
   readonly #limit: number;
@@ -15,7 +16,7 @@ export class UserLimit {
     return this.#total;
   }
 
-  /** A negative amount releases. */
+  /** Adds to a user's usage. Pass a negative amount to release it. */
   add(user: string, amount: number): void {
     this.#total += amount;
     const used = this.#byUser.get(user);
@@ -23,7 +24,7 @@ export class UserLimit {
     else used.amount += amount;
   }
 
-  /** Whether the user is over its share, or would be with `more`. */
+  /** Whether the user exceeds their share, or would exceed it after adding `more`. */
   isExceeded(user: string, more = 0): boolean {
     const total = this.#total + more;
     if (total <= this.#limit) return false;

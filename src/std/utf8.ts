@@ -1,10 +1,10 @@
-/** Decodes files and input as UTF-8. Node's own decoding silently replaces invalid bytes with U+FFFD. */
+/** Strict UTF-8 decoding for files and input. Node's default decoding silently replaces invalid bytes with U+FFFD. */
 
 import { isUtf8 } from "node:buffer";
 
 const NEWLINE = 0x0a;
 
-/** `name`: of the source, for the error. @throws Error that names the first invalid line */
+/** Decodes bytes as UTF-8. @throws Error naming the source (`name`) and the first invalid line */
 export function decodeUtf8(bytes: Buffer, name: string, firstLine = 1): string {
   if (isUtf8(bytes)) return bytes.toString();
   const lines = bytes.toString("latin1").split("\n");
@@ -13,7 +13,10 @@ export function decodeUtf8(bytes: Buffer, name: string, firstLine = 1): string {
   throw new Error(`line ${line} of ${name} is not UTF-8: ${advice}`);
 }
 
-/** Lines without their line feed. A carriage return stays, because it may be part of a string. @throws as `decodeUtf8` */
+/**
+ * Yields lines without the trailing line feed. Carriage returns are kept, because they may be part of a string.
+ * @throws the same error as `decodeUtf8`
+ */
 export async function* utf8Lines(
   source: AsyncIterable<Buffer>,
   name: string,

@@ -1,4 +1,4 @@
-/** Writes the files of `balsa cert`: a CA, and certificates of nodes and clients. */
+/** Reads and writes the files of `balsa cert`: a CA, and the node and client certificates that it signs. */
 
 import { X509Certificate } from "node:crypto";
 import {
@@ -17,33 +17,35 @@ import type { OwnTlsOptions } from "./credentials.ts";
 import { clientRole, hostsOf, nodeRole, roleOf } from "./identity.ts";
 
 export interface CertificateOrder {
-  /** Created if it is missing. */
+  /** The output directory, which is created if necessary. */
   readonly dir: string;
-  /** Names and addresses of each node by its id. */
+  /** Host names and IP addresses, by node id. */
   readonly nodes: ReadonlyMap<number, readonly string[]>;
   readonly clients: readonly string[];
   readonly days: number;
 }
 
-/** The files in `dir` that a node or client uses: `node-1`, `client-app`. */
+/** Returns the paths of the TLS files in `dir` for a name such as `node-1` or `client-app`. */
 export function certificateOf(dir: string, name: string): OwnTlsOptions {
   const [ca, cert, key] = ["ca.pem", `${name}.pem`, `${name}.key`].map((file) => join(dir, file));
   return { ca, cert, key } as OwnTlsOptions;
 }
 
 export interface CertificateFile {
-  /** Of the certificate; the key has the ending `.key`. */
+  /** The path of the certificate. Its key is stored next to it, with the extension `.key`. */
   readonly path: string;
   readonly expires: Date;
 }
 
 const CA_DAYS = 3_650;
-/** In every node's certificate, for clients on the same machine. */
+/** Included in every node certificate, so that local clients can connect. */
 const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
 
 /**
- * Writes `ca.pem` unless there is one, then `node-ID.pem` and `client-NAME.pem`, and replaces older ones. Returns them in
- * this order. @throws BalsaError INVALID_ARGUMENT for a CA without its key
+ * Issues `node-ID.pem` and `client-NAME.pem`, overwriting existing files. Creates `ca.pem` first if it does not exist.
+ *
+ * @returns the CA, node and client certificates, in that order
+ * @throws BalsaError INVALID_ARGUMENT if the CA certificate or its key is missing, or they do not match
  */
 export async function writeCertificates({
   dir,
@@ -73,9 +75,9 @@ export async function writeCertificates({
 }
 
 /**
- * The nodes and clients that have a certificate in `dir`, by what the certificates say. Hosts are without the loopback.
+ * Lists the nodes and clients that have a certificate in `dir`. Loopback addresses are omitted from the hosts.
  *
- * @throws BalsaError INVALID_ARGUMENT for a file whose name does not match its certificate, or that another CA has issued
+ * @throws BalsaError INVALID_ARGUMENT if a file name does not match its certificate, or another CA issued the certificate
  */
 export function readCertificates(dir: string): Pick<CertificateOrder, "nodes" | "clients"> {
   const nodes = new Map<number, readonly string[]>();
@@ -95,7 +97,7 @@ export function readCertificates(dir: string): Pick<CertificateOrder, "nodes" | 
         role.id,
         hostsOf(certificate).filter((host) => !LOOPBACK.includes(host)),
       );
-    } else if (role.kind === "client" && name === `client-${role.name}.pem`) {
+    } else if (role.kind === "client" && role.name !== null && name === `client-${role.name}.pem`) {
       clients.push(role.name);
     } else {
       const message = `${path} contains the certificate of another node or client: move it out of ${dir}`;
@@ -120,8 +122,8 @@ function readAuthority(dir: string): KeyPair | null {
     return { cert: readFileSync(cert, "utf8"), key: readFileSync(key, "utf8") };
   }
   if (existsSync(cert) || existsSync(key)) {
-    const [there, missing] = existsSync(cert) ? [cert, key] : [key, cert];
-    const message = `${there} exists without ${missing}: copy that file to it, or make a new CA in another directory`;
+    const [present, missing] = existsSync(cert) ? [cert, key] : [key, cert];
+    const message = `${present} exists without ${missing}: copy the missing file there, or create a new CA in another directory`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
   return null;
@@ -129,13 +131,13 @@ function readAuthority(dir: string): KeyPair | null {
 
 function writePair(dir: string, name: string, pair: KeyPair): CertificateFile {
   const path = join(dir, `${name}.pem`);
-  writeWhole(join(dir, `${name}.key`), pair.key, 0o600);
-  writeWhole(path, pair.cert, 0o644);
+  writeAtomically(join(dir, `${name}.key`), pair.key, 0o600);
+  writeAtomically(path, pair.cert, 0o644);
   return describe(path, pair);
 }
 
-/** A reader finds the old content or the new one. */
-function writeWhole(path: string, text: string, mode: number): void {
+/** Replaces a file atomically, so that readers never see partial content. */
+function writeAtomically(path: string, text: string, mode: number): void {
   const temporary = `${path}.tmp`;
   rmSync(temporary, { force: true });
   writeFileSync(temporary, text, { mode, flag: "wx" });

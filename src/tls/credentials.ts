@@ -1,4 +1,4 @@
-/** The certificate, key and CA of one end of TLS connections, read again when the files change. */
+/** Loads and validates the certificate, key and CA for TLS connections, and reloads them when the files change. */
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -12,17 +12,17 @@ import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hostsOf, mismatchOf, roleOf } from "./identity.ts";
 
-/** Each is the path of a file, or PEM text. */
+/** TLS settings. Each value is either a file path or PEM text. */
 export interface TlsOptions {
-  /** Certificates of the CAs whose certificates are accepted. */
+  /** The certificates of the trusted CAs. */
   readonly ca: string;
-  /** The own certificate. Nodes need one. */
+  /** The certificate to present to the peer. Required for nodes. */
   readonly cert?: string | undefined;
-  /** Its private key. */
+  /** The private key of `cert`. */
   readonly key?: string | undefined;
 }
 
-/** With a certificate of its own. */
+/** TLS settings that include a certificate and its key. */
 export type OwnTlsOptions = { readonly [name in keyof TlsOptions]-?: string };
 
 interface Pem {
@@ -32,11 +32,11 @@ interface Pem {
 }
 
 const IS_PEM = /-----BEGIN /;
-/** Not like a path: a damaged or encoded key, a token, or the rest of a URL. */
+/** Matches values that look like a secret rather than a path: a corrupt or encoded key, a token, or part of a URL. */
 const MAYBE_SECRET = /BEGIN|[\n=]|:.*@|[A-Za-z0-9+/]{60}|balsa_[\w-]{20}/;
 const CERTIFICATES = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
-/** What a channel to a node needs. */
+/** The credentials needed to open a channel to a node. */
 export type ChannelTls = Pick<TlsCredentials, "token" | "context" | "reload">;
 
 export class TlsCredentials {
@@ -48,9 +48,9 @@ export class TlsCredentials {
   readonly #token: string | null;
 
   /**
-   * @param owner `node`: id of the node that they belong to, whose certificate other nodes must accept; `host`: the
-   * name or address at which others reach that node
-   * @throws BalsaError INVALID_ARGUMENT that names the file and the problem
+   * @param owner for a node, its id (`node`) and advertised `host`, which the certificate is checked against; for a
+   * client, its API `token`
+   * @throws BalsaError INVALID_ARGUMENT, naming the file and the problem
    */
   constructor(
     options: TlsOptions,
@@ -68,7 +68,7 @@ export class TlsCredentials {
     this.#context = this.#contextOf(this.#pem);
   }
 
-  /** Sent with each call of a client; null: none. Not a field, which `console.log` would show. */
+  /** The API token sent with each call, if any. This is a getter so that `console.log` does not print it. */
   get token(): string | null {
     return this.#token;
   }
@@ -79,7 +79,7 @@ export class TlsCredentials {
     return context;
   }
 
-  /** The same certificate with another token. Both objects share the files that were read. */
+  /** Returns credentials with a different token that share the loaded files with this object. */
   withToken(token: string | null): ChannelTls {
     const own = this;
     return {
@@ -91,41 +91,42 @@ export class TlsCredentials {
     };
   }
 
-  /** Whether one of the current CAs has signed this certificate itself. */
+  /** Whether the certificate is signed directly by one of the currently trusted CAs. */
   trusts(certificate: X509Certificate): boolean {
     return isSigned(certificate, [], certificatesIn(this.#pem.ca));
   }
 
-  /** For new connections. */
+  /** The secure context for new connections. */
   get context(): SecureContext {
     return this.#context;
   }
 
-  /** The same for a server, which makes its own context. */
+  /** The context options for a server, which creates its own secure context. */
   get contextOptions(): SecureContextOptions {
     return { ...this.#pem, minVersion: "TLSv1.3" };
   }
 
-  /** When the first certificate expires, of the own one and its CA's. */
+  /** When the certificate or its CA expires, whichever comes first. */
   get expiresMs(): number {
     return validityOf(this.#pem).toMs;
   }
 
-  /** Why others refuse the own certificate at this time; empty: they do not. */
-  get timeFault(): string {
+  /** Why the certificate is not currently valid, or null if it is. */
+  get timeFault(): string | null {
     return timeFault(this.#pem);
   }
 
-  /** Why clients refuse the own certificate at the node's address; empty: they do not. */
-  get hostFault(): string {
+  /** Why the certificate does not match the node's advertised host, or null if it does. */
+  get hostFault(): string | null {
     return hostFault(this.#pem, this.#host);
   }
 
   /**
-   * Reads the files again; makes a new context if they have changed. While they are replaced they may not fit together: then
-   * the former ones stay in use. A node also keeps them if the new ones would lock clients out.
+   * Reloads the files, and creates a new context if they have changed.
+   * The previous credentials stay in use if the files do not match each other, which can happen while they are being
+   * replaced. A node also keeps its previous credentials if clients would reject the new ones.
    *
-   * @throws BalsaError INVALID_ARGUMENT
+   * @throws BalsaError INVALID_ARGUMENT if the new files are rejected
    */
   reload(): void {
     const pem = readPem(this.#options);
@@ -134,20 +135,20 @@ export class TlsCredentials {
     const context = this.#contextOf(pem);
     const faults = (one: Pem) => [timeFault(one), hostFault(one, this.#host)];
     const before = faults(this.#pem);
-    const added = faults(pem).find((fault, at) => fault !== "" && before[at] === "");
+    const added = faults(pem).find((fault, at) => fault !== null && before[at] === null);
     if (this.#node !== null && added !== undefined) {
-      throw invalid(`${nameOf(this.#options.cert ?? "")} ${added}`);
+      throw invalid(`${nameOf(this.#options.cert)} ${added}`);
     }
     this.#context = context;
     this.#pem = pem;
   }
 }
 
-/** The period in which the own certificates and their CA are all valid. */
-function validityOf({ ca, cert = "" }: Pem): { readonly fromMs: number; readonly toMs: number } {
+/** Returns the period during which both the certificate chain and its CA are valid. */
+function validityOf({ ca, cert }: Pem): { readonly fromMs: number; readonly toMs: number } {
   const own = certificatesIn(cert);
   const [first, ...others] = own;
-  // While a CA is replaced, the file has several. Only those that have signed the own certificate count.
+  // During a CA rotation, the file contains several CAs. Only those that signed our certificate are relevant.
   const signers = certificatesIn(ca).filter(
     (one) => first === undefined || isSigned(first, others, [one]),
   );
@@ -160,25 +161,25 @@ function validityOf({ ca, cert = "" }: Pem): { readonly fromMs: number; readonly
   };
 }
 
-function timeFault(pem: Pem): string {
+function timeFault(pem: Pem): string | null {
   const { fromMs, toMs } = validityOf(pem);
   const nowMs = Date.now();
   if (nowMs > toMs) return `or its CA expired at ${new Date(toMs).toISOString()}`;
-  return nowMs < fromMs ? `or its CA is not valid before ${new Date(fromMs).toISOString()}` : "";
+  return nowMs < fromMs ? `or its CA is not valid before ${new Date(fromMs).toISOString()}` : null;
 }
 
-function hostFault({ cert = "" }: Pem, host: string | null): string {
+function hostFault({ cert }: Pem, host: string | null): string | null {
   const [own] = certificatesIn(cert);
-  if (own === undefined || host === null) return "";
-  // The same check as a client's.
-  if (checkServerIdentity(host, own.toLegacyObject()) === undefined) return "";
-  return `is for ${hostsOf(own).join(", ")}, not for ${host}, where others reach the node`;
+  if (own === undefined || host === null) return null;
+  // This is the check that clients perform.
+  if (checkServerIdentity(host, own.toLegacyObject()) === undefined) return null;
+  return `is for ${hostsOf(own).join(", ")}, not for ${host}, the node's advertised host`;
 }
 
 function readPem({ ca, cert, key }: TlsOptions): Pem {
   if ((cert === undefined) !== (key === undefined)) {
     throw invalid(
-      "a certificate and its key are needed together: tls.cert and tls.key, or --tls-cert and --tls-key",
+      "a certificate and its key must be set together: tls.cert and tls.key, or --tls-cert and --tls-key",
     );
   }
   const own = cert === undefined || key === undefined ? {} : { cert: read(cert), key: read(key) };
@@ -194,12 +195,12 @@ function read(source: string): string {
       throw invalid(`cannot read the TLS file ${source}: ${messageOf(error)}`, error);
     }
     const what = 'is neither a readable file nor PEM text, which begins with "-----BEGIN "';
-    throw invalid(`a TLS option ${what}; it is not shown, because it may be a secret`);
+    throw invalid(`a TLS option ${what}; the value is hidden because it may be a secret`);
   }
 }
 
 function contextOf(options: TlsOptions, pem: Pem): SecureContext {
-  const check = (what: string, source: string, parse: () => unknown) => {
+  const check = (what: string, source: string | undefined, parse: () => unknown) => {
     try {
       parse();
     } catch (error) {
@@ -209,33 +210,36 @@ function contextOf(options: TlsOptions, pem: Pem): SecureContext {
   const { ca, cert, key } = pem;
   check("certificate", options.ca, () => new X509Certificate(ca));
   if (cert !== undefined && key !== undefined) {
-    check("certificate", options.cert ?? "", () => new X509Certificate(cert));
-    check("private key", options.key ?? "", () => createPrivateKey(key));
+    check("certificate", options.cert, () => new X509Certificate(cert));
+    check("private key", options.key, () => createPrivateKey(key));
     if (!new X509Certificate(cert).checkPrivateKey(createPrivateKey(key))) {
-      throw invalid(`${nameOf(options.key ?? "")} is not the key of ${nameOf(options.cert ?? "")}`);
+      throw invalid(`${nameOf(options.key)} is not the key of ${nameOf(options.cert)}`);
     }
   }
   return createSecureContext({ ...pem, minVersion: "TLSv1.3" });
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if the other nodes would refuse the certificate */
-function checkNode(options: TlsOptions, { ca, cert = "" }: Pem, id: number): void {
+/**
+ * Checks that the certificate belongs to this node and is signed by the CA.
+ * @throws BalsaError INVALID_ARGUMENT if other nodes would reject the certificate
+ */
+function checkNode(options: TlsOptions, { ca, cert }: Pem, id: number): void {
   const [own, ...others] = certificatesIn(cert);
   const role = roleOf(own?.subjectAltName);
   const problem =
     own === undefined || role.kind !== "node"
-      ? "the certificate in --tls-cert is not a node's; nodes need one"
+      ? "the certificate in --tls-cert is not a node certificate"
       : mismatchOf(role, id);
-  if (problem !== "") throw invalid(`${problem}: make one with balsa cert --nodes`);
+  if (problem !== null) throw invalid(`${problem}: create one with balsa cert --nodes`);
   if (own === undefined || isSigned(own, others, certificatesIn(ca))) return;
-  const [file, authority] = [nameOf(options.cert ?? ""), nameOf(options.ca)];
+  const [file, authority] = [nameOf(options.cert), nameOf(options.ca)];
   throw invalid(
-    `the CA in ${authority} (--tls-ca) has not signed ${file} (--tls-cert), so other nodes would refuse it: ` +
-      "use the files of one balsa cert directory",
+    `the CA in ${authority} (--tls-ca) has not signed ${file} (--tls-cert), so other nodes would reject it: ` +
+      "use files from the same balsa cert directory",
   );
 }
 
-/** `others`: intermediate certificates, each signed by the next. */
+/** Whether a certificate chains to one of the CAs. `others` are the intermediates, each signed by the next. */
 function isSigned(
   one: X509Certificate,
   others: readonly X509Certificate[],
@@ -247,12 +251,12 @@ function isSigned(
   return next !== undefined && isBy(next) && isSigned(next, rest, authorities);
 }
 
-function certificatesIn(pem: string): X509Certificate[] {
-  return (pem.match(CERTIFICATES) ?? []).map((one) => new X509Certificate(one));
+function certificatesIn(pem: string | undefined): X509Certificate[] {
+  return (pem?.match(CERTIFICATES) ?? []).map((one) => new X509Certificate(one));
 }
 
-function nameOf(source: string): string {
-  return IS_PEM.test(source) ? "the given text" : source;
+function nameOf(source: string | undefined): string {
+  return source === undefined || IS_PEM.test(source) ? "the provided PEM text" : source;
 }
 
 function invalid(message: string, cause?: unknown): BalsaError {

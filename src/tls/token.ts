@@ -1,10 +1,10 @@
-/** API tokens: random, so that their SHA-256 can be stored and compared. */
+/** Creates and hashes API tokens. Tokens are random, so an unsalted SHA-256 is safe to store. */
 
 import { createHash, randomBytes } from "node:crypto";
 
 const TOKEN = /^balsa_[A-Za-z0-9_-]{43}$/;
 
-/** 256 random bits. */
+/** Creates a token with 256 random bits. */
 export function createToken(): string {
   return `balsa_${randomBytes(32).toString("base64url")}`;
 }
@@ -13,7 +13,7 @@ export function isToken(text: unknown): text is string {
   return typeof text === "string" && TOKEN.test(text);
 }
 
-/** What the cluster stores of a token, in hex. */
+/** Returns the hex-encoded hash that the cluster stores instead of the token. */
 export function hashToken(token: string): string {
   return createHash("sha256").update(token).digest("hex");
 }

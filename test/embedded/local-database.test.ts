@@ -10,13 +10,13 @@ import { loadExtensions, readExtensions } from "../../src/engine/extension/exten
 import type { BalsaError } from "../../src/model/errors.ts";
 import { compileExtension } from "../support/extension.ts";
 
-describe("a node's own file, read in the app's process", () => {
+describe("local reads of a node's database file", () => {
   let dir: string;
   let path: string;
   let file: LocalFile;
   let local: LocalDatabase;
 
-  /** Creates a database like that of a node's writer. */
+  /** Creates a database with the same setup as a node's writer. */
   function make(at: string, n: number): Database.Database {
     const database = new Database(at);
     database.pragma("journal_mode = WAL");
@@ -38,7 +38,7 @@ describe("a node's own file, read in the app's process", () => {
     rmSync(dir, { recursive: true });
   });
 
-  /** Replaces the file like the installation of a snapshot. */
+  /** Replaces the file, as installing a snapshot does. */
   function replaceFile(): void {
     make(join(dir, "other.db"), 9).close();
     for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
@@ -55,12 +55,12 @@ describe("a node's own file, read in the app's process", () => {
     return "nothing was thrown";
   };
 
-  it("reads fail while the file lacks a write of node.db, and an open iterator hides none", () => {
+  it("reads fail while the file is missing a write from node.db, and an open iterator does not hide new writes", () => {
     const writer = make(path, 1);
     const read = local.prepare("SELECT n FROM t").pluck();
     const rows = read.iterate();
     rows.next();
-    file.demand(2);
+    file.requireIndex(2);
     expect(codeOf(() => read.get())).toBe("UNAVAILABLE");
     writer.exec("UPDATE t SET n = 2; UPDATE balsa_meta SET applied_index = 2");
     expect(read.get()).toBe(2);
@@ -68,7 +68,7 @@ describe("a node's own file, read in the app's process", () => {
     writer.close();
   });
 
-  it("columns() describes a statement with the present schema", () => {
+  it("columns() describes a statement using the current schema", () => {
     const writer = make(path, 1);
     const statement = local.prepare("SELECT * FROM t");
     expect(statement.columns()).toEqual(writer.prepare("SELECT * FROM t").columns());
@@ -77,7 +77,7 @@ describe("a node's own file, read in the app's process", () => {
     writer.close();
   });
 
-  it("local reads are published, and their errors have the SQL", () => {
+  it("local reads are published, and their errors include the SQL", () => {
     make(path, 1).close();
     const ends: CallMessage[] = [];
     onTestFinished(subscribe("balsa:call:end", (call) => ends.push(call)));
@@ -93,7 +93,7 @@ describe("a node's own file, read in the app's process", () => {
     expect(ends[0]?.statements()).toEqual([{ sql, args: [1] }]);
   });
 
-  it("the local database sees each commit of the writer", () => {
+  it("the local database sees every commit by the writer", () => {
     const writer = make(path, 1);
     const n = local.prepare("SELECT n FROM t").pluck();
     expect(n.get()).toBe(1);
@@ -157,12 +157,12 @@ describe("a node's own file, read in the app's process", () => {
     expect(local.prepare("PRAGMA table_info(t)").all()).toHaveLength(2);
     // SQLite does not classify this pragma as read-only.
     expect(local.prepare("PRAGMA journal_mode").pluck().get()).toMatch(/^(wal|delete)$/);
-    // The setting of this connection, not of the cluster.
+    // This is the connection's setting, not the cluster's.
     expect(local.prepare("PRAGMA foreign_keys").get()).toEqual({ foreign_keys: 0 });
     expect(local.prepare("SELECT count(*) FROM t").pluck().get()).toBe(1);
   });
 
-  it("errors of the local database have the classes and codes of the client", () => {
+  it("the local database throws the same error classes and codes as the client", () => {
     make(path, 1).close();
     const failure = (run: () => unknown): unknown => {
       try {
@@ -250,7 +250,7 @@ describe("a node's own file, read in the app's process", () => {
     expect(local.transaction(() => n.get())).toBe(9);
   });
 
-  it("the local database reads a file that replaced the old one, and an open iterator ends on the old one", () => {
+  it("the local database switches to a replaced file, while an open iterator finishes on the old file", () => {
     make(path, 1).close();
     const all = local.prepare<{ n: number }>("SELECT n FROM t UNION ALL SELECT 100");
     const open = all.iterate();
@@ -262,7 +262,7 @@ describe("a node's own file, read in the app's process", () => {
     expect(open.next().done).toBe(true);
   });
 
-  it("the local database fails with the reason before the first start and after the node is closed", () => {
+  it("the local database explains why it is unavailable before the first start and after the node is closed", () => {
     expect(codeOf(() => local.prepare("SELECT 1"))).toBe("UNAVAILABLE");
     make(path, 1).close();
     const statement = local.prepare("SELECT 1");
@@ -272,7 +272,7 @@ describe("a node's own file, read in the app's process", () => {
     expect(codeOf(() => local.transaction(() => 1))).toBe("CLOSED");
   });
 
-  it("the local database has the node's extensions", () => {
+  it("the local database loads the node's extensions", () => {
     const extensions = readExtensions([{ path: compileExtension(dir, "pure") }]);
     const writer = make(path, 4);
     loadExtensions(writer, extensions);

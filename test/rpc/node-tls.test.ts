@@ -46,7 +46,7 @@ describe("the certificate of a node", () => {
   test("a node does not start with the certificate of another node or of a client", async () => {
     await write(dir);
     expect(() => open(2)).toThrow(/node 2 uses the certificate of node 1/);
-    expect(() => open(1, "client-app")).toThrow(/not a node's.*balsa cert --nodes/);
+    expect(() => open(1, "client-app")).toThrow(/not a node certificate.*balsa cert --nodes/);
   });
 
   test("a node does not start with a certificate that its CA did not sign, and keeps its own if one replaces it", async () => {

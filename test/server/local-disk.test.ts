@@ -1,4 +1,4 @@
-/** A node's data must be on a disk of its machine. */
+/** A node's data directory must be on a local disk. */
 
 import { tmpdir } from "node:os";
 import { expect, test } from "vitest";

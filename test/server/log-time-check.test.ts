@@ -3,7 +3,7 @@ import type { Entry } from "../../src/raft/entry.ts";
 import { LogTimeCheck } from "../../src/server/log-time-check.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
 
-test("log time is reported as ahead until the clock has caught up, also after an election", () => {
+test("log time is reported as ahead until the clock has caught up, even after an election", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a)");
   const noop: Entry = { index: 2, term: 2, kind: "noop", payload: new Uint8Array(0) };

@@ -1,4 +1,4 @@
-/** Writing the log to pipes that work, hang and break. */
+/** Tests logging to files, stalled pipes and failing descriptors. */
 
 import { execFileSync, spawn } from "node:child_process";
 import { closeSync, constants, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
@@ -27,7 +27,7 @@ test("log lines are written in order", async () => {
 test("B7: a full pipe does not block the node, and lost lines are counted", async () => {
   const path = join(dir, "pipe");
   execFileSync("mkfifo", [path]);
-  // Open for reading too, so that opening does not wait; non-blocking, so that no thread hangs in the test.
+  // Open read-write so that the call does not block, and non-blocking so that no thread hangs.
   const descriptor = openSync(path, constants.O_RDWR | constants.O_NONBLOCK);
   const writer = new LogWriter(descriptor);
   const line = `${"x".repeat(1023)}\n`;

@@ -1,4 +1,4 @@
-/** The page of metrics, and the alerts and the dashboard that use them. */
+/** Tests the /metrics output, and the alerts and dashboard that depend on it. */
 
 import { readFileSync } from "node:fs";
 import { register } from "prom-client";
@@ -49,7 +49,7 @@ async function parsed(sources: MetricSources) {
   return parseMetrics(await renderMetrics(sources));
 }
 
-/** Values by labels. */
+/** Returns a metric's values, keyed by their labels. */
 async function valuesOf(sources: MetricSources, name: string): Promise<Record<string, number>> {
   const samples = (await parsed(sources)).get(name)?.samples ?? [];
   return Object.fromEntries(
@@ -60,7 +60,7 @@ async function valuesOf(sources: MetricSources, name: string): Promise<Record<st
   );
 }
 
-test("the page of metrics follows the rules of the text format", async () => {
+test("the metrics output is valid Prometheus text", async () => {
   const sources = makeSources();
   expect([...(await parsed(sources)).keys()].sort()).toEqual(
     METRICS.map(({ name }) => name)
@@ -79,7 +79,7 @@ test("the page of metrics follows the rules of the text format", async () => {
   expect(await valuesOf(sources, "balsa_peer_match_index")).toEqual({ "peer=2": 9 });
 });
 
-test("requests are counted by kind and code, and measured by consistency", async () => {
+test("requests are counted by kind and code, and timed by consistency level", async () => {
   const sources = makeSources();
   const { requests } = sources;
   const startedAtMs = requests.nowMs();
@@ -115,7 +115,7 @@ test.each([
   ["a count that differs from the last bucket", histogram([1, 2], 3)],
   ["a counter without _total", "# HELP a A.\n# TYPE a counter\na 1\n"],
   ["a series that occurs twice", "# HELP a A.\n# TYPE a gauge\na 1\na 2\n"],
-])("the parser of the tests refuses %s", (_what, text) => {
+])("the test parser rejects %s", (_what, text) => {
   expect(() => parseMetrics(text)).toThrow();
 });
 
@@ -124,7 +124,7 @@ function histogram([first, last]: [number, number], count: number): string {
   return `# HELP a A.\n# TYPE a histogram\n${buckets}a_sum 1\na_count ${count}\n`;
 }
 
-test("alerts.yml and dashboard.json are current", () => {
+test("alerts.yml and dashboard.json are up to date", () => {
   for (const [name, text] of Object.entries(monitoringFiles())) {
     const path = new URL(`../../cluster/deploy/monitoring/${name}`, import.meta.url);
     expect(readFileSync(path, "utf8"), "run npm run monitoring").toBe(text);

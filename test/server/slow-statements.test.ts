@@ -1,4 +1,4 @@
-/** The list of slow statements: without values, and limited in size and cost. */
+/** Tests that the slow statement list redacts values and has bounded size and cost. */
 
 import { describe, expect, test } from "vitest";
 import { SlowStatements } from "../../src/server/metrics/slow-statements.ts";
@@ -10,7 +10,7 @@ const batch = (durationMs: number, ...texts: string[]) => {
   return { kind: "batch" as const, bytes, durationMs };
 };
 
-describe("texts without values", () => {
+describe("redacting values", () => {
   test.each([
     [
       "SELECT  a -- b\n FROM t WHERE c='it''s' AND d=-1.5e3 AND e=x'00' AND f=?1",
@@ -19,7 +19,7 @@ describe("texts without values", () => {
     ['SELECT "a b", t.[c] FROM t LIMIT 10', 'SELECT "a b", t.[c] FROM t LIMIT ?'],
     ["SELECT 'a secret", ""],
     [`SELECT '${"secret".repeat(300)}'`, "SELECT ? …"],
-  ])("%s", (sql, expected) => expect(withoutValues(sql)).toBe(expected));
+  ])("the values in %s are redacted", (sql, expected) => expect(withoutValues(sql)).toBe(expected));
 });
 
 test("executions of one statement with different values are counted together", () => {
@@ -44,7 +44,7 @@ test("the list keeps the 100 slowest statements", () => {
   expect(texts).toEqual(Array.from({ length: 100 }, (_, at) => `SELECT a${149 - at}`));
 });
 
-test("when very many statements are slow, only the slowest are examined for a while", () => {
+test("when many statements are slow, the threshold rises temporarily", () => {
   const slow = new SlowStatements();
   for (let count = 0; count < 10_000; count += 1) slow.add(batch(15, "SELECT a"), 0);
   slow.add(batch(500, "SELECT b"), 0);

@@ -1,4 +1,4 @@
-/** A queue with cancelled items, compared with a list. */
+/** Checks `CancellableQueue` against a plain array. */
 
 import { expect, test } from "vitest";
 import { CancellableQueue } from "../../src/std/deque.ts";
@@ -18,7 +18,7 @@ function cancel(queue: CancellableQueue<Item>, item: Item): void {
   queue.cancelled();
 }
 
-test("items that are not cancelled come out once and in order", () => {
+test("items that are not cancelled are dequeued exactly once and in order", () => {
   const random = randomOf(11);
   const queue = cancellable();
   let model: Item[] = [];
@@ -38,7 +38,7 @@ test("items that are not cancelled come out once and in order", () => {
   expect(queue.length).toBe(0);
 });
 
-test("a queue from which nothing is taken does not keep cancelled items", () => {
+test("cancelled items do not accumulate in a queue that is never consumed", () => {
   const queue = cancellable();
   const kept = Array.from({ length: 100 }, (_, id) => ({ id, isCancelled: false }));
   for (const item of kept) queue.push(item);

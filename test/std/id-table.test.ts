@@ -1,4 +1,4 @@
-/** Items by id, compared with a Map. */
+/** Checks `IdTable` against a Map. */
 
 import { expect, test } from "vitest";
 import { IdTable } from "../../src/std/id-table.ts";
@@ -7,13 +7,13 @@ import { randomOf } from "../support/random.ts";
 type NextId = (number: number, step: number) => number;
 
 const IDS: [string, NextId][] = [
-  ["in a row", (_number, step) => step + 1],
-  ["with their low bits in common", (number) => Math.floor(number * 2_000) * 65_536],
-  ["few, used again and again", (number) => Math.floor(number * 40)],
-  ["anything of 32 bits", (number) => Math.floor(number * 2 ** 32)],
+  ["sequential", (_number, step) => step + 1],
+  ["aligned", (number) => Math.floor(number * 2_000) * 65_536],
+  ["frequently reused", (number) => Math.floor(number * 40)],
+  ["random 32-bit", (number) => Math.floor(number * 2 ** 32)],
 ];
 
-test.each(IDS)("a table with ids %s behaves like a Map", (_name, idOf) => {
+test.each(IDS)("a table with %s ids behaves like a Map", (_name, idOf) => {
   const random = randomOf(7);
   const table = new IdTable<{ readonly id: number }>();
   const model = new Map<number, { readonly id: number }>();
@@ -25,7 +25,7 @@ test.each(IDS)("a table with ids %s behaves like a Map", (_name, idOf) => {
       table.add(item);
       model.set(id, item);
     }
-    // At first more come than go, then more go than come.
+    // Only insert at first, then delete at about the same rate.
     for (let gone = random() < 0.5 ? 2 : 0; gone > 0 && step > 1_000; gone -= 1) {
       const victim = [...model.keys()][Math.floor(random() * Math.min(model.size, 50))] ?? id;
       table.delete(victim);

@@ -1,4 +1,4 @@
-/** Buckets of histograms. */
+/** Tests how durations are assigned to histogram buckets. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";

@@ -1,4 +1,4 @@
-/** The certificates that `balsa cert` writes, as node:crypto and openssl read them. */
+/** Checks the certificates from `balsa cert` with node:crypto and OpenSSL. */
 
 import { execFileSync } from "node:child_process";
 import { createHash, X509Certificate } from "node:crypto";
@@ -26,7 +26,7 @@ const read = (name: string) => readFileSync(join(dir, name), "utf8");
 const certificate = (name: string) => new X509Certificate(read(name));
 
 describe("balsa cert", () => {
-  test("each certificate is signed by the CA, fits its key and names its owner", async () => {
+  test("each certificate is signed by the CA, matches its key and names its owner", async () => {
     const files = await write();
     const ca = certificate("ca.pem");
     expect(ca.ca).toBe(true);
@@ -48,7 +48,7 @@ describe("balsa cert", () => {
     });
   });
 
-  test("a node's certificate covers its names and addresses, and those of the loopback", async () => {
+  test("a node's certificate covers its names and addresses, including loopback", async () => {
     await write();
     const [one, two] = [certificate("node-1.pem"), certificate("node-2.pem")];
     for (const name of ["db-1", "localhost"]) expect(one.checkHost(name)).toBe(name);
@@ -60,7 +60,7 @@ describe("balsa cert", () => {
     expect(certificate("client-app.pem").checkHost("localhost")).toBeUndefined();
   });
 
-  test("keys are readable by their owner alone", async () => {
+  test("keys are readable only by their owner", async () => {
     await write();
     const keys = readdirSync(dir).filter((name) => name.endsWith(".key"));
     expect(keys).toHaveLength(4);
@@ -76,7 +76,7 @@ describe("balsa cert", () => {
     expect(certificate("node-1.pem").checkIssued(certificate("ca.pem"))).toBe(true);
   });
 
-  test("a CA without its key, or with another one, is an error that names the file", async () => {
+  test("issuing fails if the CA key is missing or does not match", async () => {
     await write();
     rmSync(join(dir, "ca.key"));
     await expect(write()).rejects.toThrow(/ca\.pem exists without .*ca\.key: copy/);
@@ -93,14 +93,14 @@ describe("balsa cert", () => {
     expect(ca.raw.includes(createHash("sha1").update(info).digest())).toBe(true);
   });
 
-  test("a certificate does not outlast the CA", async () => {
+  test("a certificate expires no later than its CA", async () => {
     const ca = await createAuthority("short", 3);
     const request = { name: "x", hosts: [], role: "balsa://*/client/x", isServer: false, days: 30 };
     const issued = new X509Certificate((await issueCertificate(ca, request)).cert);
     expect(issued.validTo).toBe(new X509Certificate(ca.cert).validTo);
   });
 
-  test("a certificate may end after 2049, where its dates have another form", async () => {
+  test("a certificate can expire after 2049, when the date encoding changes", async () => {
     const end = new X509Certificate((await createAuthority("long", 365 * 40)).cert).validTo;
     expect(new Date(end).getUTCFullYear()).toBeGreaterThan(2050);
   });
@@ -131,15 +131,15 @@ describe("the role in a certificate", () => {
     ["DNS:db-1, URI:balsa://*/node/7", { kind: "node", id: 7 }],
     ["URI:balsa://*/node/*", { kind: "node", id: null }],
     ["URI:balsa://*/client/app", { kind: "client", name: "app" }],
-    [undefined, { kind: "client", name: "" }],
-    ["DNS:db-1", { kind: "client", name: "" }],
-    // For one cluster alone: not known yet, so it gives no rights.
-    ["URI:balsa://c1/node/7", { kind: "client", name: "" }],
-    ["URI:balsa://*/node/0", { kind: "client", name: "" }],
-    ["URI:balsa://*/node/7x", { kind: "client", name: "" }],
-    ["URI:balsa://*/node/7, URI:balsa://*/client/app", { kind: "client", name: "" }],
-    ['DNS:"a, URI:balsa://*/node/7, b"', { kind: "client", name: "" }],
-  ])("the names %s give %j", (names, identity) => {
+    [undefined, { kind: "client", name: null }],
+    ["DNS:db-1", { kind: "client", name: null }],
+    // Cluster-specific roles are not supported yet, so they grant no privileges.
+    ["URI:balsa://c1/node/7", { kind: "client", name: null }],
+    ["URI:balsa://*/node/0", { kind: "client", name: null }],
+    ["URI:balsa://*/node/7x", { kind: "client", name: null }],
+    ["URI:balsa://*/node/7, URI:balsa://*/client/app", { kind: "client", name: null }],
+    ['DNS:"a, URI:balsa://*/node/7, b"', { kind: "client", name: null }],
+  ])("the names %s are parsed as %j", (names, identity) => {
     expect(roleOf(names)).toEqual(identity);
   });
 });

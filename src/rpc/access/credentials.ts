@@ -29,7 +29,7 @@ export function credentialsOf(
   }
   if (identity.kind === "node") return { kind: "node", id: identity.id };
   // Certificates from elsewhere name no user.
-  if (identity.kind !== "client" || identity.name === "") return { kind: "none" };
+  if (identity.kind !== "client" || identity.name === null) return { kind: "none" };
   return { kind: "certificate", user: identity.name };
 }
 

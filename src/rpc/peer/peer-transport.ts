@@ -341,7 +341,7 @@ export class PeerTransport implements Transport {
       return;
     }
     const reason = mismatchOf(incoming.identity, hello.id);
-    if (reason !== "") {
+    if (reason !== null) {
       logger.warn({ remote: connection.remote }, `refused a peer's connection: ${reason}`);
       this.#refuse(incoming, encodePeerFrame("refused", { reason }));
       return;

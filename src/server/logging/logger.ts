@@ -1,4 +1,4 @@
-/** A node's logger: pino on standard error, as text or JSON. It never blocks the node. */
+/** Creates a node's pino logger, which writes text or JSON to standard error without blocking. */
 
 import { pino } from "pino";
 import type { Logger } from "../../ports/environment.ts";
@@ -8,13 +8,13 @@ import type { LogWriter } from "./log-writer.ts";
 export const LOG_FORMATS = ["auto", "text", "json"] as const;
 
 export type LogLevel = (typeof LOG_LEVELS)[number];
-/** `auto`: text on a terminal, else JSON. */
+/** `auto` selects text on a terminal and JSON otherwise. */
 export type LogFormat = (typeof LOG_FORMATS)[number];
 
 export interface LogOptions {
   readonly level: LogLevel;
   readonly format: LogFormat;
-  /** Facts of every record. */
+  /** Fields to include in every record. */
   readonly base: object;
 }
 

@@ -1,4 +1,4 @@
-/** All metrics of a node: name, type, meaning and value. The dashboard and the alerts are checked against this list. */
+/** Defines every metric that a node exports. Tests check the dashboard and the alerts against this list. */
 
 import type { ArchiveState } from "../../archive/archiver/archiver.ts";
 import { PROBLEMS, type Problem } from "../../model/problems.ts";
@@ -9,28 +9,28 @@ import type { NodeId } from "../../raft/entry.ts";
 import type { EventCounter, Histogram } from "../../std/metrics.ts";
 import type { ProcessUsage } from "./process-usage.ts";
 
-/** Everything from which the metrics are read. */
+/** The data from which the metrics are computed. */
 export interface MetricSources {
   readonly status: LocalStatus;
-  /** Those of the node, and those of the cluster that it can see. */
+  /** The node's own problems, plus the cluster-wide problems that it can detect. */
   readonly problems: readonly Problem[];
   readonly requests: NodeMetrics;
   readonly gauges: NodeGauges;
   readonly leaderChanges: number;
   readonly readerRestarts: EventCounter;
-  /** By limit. */
+  /** OVERLOADED errors, by the limit that was exceeded. */
   readonly overloads: EventCounter;
   readonly logSyncs: Histogram;
   readonly roundTrips: ReadonlyMap<NodeId, Histogram>;
-  /** Bytes; null: unknown. */
+  /** Sizes in bytes, or null if unknown. */
   readonly files: {
     readonly wal: number | null;
     readonly log: number | null;
     readonly free: number | null;
   };
-  /** Null without an archive. */
+  /** Null if no archive is configured. */
   readonly archive: ArchiveState | null;
-  /** Null without TLS. */
+  /** Null if TLS is disabled. */
   readonly certificateExpiresMs: number | null;
   readonly processes: readonly ProcessUsage[];
   readonly eventLoopLagMs: number;
@@ -55,45 +55,45 @@ const REQUEST_KINDS: readonly RequestKind[] = ["write", "read", "transaction"];
 
 export const METRICS: readonly Metric[] = [
   {
-    ...family("gauge", "balsa_problem", "1 while the node sees this problem; see balsa status."),
+    ...family("gauge", "balsa_problem", "Whether the node reports this problem; see balsa status."),
     read: ({ problems }) =>
       Object.entries(PROBLEMS).map(([code, { severity }]) => ({
         labels: { code, severity },
         value: Number(problems.some((problem) => problem.code === code)),
       })),
   },
-  gauge("balsa_has_leader", "1 if the node knows a leader, else 0.", ({ status }) =>
+  gauge("balsa_has_leader", "Whether the node has a known leader.", ({ status }) =>
     Number(status.leader !== 0),
   ),
-  gauge("balsa_is_leader", "1 if the node is the leader, else 0.", ({ status }) =>
+  gauge("balsa_is_leader", "Whether the node is the leader.", ({ status }) =>
     Number(status.role === "leader"),
   ),
-  gauge("balsa_is_serving", "1 if the node can serve requests, else 0.", ({ status }) =>
+  gauge("balsa_is_serving", "Whether the node can serve requests.", ({ status }) =>
     Number(status.unavailableReason === ""),
   ),
-  gauge("balsa_raft_term", "Current term of Raft.", ({ status }) => status.term),
+  gauge("balsa_raft_term", "Current Raft term.", ({ status }) => status.term),
   {
-    ...counter("balsa_leader_changes_total", "New leaders that the node has seen."),
+    ...counter("balsa_leader_changes_total", "Number of leader changes seen by the node."),
     read: ({ leaderChanges: value }) => [{ value }],
   },
-  gauge("balsa_log_last_index", "Last entry in the log.", ({ status }) => status.lastIndex),
+  gauge("balsa_log_last_index", "Index of the last log entry.", ({ status }) => status.lastIndex),
   gauge(
     "balsa_commit_index",
-    "Last entry that a majority is known to have stored.",
+    "Index of the last entry known to be committed.",
     ({ status }) => status.commitIndex,
   ),
   gauge(
     "balsa_applied_index",
-    "Last entry that the database contains.",
+    "Index of the last entry applied to the database.",
     ({ status }) => status.appliedIndex,
   ),
   gauge(
     "balsa_staleness_seconds",
-    "Age of the node's data; infinite if it has not caught up since its start.",
+    "Age of the node's data; infinite until the node first catches up.",
     ({ status: { lagMs } }) => (lagMs < 0 ? Number.POSITIVE_INFINITY : lagMs / 1_000),
   ),
   {
-    ...family("gauge", "balsa_peer_connected", "1 if the node is connected to this peer, else 0."),
+    ...family("gauge", "balsa_peer_connected", "Whether the node is connected to this peer."),
     read: ({ status }) =>
       peersOf(status).map(({ id, connected }) => ({
         labels: { peer: id },
@@ -101,7 +101,11 @@ export const METRICS: readonly Metric[] = [
       })),
   },
   {
-    ...family("gauge", "balsa_peer_match_index", "Last entry stored by the peer, on the leader."),
+    ...family(
+      "gauge",
+      "balsa_peer_match_index",
+      "Index of the last entry replicated to the peer (leader only).",
+    ),
     read: ({ status }) =>
       status.role !== "leader"
         ? []
@@ -127,7 +131,11 @@ export const METRICS: readonly Metric[] = [
     read: ({ requests }) => [{ value: requests.commits }],
   },
   {
-    ...family("histogram", "balsa_request_seconds", "Time from a request to its whole answer."),
+    ...family(
+      "histogram",
+      "balsa_request_seconds",
+      "Time from receiving a request to completing its response.",
+    ),
     read: ({ requests: { durations } }) => [
       { labels: { kind: "write" }, value: durations.write },
       { labels: { kind: "transaction" }, value: durations.transaction },
@@ -138,7 +146,7 @@ export const METRICS: readonly Metric[] = [
     ],
   },
   {
-    ...counter("balsa_requests_total", "Requests by kind and error code; OK: no error."),
+    ...counter("balsa_requests_total", "Requests by kind and result code (OK on success)."),
     read: ({ requests: { succeeded, failed } }) =>
       REQUEST_KINDS.flatMap((kind) => [
         { labels: { kind, code: "OK" }, value: succeeded[kind] },
@@ -146,24 +154,28 @@ export const METRICS: readonly Metric[] = [
       ]),
   },
   {
-    ...counter("balsa_overloaded_total", "OVERLOADED errors that the node has sent, by limit."),
+    ...counter("balsa_overloaded_total", "OVERLOADED errors returned by the node, by limit."),
     read: ({ overloads }) =>
       [...overloads.entries()].map(([limit, value]) => ({ labels: { limit }, value })),
   },
   {
-    ...family("gauge", "balsa_pending_requests", "Requests without an answer."),
+    ...family("gauge", "balsa_pending_requests", "Number of requests in progress."),
     read: ({ gauges: { pending } }) => [
       { labels: { kind: "write" }, value: pending.writes },
       { labels: { kind: "read" }, value: pending.reads },
     ],
   },
-  gauge("balsa_pending_bytes", "Size of these requests.", ({ gauges }) => gauges.pending.bytes),
+  gauge(
+    "balsa_pending_bytes",
+    "Total size of the requests in progress.",
+    ({ gauges }) => gauges.pending.bytes,
+  ),
   {
-    ...counter("balsa_writer_restarts_total", "Replaced writer processes, by reason."),
+    ...counter("balsa_writer_restarts_total", "Writer process restarts, by reason."),
     read: ({ requests }) => byReason(requests.writerRestarts),
   },
   {
-    ...counter("balsa_reader_restarts_total", "Replaced reader processes, by reason."),
+    ...counter("balsa_reader_restarts_total", "Reader process restarts, by reason."),
     read: ({ readerRestarts }) => byReason(readerRestarts),
   },
   gauge(
@@ -173,54 +185,50 @@ export const METRICS: readonly Metric[] = [
   ),
   gauge("balsa_wal_bytes", "Size of the database's write-ahead log.", ({ files }) => files.wal),
   gauge("balsa_log_bytes", "Size of the Raft log.", ({ files }) => files.log),
-  gauge("balsa_disk_free_bytes", "Free space on the disk of the node.", ({ files }) => files.free),
+  gauge("balsa_disk_free_bytes", "Free space on the node's data disk.", ({ files }) => files.free),
   {
     ...counter(
       "balsa_digest_mismatches_total",
-      "Times that the node's data differed from the others'.",
+      "Number of times the node's data diverged from other nodes.",
     ),
     read: ({ requests }) => [{ value: requests.digestMismatches }],
   },
   gauge(
     "balsa_clock_offset_seconds",
-    "The node's clock minus its leader's; on the leader, minus a majority's.",
+    "Clock offset from the leader, or on the leader, from the majority.",
     ({ gauges: { clockOffsetMs } }) =>
       Number.isFinite(clockOffsetMs) ? clockOffsetMs / 1_000 : null,
   ),
   gauge(
     "balsa_archive_lag_seconds",
-    "Age of the oldest write that is not in the continuous backup; 0: all are.",
+    "Age of the oldest write not yet in the continuous backup, or 0 if there is none.",
     ({ archive }) => (archive === null ? null : archive.lagMs / 1_000),
   ),
   gauge(
     "balsa_archive_gaps",
-    "Gaps in the continuous backup: those that its copies declare, and a hole in the log after the newest copy.",
+    "Number of gaps in the continuous backup, either recorded by its database copies or in the log after the newest copy.",
     ({ archive }) => archive?.gaps ?? null,
   ),
   gauge(
     "balsa_certificate_expires_timestamp_seconds",
-    "When the TLS certificate of the node or its CA expires, in seconds since 1970.",
+    "Unix time at which the node's TLS certificate or its CA expires.",
     ({ certificateExpiresMs }) =>
       certificateExpiresMs === null ? null : certificateExpiresMs / 1_000,
   ),
   {
-    ...counter("process_cpu_seconds_total", "Processor time of the process."),
+    ...counter("process_cpu_seconds_total", "Total user and system CPU time in seconds."),
     read: perProcess(({ cpuSeconds }) => cpuSeconds),
   },
   {
-    ...family("gauge", "process_resident_memory_bytes", "Memory of the process."),
+    ...family("gauge", "process_resident_memory_bytes", "Resident memory size in bytes."),
     read: perProcess(({ memoryBytes }) => memoryBytes),
   },
   {
-    ...family("gauge", "process_open_fds", "Open files of the process."),
+    ...family("gauge", "process_open_fds", "Number of open file descriptors."),
     read: perProcess(({ openFiles }) => openFiles),
   },
   {
-    ...family(
-      "gauge",
-      "process_start_time_seconds",
-      "Start of the process, in seconds since 1970.",
-    ),
+    ...family("gauge", "process_start_time_seconds", "Unix time at which the process started."),
     read: perProcess(({ startedAt }) => startedAt),
   },
   gauge(
@@ -238,7 +246,7 @@ function counter(name: string, help: string): MetricFamily {
   return family("counter", name, help);
 }
 
-/** `value` null: unknown, so the metric is left out. */
+/** Defines a gauge without labels. The gauge is omitted when `value` returns null. */
 function gauge(
   name: string,
   help: string,

@@ -1,4 +1,4 @@
-/** Collects the metrics of a running node when they are requested. */
+/** Collects the metrics of a running node at scrape time. */
 
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
@@ -33,7 +33,7 @@ export class NodeMonitor implements Monitor {
   readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
   readonly #eventLoop = monitorEventLoopDelay({ resolution: EVENT_LOOP_SAMPLE_MS });
   #leaderChanges = 0;
-  #leadership = "";
+  #leadership: string | null = null;
 
   constructor(parts: NodeMonitorParts) {
     this.#parts = parts;

@@ -1,29 +1,32 @@
-/** Resource usage of the node's process and its children. That of the children is known on Linux only. */
+/**
+ * Measures the resource usage of the node's process and, on Linux, of its child processes.
+ * prom-client's default metrics cannot be used here, because they cover only the current process.
+ */
 
 import { readdir, readFile } from "node:fs/promises";
 
 export interface ProcessUsage {
-  /** `node`, `writer`, `reader-1`. */
+  /** The process label, such as `node`, `writer` or `reader-1`. */
   readonly process: string;
   readonly cpuSeconds: number;
   readonly memoryBytes: number;
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly startedAt: number;
   /** Null if unknown. */
   readonly openFiles: number | null;
 }
 
 export interface ChildPids {
-  /** 0: there is none. */
+  /** 0 if no writer is running. */
   readonly writer: number;
   readonly readers: readonly number[];
 }
 
-/** Linux reports processor time in these units on all architectures. */
+/** Linux reports CPU time in these units on all architectures. */
 const TICKS_PER_SECOND = 100;
 
 export class ProcessUsageReader {
-  /** Each reader keeps its number while it runs: otherwise its counters would jump. */
+  /** Reader numbers by process id. A reader keeps its number for life, so that its counters do not jump. */
   readonly #readers = new Map<number, number>();
 
   async read({ writer, readers }: ChildPids): Promise<ProcessUsage[]> {
@@ -57,7 +60,7 @@ async function ownUsage(): Promise<ProcessUsage> {
   };
 }
 
-/** Null if the process has ended, or the system has no /proc. */
+/** Reads a child's usage from /proc. Returns null if the process has exited or /proc is unavailable. */
 async function childUsage(name: string, pid: number): Promise<ProcessUsage | null> {
   try {
     const files = ["stat", "status"].map((file) => readFile(`/proc/${pid}/${file}`, "utf8"));
@@ -65,7 +68,7 @@ async function childUsage(name: string, pid: number): Promise<ProcessUsage | nul
       ...files,
       readFile("/proc/uptime", "utf8"),
     ]);
-    // The name in parentheses may contain spaces. Field 3 follows it.
+    // The command name in parentheses may contain spaces, so start at field 3, which follows it.
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     const ticks = (field: number) => Number(fields[field - 3]) / TICKS_PER_SECOND;
     const residentKib = Number(/^VmRSS:\s+(\d+) kB$/m.exec(status)?.[1] ?? 0);

@@ -1,4 +1,4 @@
-/** The slowest statements of a node since its start, without their values. */
+/** Tracks the slowest statements since the node started, with their values redacted. */
 
 import type { SlowRequest } from "../../node/node-metrics.ts";
 import type { SlowStatement } from "../../wire/generated/messages.ts";
@@ -6,22 +6,22 @@ import { textOf } from "../../wire/statement-text.ts";
 
 const STATEMENTS_MAX = 100;
 const THRESHOLD_MS_MIN = 10;
-/** Requests that are examined in a second before the threshold doubles: under load all are slow. */
+/** The threshold doubles after this many slow requests in one second, because under load every request is slow. */
 const RATE_MAX = 100;
 
 export class SlowStatements {
-  /** By text. */
+  /** Keyed by statement text. */
   readonly #statements = new Map<string, SlowStatement>();
   #thresholdMs = THRESHOLD_MS_MIN;
   #secondSinceMs = Number.NEGATIVE_INFINITY;
   #examined = 0;
 
-  /** The slowest first. */
+  /** Returns the statements, slowest first. */
   list(): SlowStatement[] {
     return [...this.#statements.values()].sort((one, other) => other.slowestMs - one.slowestMs);
   }
 
-  /** `nowMs`: monotonic. */
+  /** Records a slow request. `nowMs` must come from a monotonic clock. */
   add(request: SlowRequest, nowMs: number): void {
     if (!this.#admits(request.durationMs, nowMs)) return;
     const text = textOf(request);

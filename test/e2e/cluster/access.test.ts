@@ -77,11 +77,11 @@ const { "a member's certificate": _ownId, ...OTHERS } = OPEN;
 const ONLY_NODES: Expected = {
   ...OTHERS,
   "no credentials": NO_CERTIFICATE,
-  "a certificate without a user": /that of client stranger, and only nodes may connect here/,
+  "a certificate without a user": /belongs to client stranger, and only nodes may connect here/,
   "a removed token": NO_CERTIFICATE,
   "an expired token": NO_CERTIFICATE,
   "a reader's token": NO_CERTIFICATE,
-  "a writer's certificate": /that of client writer, and only nodes may connect here/,
+  "a writer's certificate": /belongs to client writer, and only nodes may connect here/,
   "an administrator's token": NO_CERTIFICATE,
 };
 
@@ -169,7 +169,7 @@ describe("a node with certificates", () => {
   });
 
   test("the node's log has a line with the reason of each refusal", async () => {
-    const refused = [PLAIN, UNKNOWN, EXPIRED, NO_CERTIFICATE, /that of client stranger/];
+    const refused = [PLAIN, UNKNOWN, EXPIRED, NO_CERTIFICATE, /belongs to client stranger/];
     for (const { source } of refused) await logged(`refused a connection: .*${source}`);
     for (const { source } of [NONE, REMOVED, NO_USER, /needs the role write/]) {
       await logged(`"audit":true.*${source}`);

@@ -62,7 +62,7 @@ describe("a node inside an app", () => {
     expect(node.local.prepare("SELECT sum(n) FROM t").pluck().get()).toBe(465);
     // Not the reads with which the node waits for its file.
     expect(published).toEqual(["run", "local.get"]);
-    expect(() => node.local.prepare("UPDATE t SET n = 0")).toThrow("all else is for node.db");
+    expect(() => node.local.prepare("UPDATE t SET n = 0")).toThrow("use node.db instead");
   });
 
   it("an embedded node keeps the leadership while the app blocks its main thread", async () => {
