@@ -51,9 +51,9 @@ export class ArchiveDamaged extends Error {
 
 export class Archive {
   readonly cluster: string;
-  readonly #store: ObjectStore;
+  readonly #store: Omit<ObjectStore, "folders">;
 
-  constructor(store: ObjectStore, cluster: string) {
+  constructor(store: Omit<ObjectStore, "folders">, cluster: string) {
     this.#store = store;
     this.cluster = cluster;
   }
@@ -101,7 +101,7 @@ export class Archive {
   // --- copies of the database -------------------------------------------------------------------------------------
 
   /** Objects of all copies, also of incomplete ones. */
-  baseObjects(after = ""): AsyncIterable<StoredObject> {
+  baseObjects(after?: string): AsyncIterable<StoredObject> {
     return this.#store.list(`${this.cluster}/base/`, after);
   }
 
@@ -112,16 +112,6 @@ export class Archive {
     return this.#read(key, async (outside) => {
       return decodeManifest(this.cluster, folder, await outside(this.#get(key)));
     });
-  }
-
-  /** All complete copies, sorted by index. */
-  async bases(): Promise<BaseManifest[]> {
-    const found: BaseManifest[] = [];
-    for await (const { key } of this.baseObjects()) {
-      const manifest = await this.readManifest(key);
-      if (manifest !== null) found.push(manifest);
-    }
-    return found;
   }
 
   /** The log index of the copy to which this key belongs. */
@@ -175,16 +165,6 @@ export class Archive {
   }
 
   // --- forks ------------------------------------------------------------------------------------------------------
-
-  /** Sorted by index; empty: only one cluster is known to have used the archive. */
-  async forks(): Promise<ForkMark[]> {
-    const found: ForkMark[] = [];
-    for await (const { key } of this.baseObjects(`${this.cluster}/base/fork`)) {
-      const mark = this.forkOf(key);
-      if (mark !== null) found.push(mark);
-    }
-    return found;
-  }
 
   /** The mark, if this is the key of one. The name alone counts, so damage cannot hide it. */
   forkOf(key: string): ForkMark | null {

@@ -29,7 +29,7 @@ export interface ListedCopies {
   readonly unreadable: readonly { readonly index: LogIndex; readonly error: Error }[];
   readonly forks: readonly ForkMark[];
   /** Key of the last object of any copy, also of one that is being uploaded; empty: there is none. */
-  readonly lastKey: string;
+  readonly lastKey: string | null;
 }
 
 export interface ArchiveCoverage {
@@ -67,8 +67,8 @@ export async function listCopies(
   const unreadable: ListedCopies["unreadable"][number][] = [];
   // A manifest sorts after its pieces.
   const sizes = new Map<string, number>();
-  const after = from === null ? "" : `${archive.cluster}/base/${baseFolder(from)}`;
-  let lastKey = "";
+  const after = from === null ? undefined : `${archive.cluster}/base/${baseFolder(from)}`;
+  let lastKey: string | null = null;
   for await (const { key, bytes } of archive.baseObjects(after)) {
     sizes.set(key, bytes);
     const fork = archive.forkOf(key);

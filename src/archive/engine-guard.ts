@@ -95,9 +95,9 @@ export class EngineGuard {
   /** Call it with all entries in order, before they are applied. @throws BalsaError REFUSED */
   admit(entries: readonly Entry[]): void {
     for (const { index, engine } of this.#logged.read(entries)) {
-      const differences = engineDifferences(engine, this.#own).join("; ");
-      if (differences === "") continue;
-      const text = `the cluster executed entry ${index} with another engine: this program has ${differences}`;
+      const differences = engineDifferences(engine, this.#own);
+      if (differences.length === 0) continue;
+      const text = `the cluster executed entry ${index} with another engine: this program has ${differences.join("; ")}`;
       if (!this.#isAllowed) {
         throw new BalsaError(
           "REFUSED",

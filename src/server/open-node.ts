@@ -3,7 +3,8 @@
 import { statfs } from "node:fs";
 import { totalmem } from "node:os";
 import { join } from "node:path";
-import { Archiver, type ArchiverParts } from "../archive/archiver/archiver.ts";
+import { Archiver } from "../archive/archiver/archiver.ts";
+import type { ArchiverParts } from "../archive/archiver/archiver-parts.ts";
 import { KnownArchives } from "../archive/archiver/known-archives.ts";
 import { type EngineIdentity, encodeEngine, ownEngine } from "../archive/engine-identity.ts";
 import { openStore } from "../archive/open-store.ts";

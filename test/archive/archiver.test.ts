@@ -46,7 +46,7 @@ const ranges = async () => (await logs()).map(({ first, last }) => [first, last]
 describe("one node", () => {
   test("an archive begins with a copy of the database, and continues with the log", async () => {
     await begin();
-    expect(await cluster.archive.bases()).toMatchObject([{ index: 1, missing: { first: 1 } }]);
+    expect(await cluster.bases()).toMatchObject([{ index: 1, missing: { first: 1 } }]);
     insert(3);
     await cluster.pass(2_000);
     insert(2);
@@ -97,7 +97,7 @@ describe("one node", () => {
     expect(archiver.state).toEqual({ lagMs: 0, archivedIndex: 5, gaps: 0 });
     expect(archiver.problems()).toEqual([]);
     expect(await ranges()).toEqual([[2, 5]]);
-    expect(logged.filter((line) => line.startsWith("archiving fails"))).toHaveLength(1);
+    expect(logged.filter((line) => line.startsWith("archiving failed"))).toHaveLength(1);
   });
 
   test("an upload whose answer is lost is repeated without harm", async () => {
@@ -125,7 +125,7 @@ describe("one node", () => {
     await cluster.pass(5_000);
     insert(2);
     await cluster.pass(5_000);
-    expect(await cluster.archive.bases()).toMatchObject([
+    expect(await cluster.bases()).toMatchObject([
       { index: 1 },
       { index: 5, missing: { first: 2 } },
     ]);
@@ -148,14 +148,14 @@ describe("one node", () => {
       if (stage === "before" && operation.endsWith("manifest.json")) throw new Error("killed");
     };
     await cluster.pass(2_000);
-    expect(await cluster.archive.bases()).toEqual([]);
+    expect(await cluster.bases()).toEqual([]);
     const path = join(cluster.dir, CLUSTER, "base");
     expect(await readdir(path)).toHaveLength(1);
     await expect(cluster.restore({ kind: "latest" })).rejects.toThrow(/no complete copy/);
     node.store.fault = () => {};
     node.restart();
     await cluster.pass(5_000);
-    expect(await cluster.archive.bases()).toMatchObject([{ index: 1 }]);
+    expect(await cluster.bases()).toMatchObject([{ index: 1 }]);
   });
 
   test("a copy that fails leaves nothing behind, and the log is archived meanwhile", async () => {
@@ -179,7 +179,7 @@ describe("one node", () => {
     cluster.nowMs += 600_000;
     insert();
     await cluster.pass(4_000);
-    expect(await cluster.archive.bases()).toMatchObject([{ index: 1 }, { index: 4 }]);
+    expect(await cluster.bases()).toMatchObject([{ index: 1 }, { index: 4 }]);
     expect(archiver.problems()).toEqual([]);
   });
 
@@ -208,7 +208,7 @@ describe("one node", () => {
 
   test("a new copy follows every day in which something was written, also if the clock jumps", async () => {
     await begin();
-    const indexes = async () => (await cluster.archive.bases()).map(({ index }) => index);
+    const indexes = async () => (await cluster.bases()).map(({ index }) => index);
     insert();
     await cluster.pass(2_000);
     expect(await indexes()).toEqual([1]);
@@ -234,7 +234,7 @@ describe("one node", () => {
       for (let at = 0; at < 5; at += 1) other.write("INSERT INTO t (a) VALUES ('other')");
       await other.pass(5_000);
       expect(late.problems).toMatch(/^ARCHIVE_FORKED/);
-      expect(await cluster.archive.forks()).toMatchObject([{ node: 1 }]);
+      expect(await cluster.forks()).toMatchObject([{ node: 1 }]);
       expect(await ranges()).toEqual([[2, 4]]);
     });
   });
@@ -294,7 +294,7 @@ describe("calls that wait for an entry", () => {
     await expect(node.archiver.archived(4, 1_000)).rejects.toThrow(/begins after the end/);
     cluster.nowMs += 200_000;
     await cluster.node(2).archiver.archived(4, 1_000);
-    expect(await cluster.archive.bases()).toHaveLength(1);
+    expect(await cluster.bases()).toHaveLength(1);
   });
 
   test("a call that waits for an entry is refused if the archive belongs to another history", async () => {
@@ -340,6 +340,6 @@ describe("three nodes", () => {
     cluster.node(2).firstIndex = 4;
     await cluster.pass(20_000);
     expect(await ranges()).toEqual([[2, 4]]);
-    expect(await cluster.archive.bases()).toHaveLength(1);
+    expect(await cluster.bases()).toHaveLength(1);
   });
 });

@@ -35,7 +35,7 @@ test("a manifest has the digest of the stored values and the engine, and each ch
     const bases = cluster
       .node(1)
       .archiver.archived(index, 1_000)
-      .then(() => cluster.archive.bases());
+      .then(() => cluster.bases());
     await cluster.pass(2_000);
     const copied = at === 0 ? 1 : index;
     expect((await bases).at(-1)).toMatchObject({
@@ -62,7 +62,7 @@ test("writes do not count as archived after a change of the engine without a cop
     await cluster.pass(3_000);
     expect(node.archiver.state.archivedIndex).toBe(1);
     await node.archiver.close();
-    expect(node.logged.splice(0).at(-1)).toContain("stops before its last writes are archived");
+    expect(node.logged.splice(0).at(-1)).toContain("stopping before its last writes are archived");
   }
 });
 
@@ -73,7 +73,7 @@ test("a node makes no copy before it has applied an entry of the current leader"
   cluster.term = 2;
   cluster.node(1).restart();
   await cluster.pass(3_000);
-  expect(await cluster.archive.bases()).toHaveLength(1);
+  expect(await cluster.bases()).toHaveLength(1);
 });
 
 test("a copy with a damaged index is not published, and the damage is reported until it is repaired", async () => {
@@ -85,7 +85,7 @@ test("a copy with a damaged index is not published, and the damage is reported u
       UPDATE sqlite_schema SET sql = 'CREATE INDEX by_a ON t (b)' WHERE name = 'by_a'`);
     database.close();
   };
-  const makers = async () => (await cluster.archive.bases()).map((base) => base.node);
+  const makers = async () => (await cluster.bases()).map((base) => base.node);
   cluster.nowMs += 2 * DAY_MS;
   cluster.write("INSERT INTO t VALUES (1, 2)");
   await cluster.pass(2_000);

@@ -45,7 +45,7 @@ test("a restart, a check, a call and a new copy list no log object before the ne
   await cluster.node(1).archiver.archived(cluster.write("INSERT INTO t VALUES (1)"), 1_000);
   cluster.nowMs += 86_400_000;
   await cluster.pass(2_000);
-  expect(await cluster.archive.bases()).toHaveLength(2);
+  expect(await cluster.bases()).toHaveLength(2);
   expect(store.listed).toBeLessThan(100);
 });
 
@@ -72,7 +72,7 @@ test("of 1.5 million objects, a node lists the copies at its start, and then onl
   cluster = await ArchivingCluster.open(1, () => new MemoryStore());
   cluster.write("CREATE TABLE t (a)");
   await cluster.pass(1_000);
-  const [base] = (await cluster.archive.bases()) as [BaseManifest];
+  const [base] = (await cluster.bases()) as [BaseManifest];
   const [days, daily] = [174, 8_640];
   const store = new AgedStore();
   const archive = new Archive(store, CLUSTER);

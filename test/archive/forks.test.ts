@@ -37,7 +37,7 @@ test.each([0, 1, 2, 3])(
     await write(staging, 2);
     await write(production, count);
     expect(await check(production)).toMatch(/^ARCHIVE_FORKED .*from entry 2 .*stopped archiving/);
-    expect(await production.archive.forks()).toMatchObject([{ index: 2, node: 1 }]);
+    expect(await production.forks()).toMatchObject([{ index: 2, node: 1 }]);
     expect(await check(staging)).toMatch(/^ARCHIVE_FORKED .*a second cluster/);
     for (const cluster of [production, staging]) {
       const call = cluster.node(1).archiver.archived(cluster === staging ? 3 : 1, 1_000);
@@ -58,7 +58,7 @@ test.each([false, true])(
     if (isChecked) await check(production);
     for (const [key, content] of foreign) store.objects.set(key, content);
     await check(production);
-    expect(await production.archive.forks()).toMatchObject([{ index: 2 }]);
+    expect(await production.forks()).toMatchObject([{ index: 2 }]);
   },
 );
 
@@ -68,7 +68,7 @@ test("a copy that cannot compare its log does not take over an archive with a ma
   staging.node(1).firstIndex = 5;
   staging.node(1).restart();
   expect(await check(staging)).toMatch(/^ARCHIVE_FORKED/);
-  expect(await production.archive.bases()).toHaveLength(1);
+  expect(await production.bases()).toHaveLength(1);
 });
 
 test("the alarm ends when the copy is stopped and its mark is removed, and returns while the copy runs", async () => {

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { Archive } from "../../src/archive/archive.ts";
 import { Archiver } from "../../src/archive/archiver/archiver.ts";
 import { KnownArchives } from "../../src/archive/archiver/known-archives.ts";
-import type { RestoreTarget } from "../../src/archive/coverage.ts";
+import { listCopies, type RestoreTarget } from "../../src/archive/coverage.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine-identity.ts";
 import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.ts";
@@ -316,6 +316,15 @@ export class ArchivingCluster {
     const options = { ...risks, target, path, extensions: [], events };
     const restored = await restoreDatabase(archive, options);
     return { ...restored, digest: readFileContent(path).digest };
+  }
+
+  /** Returns the manifests of all base copies, oldest first. */
+  async bases() {
+    return (await listCopies(this.archive)).manifests;
+  }
+
+  async forks() {
+    return (await listCopies(this.archive)).forks;
   }
 
   verify(archive = this.archive) {

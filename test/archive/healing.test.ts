@@ -295,6 +295,6 @@ test("an archiver that is closed warns if the store fails, and waits only for it
   };
   await hanging.archiver.close();
   for (const { logged } of [failing, hanging]) {
-    expect(logged.at(-1)).toMatch(/stops before its last writes are archived/);
+    expect(logged.at(-1)).toMatch(/stopping before its last writes are archived/);
   }
 });

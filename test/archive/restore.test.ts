@@ -190,7 +190,7 @@ describe("engines", () => {
   test.each([{ engineVersion: "better-sqlite3 1.0.0, machine 1" }, { platform: "mips uclibc" }])(
     "writes of a cluster with %o are replayed only on request",
     async (other) => {
-      const [base] = await cluster.archive.bases();
+      const [base] = await cluster.bases();
       await cluster.archive.putManifest({ ...(base as BaseManifest), ...other });
       expect(await cluster.restore(latest)).toMatchObject({ index: 1 });
       const entries = new LogObjectWriter(CLUSTER, 1);
@@ -237,7 +237,7 @@ describe("engines", () => {
   test("an engine that only the uploaded entries name starts a new copy", async () => {
     const index = insertWith({ platform: "mips uclibc" });
     await cluster.pass(8_000);
-    expect((await cluster.archive.bases()).at(-1)?.index).toBe(index);
+    expect((await cluster.bases()).at(-1)?.index).toBe(index);
   });
 
   test("an engine in entries that were uploaded before a restart starts a new copy", async () => {
@@ -247,7 +247,7 @@ describe("engines", () => {
     await cluster.archive.putLog(entries.seal(), await entries.compress());
     cluster.node(1).restart();
     await cluster.pass(8_000);
-    expect((await cluster.archive.bases()).at(-1)?.index).toBe(index);
+    expect((await cluster.bases()).at(-1)?.index).toBe(index);
   });
 
   test("the engine in the log counts, not those of the copies before and after the entry", async () => {
@@ -255,7 +255,7 @@ describe("engines", () => {
     cluster.nowMs += 86_400_000;
     insert("b");
     await cluster.pass(4_000);
-    for (const base of await cluster.archive.bases()) {
+    for (const base of await cluster.bases()) {
       await cluster.archive.putManifest({ ...base, platform: "mips uclibc" });
     }
     expect(await cluster.restore({ kind: "index", index })).toMatchObject({ index });
@@ -288,7 +288,7 @@ describe("a copy with a damaged page", () => {
     bytes.fill(0, bytes.length - 4_096);
     const manifest = { ...copy.manifest, digest: createHash("sha256").update(bytes).digest("hex") };
     const read: typeof copy.read = (at, count, done) => done(null, bytes.subarray(at, at + count));
-    const [first] = await cluster.archive.bases();
+    const [first] = await cluster.bases();
     const { cluster: id, node, madeAtMs, missing } = first as BaseManifest;
     const facts = { ...cluster.engine, cluster: id, node, madeAtMs, missing, contentDigest };
     const put = cluster.archive.putPiece.bind(cluster.archive);
@@ -299,7 +299,7 @@ describe("a copy with a damaged page", () => {
   test("verify names the copy, and a restore avoids it, or keeps it on request if it is the only one", async () => {
     const index = cluster.write("CREATE INDEX by_a ON t (a)");
     await cluster.pass(2_000);
-    const [good] = await cluster.archive.bases();
+    const [good] = await cluster.bases();
     await putDamagedCopy();
     const problem = expect.stringContaining("holds a damaged database");
     expect(await cluster.verify()).toMatchObject({ damaged: [problem], gaps: [], verified: [1] });
@@ -376,7 +376,7 @@ describe("checks", () => {
   });
 
   test("a changed digit in a manifest is damage", async () => {
-    const [base] = await cluster.archive.bases();
+    const [base] = await cluster.bases();
     const path = join(
       cluster.dir,
       CLUSTER,
@@ -478,7 +478,7 @@ describe("checks", () => {
       other.write("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT)");
       for (const text of ["x", "y"]) other.write(`INSERT INTO t (a) VALUES ('${text}')`);
       await other.pass(2_000);
-      const [copy] = await other.archive.bases();
+      const [copy] = await other.bases();
       if (copy === undefined) throw new Error("the other cluster has an archive");
       await other.archive.readBase(copy, async (piece) => {
         const stored = gzipSync(piece, { level: 1 });
@@ -554,7 +554,7 @@ describe("a copy with a value that only its node had", () => {
   });
 
   async function removeFirstCopy(): Promise<void> {
-    const [first] = await cluster.archive.bases();
+    const [first] = await cluster.bases();
     await cluster.archive.remove(
       `${CLUSTER}/base/${baseFolder(first as BaseManifest)}/manifest.json`,
     );
@@ -599,7 +599,7 @@ describe("a copy with a value that only its node had", () => {
     await cluster.pass(3_000);
     insert("c");
     await cluster.pass(3_000);
-    expect((await cluster.archive.bases()).map((base) => base.index)).toEqual([1, copied, index]);
+    expect((await cluster.bases()).map((base) => base.index)).toEqual([1, copied, index]);
     const moment = { kind: "index", index: copied } as const;
     expect(await cluster.restore(moment)).toMatchObject({ digest: cluster.digests.get(copied) });
     await removeFirstCopy();

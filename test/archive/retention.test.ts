@@ -28,7 +28,7 @@ async function days(count: number): Promise<void> {
   }
 }
 
-const indexes = async () => (await cluster.archive.bases()).map(({ index }) => index);
+const indexes = async () => (await cluster.bases()).map(({ index }) => index);
 
 const keys = async () => [...(cluster.store as MemoryStore).objects.keys()].sort();
 
@@ -99,7 +99,7 @@ test("a removal that was interrupted leaves a whole archive, and is completed la
 
 test("copies that have lost a piece do not replace the last complete ones", async () => {
   await days(3);
-  const bases = await cluster.archive.bases();
+  const bases = await cluster.bases();
   for (const base of bases.slice(1, -1)) {
     await cluster.store.remove(`${CLUSTER}/base/${baseFolder(base)}/00001.gz`);
   }

@@ -9,8 +9,8 @@ export interface ArchiverFacts {
   readonly node: NodeId;
   readonly situation: Situation;
   /** The error of the last round, and of the last copy; empty: none. */
-  readonly failure: string;
-  readonly copyFailure: string;
+  readonly failure: string | null;
+  readonly copyFailure: string | null;
   readonly lagMs: number;
   readonly intervalMs: number;
   readonly forks: readonly ForkMark[];
@@ -27,7 +27,7 @@ const COPY_AGE_MS_MAX = 48 * HOUR_MS;
 const FORK_FIX =
   "stop the cluster that is a copy; then remove the marks, or run balsa recover if the archive holds the copy's writes";
 
-export function forkText(index: LogIndex): string {
+export function foreignHistoryText(index: LogIndex): string {
   return (
     `the archive has another history than this cluster, from entry ${index} or later: a copy of a data directory was ` +
     "started with the same archive. This node has stopped archiving. If this cluster is the right one, stop its nodes, " +
@@ -36,7 +36,7 @@ export function forkText(index: LogIndex): string {
 }
 
 /** For the cluster that continues an archive with fork marks. */
-export function markedText(forks: readonly ForkMark[]): string {
+export function forkMarkerText(forks: readonly ForkMark[]): string {
   const marks = forks.map(({ address }) => address).join(", ");
   return (
     "a second cluster with this cluster's id has used the archive, so a restore refuses the latest writes. Stop the " +
@@ -47,11 +47,11 @@ export function markedText(forks: readonly ForkMark[]): string {
 export function archiveProblems(facts: ArchiverFacts): Problem[] {
   const { node, situation, failure, copyFailure, lagMs, copyAgeMs } = facts;
   const found: Problem[] = [];
-  if (failure !== "") {
+  if (failure !== null) {
     const message = `node ${node} cannot archive: ${failure}`;
     found.push(problem("ARCHIVE_FAILING", message, "make the archive writable for this node"));
   }
-  if (copyFailure !== "") {
+  if (copyFailure !== null) {
     const fix =
       "free space on the node or in the archive; replace the node if its database is damaged";
     found.push(problem("ARCHIVE_COPY_FAILING", `on node ${node}, ${copyFailure}`, fix));
@@ -60,17 +60,23 @@ export function archiveProblems(facts: ArchiverFacts): Problem[] {
     const message = `node ${node} finds no archived copy of the database from the last ${hours} hours`;
     found.push(problem("ARCHIVE_COPY_FAILING", message, "see the logs of the followers"));
   }
-  if (situation.kind === "needsCopy" && situation.loss !== "") {
+  if (situation.kind === "needsCopy" && situation.loss !== null) {
     const message = `node ${node} finds that the latest writes cannot be restored: ${situation.loss}`;
     const fix = "wait for the new copy of the database, and stop whatever removes objects";
     found.push(problem("ARCHIVE_GAP", message, fix));
   }
   if (situation.kind === "forked") {
     found.push(
-      problem("ARCHIVE_FORKED", `on node ${node}, ${forkText(situation.index)}`, FORK_FIX),
+      problem(
+        "ARCHIVE_FORKED",
+        `on node ${node}, ${foreignHistoryText(situation.index)}`,
+        FORK_FIX,
+      ),
     );
   } else if (facts.forks.length > 0) {
-    found.push(problem("ARCHIVE_FORKED", `on node ${node}, ${markedText(facts.forks)}`, FORK_FIX));
+    found.push(
+      problem("ARCHIVE_FORKED", `on node ${node}, ${forkMarkerText(facts.forks)}`, FORK_FIX),
+    );
   }
   if (lagMs >= facts.intervalMs + BEHIND_MS) {
     const message = `a write on node ${node} has been waiting for the archive for ${Math.round(lagMs / 1_000)} s`;

@@ -33,7 +33,7 @@ interface Copies {
   /** A copy after it is damaged. */
   readonly isDamaged: boolean;
   /** As in `ListedCopies`: it grows while a copy is being uploaded. */
-  readonly lastKey: string;
+  readonly lastKey: string | null;
   readonly forks: readonly ForkMark[];
   /** Gaps that the copies declare. */
   readonly gaps: number;
@@ -42,7 +42,7 @@ interface Copies {
 export class ArchiveView {
   readonly archive: Archive;
   readonly #parts: ArchiveViewParts;
-  copies: Copies = { base: null, isDamaged: false, lastKey: "", forks: [], gaps: 0 };
+  copies: Copies = { base: null, isDamaged: false, lastKey: null, forks: [], gaps: 0 };
   #ranges = new EntryRanges();
   /** Log objects after the copy, as of the last read of all of them. */
   objects = 0;
@@ -95,7 +95,8 @@ export class ArchiveView {
     const { lastKey } = this.copies;
     if (depth !== "tail") await this.#readCopies();
     const { base } = this.copies;
-    const hasNewPiece = this.copies.lastKey > lastKey;
+    const hasNewPiece =
+      this.copies.lastKey !== null && (lastKey === null || this.copies.lastKey > lastKey);
     if (base === null) return hasNewPiece ? "extended" : "same";
     const tail = depth === "all" ? null : this.#compared;
     const isSameBase = this.#compareBase(base);
@@ -110,7 +111,7 @@ export class ArchiveView {
   async #readCopies(): Promise<void> {
     const known = this.copies;
     const found = await this.#listCopies(known.base);
-    const [was, is] = [known, found].map(({ base }) => (base === null ? "" : baseFolder(base)));
+    const [was, is] = [known, found].map(({ base }) => base && baseFolder(base));
     if (was === is) {
       this.copies = { ...found, gaps: known.gaps };
       return;

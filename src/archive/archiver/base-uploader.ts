@@ -1,34 +1,13 @@
-/** Makes copies of the database, checks them and uploads their pieces, in the background. */
+/** Copies the database, checks the copy and uploads its pieces in the background. */
 
-import type { Environment, Logger } from "../../ports/environment.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
-import type {
-  Completion,
-  CopyCheck,
-  CopyChecker,
-  OutgoingSnapshot,
-  SnapshotFiles,
-} from "../../ports/snapshot.ts";
-import type { LogIndex } from "../../raft/entry.ts";
+import type { Completion, CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, writePieces } from "../base-copy.ts";
-import type { EngineIdentity } from "../engine-identity.ts";
-import { entryChecksum, type ReadableLog } from "./node-log.ts";
-
-export interface BaseUploaderParts {
-  readonly files: Pick<SnapshotFiles, "offer"> & CopyChecker;
-  readonly log: ReadableLog;
-  readonly environment: Environment;
-  readonly logger: Logger;
-  readonly engine: EngineIdentity;
-  originIndex(): LogIndex;
-  /** Longest pause after a copy that failed quickly. */
-  readonly retryMs: number;
-  /** All pieces of a copy are in the archive. */
-  uploaded(): void;
-}
+import { type ArchiverParts, type Lifecycle, STOPPING, timingOf } from "./archiver-parts.ts";
+import { entryChecksum } from "./node-log.ts";
 
 type Upload =
   | { readonly kind: "idle" }
@@ -42,70 +21,66 @@ interface CopyFailure {
   readonly isDamage: boolean;
 }
 
-/** A copy that fails late is followed by a pause of ten times its duration, up to this. */
+/** The backoff after a failed copy grows to ten times the duration of the attempt, but never beyond this limit. */
 const PAUSE_MS_MAX = 600_000;
 
 class DatabaseDamaged extends Error {}
 
 export class BaseUploader {
-  readonly #parts: BaseUploaderParts;
+  readonly #parts: ArchiverParts;
+  readonly #lifecycle: Lifecycle;
+  readonly #onUploaded: () => void;
   #upload: Upload = { kind: "idle" };
   #failure: CopyFailure | null = null;
-  /** `closing`: the database may no longer be opened, but a copy that exists is completed. */
-  #phase: "running" | "closing" | "stopped" = "running";
 
-  constructor(parts: BaseUploaderParts) {
+  constructor(parts: ArchiverParts, lifecycle: Lifecycle, onUploaded: () => void) {
     this.#parts = parts;
+    this.#lifecycle = lifecycle;
+    this.#onUploaded = onUploaded;
   }
 
-  get isBusy(): boolean {
-    return this.#upload.kind === "copying";
+  get isIdle(): boolean {
+    return this.#upload.kind === "idle";
   }
 
-  get mayBegin(): boolean {
+  /** A promise that resolves when the current copy has been uploaded or has failed, or null if no copy is in progress. */
+  get inProgress(): Promise<void> | null {
+    return this.#upload.kind === "copying" ? this.#upload.done : null;
+  }
+
+  get canStart(): boolean {
     const isPaused = this.#parts.environment.monotonicMs() < (this.#failure?.notBeforeMs ?? 0);
-    return this.#phase === "running" && this.#upload.kind === "idle" && !isPaused;
+    return this.#lifecycle.phase === "running" && this.isIdle && !isPaused;
   }
 
-  /** Why the last copy failed; empty: it did not. */
-  get problem(): string {
-    return this.#failure?.message ?? "";
+  /** The error message of the last copy, or null if it did not fail. */
+  get problem(): string | null {
+    return this.#failure?.message ?? null;
   }
 
-  /** The last copy failed because this node's database is damaged. */
+  /** Whether the last copy failed because this node's database is damaged. */
   get foundDamage(): boolean {
     return this.#failure?.isDamage === true;
   }
 
-  /** The manifest of a complete copy, which the archive does not contain yet. */
+  /** The unpublished manifest of a copy whose pieces are all uploaded. */
   get uploaded(): BaseManifest | null {
     return this.#upload.kind === "uploaded" ? this.#upload.manifest : null;
   }
 
-  /** The manifest is in the archive, or is no longer needed. */
+  /** Returns to idle after the manifest has been published or discarded. */
   finish(): void {
     this.#upload = { kind: "idle" };
   }
 
-  /** The archive needs no copy. A damaged database remains a problem. */
-  forgetFailure(): void {
+  /** Clears the last failure once no copy is needed, unless the failure was a damaged database. */
+  clearFailure(): void {
     if (!this.foundDamage) this.#failure = null;
   }
 
-  /** Only if `mayBegin`. */
-  begin(archive: Archive, status: LocalStatus): void {
+  /** Starts a copy. Requires `canStart`. */
+  start(archive: Archive, status: LocalStatus): void {
     this.#upload = { kind: "copying", done: this.#run(archive, status) };
-  }
-
-  /** Begins no more copies, and waits for the one in progress. */
-  async close(): Promise<void> {
-    if (this.#phase === "running") this.#phase = "closing";
-    if (this.#upload.kind === "copying") await this.#upload.done;
-  }
-
-  /** A copy that is being uploaded is abandoned. */
-  stop(): void {
-    this.#phase = "stopped";
   }
 
   async #run(archive: Archive, status: LocalStatus): Promise<void> {
@@ -113,21 +88,22 @@ export class BaseUploader {
     try {
       this.#upload = { kind: "uploaded", manifest: await this.#copy(archive, status) };
       this.#failure = null;
-      this.#parts.uploaded();
+      this.#onUploaded();
     } catch (error) {
-      if (this.#phase !== "stopped") {
-        this.#failed(error, startedAtMs);
-        // The log needs the space on a full disk. What remains is removed before the next copy.
+      if (!this.#isStopped()) {
+        this.#recordFailure(error, startedAtMs);
+        // Free the space for log objects in case the disk is full. If this fails, the next copy cleans up.
         await archive.removeIncomplete(status.id).catch(() => undefined);
       }
       this.#upload = { kind: "idle" };
     }
   }
 
-  #failed(error: unknown, startedAtMs: number): void {
-    const { environment, logger, retryMs } = this.#parts;
+  #recordFailure(error: unknown, startedAtMs: number): void {
+    const { environment, logger } = this.#parts;
+    const { retryMs } = timingOf(this.#parts);
     const message = `a copy of the database was not archived: ${messageOf(error)}`;
-    if (message !== this.problem) logger.warn({}, `${message}; it is repeated`);
+    if (message !== this.problem) logger.warn({}, `${message}; retrying`);
     const count = (this.#failure?.count ?? 0) + 1;
     const nowMs = environment.monotonicMs();
     const longestMs = Math.min(PAUSE_MS_MAX, Math.max(retryMs, 10 * (nowMs - startedAtMs)));
@@ -135,13 +111,11 @@ export class BaseUploader {
     this.#failure = { message, count, notBeforeMs, isDamage: error instanceof DatabaseDamaged };
   }
 
-  async #copy(
-    archive: Archive,
-    { id: node, clusterId: cluster, appliedIndex }: LocalStatus,
-  ): Promise<BaseManifest> {
+  async #copy(archive: Archive, { id: node, appliedIndex }: LocalStatus): Promise<BaseManifest> {
     const { files, environment, engine, log } = this.#parts;
+    const { cluster } = archive;
     await archive.removeIncomplete(node);
-    if (this.#phase !== "running") throw new Error("the node is stopping");
+    if (this.#lifecycle.phase !== "running") throw new Error(STOPPING);
     const originIndex = this.#parts.originIndex();
     const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, null, done));
     try {
@@ -153,13 +127,11 @@ export class BaseUploader {
         throw new DatabaseDamaged(`this node's database is damaged: ${check.damage}`);
       }
       const { contentDigest } = check;
-      // A new cluster sets its leader's version in one of its first entries.
+      // A very early copy may predate the entry that records the cluster's engine version.
       const engineVersion = check.engineVersion || engine.engineVersion;
       const facts = { ...own, ...engine, engineVersion, contentDigest, entryChecksum: checksum };
       return await writePieces(copy, facts, async (folder, name, content) => {
-        // Lets the node do something else.
-        await new Promise<void>((resolve) => environment.defer(resolve));
-        if (this.#isStopped()) throw new Error("the node is stopping");
+        await this.#lifecycle.turn();
         return archive.putPiece(folder, name, content);
       });
     } finally {
@@ -168,7 +140,7 @@ export class BaseUploader {
   }
 
   #isStopped(): boolean {
-    return this.#phase === "stopped";
+    return this.#lifecycle.phase === "stopped";
   }
 }
 

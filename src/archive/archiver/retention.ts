@@ -7,7 +7,7 @@
 
 import type { Archive } from "../archive.ts";
 import type { BaseManifest } from "../base-copy.ts";
-import { demandReadable, listCopies } from "../coverage.ts";
+import { demandReadable, listCopies, timeOfCopy } from "../coverage.ts";
 
 /** Complete copies that always stay. */
 const BASES_MIN = 2;
@@ -16,25 +16,21 @@ const REMOVED_MAX = 2;
 /** A restore that began when its moment was just recent enough may go on for this time. */
 const RUNNING_MS_MAX = 86_400_000;
 
-function timeOf({ timeMs, madeAtMs }: BaseManifest): number {
-  return timeMs || madeAtMs;
-}
-
 /** Returns the first copy that must stay, so that every moment of the last `keepMs` can be restored. Null: all must. */
 function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManifest | null {
   const newest = bases.at(-1);
   if (newest === undefined) return null;
-  const oldestMs = timeOf(newest) - keepMs - RUNNING_MS_MAX;
+  const oldestMs = timeOfCopy(newest) - keepMs - RUNNING_MS_MAX;
   let first = 0;
   // A copy is needed until the next one is old enough to begin with.
   while (first < Math.min(REMOVED_MAX, bases.length - BASES_MIN)) {
     const next = bases[first + 1];
-    if (next === undefined || timeOf(next) > oldestMs) break;
+    if (next === undefined || timeOfCopy(next) > oldestMs) break;
     first += 1;
   }
   const kept = bases[first];
   // Objects before a younger copy are within the period, even if they seem damaged now.
-  return kept !== undefined && timeOf(kept) <= oldestMs ? kept : null;
+  return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;
 }
 
 /** Damaged copies do not count as a start for restores. After an interruption the next call removes the rest. */

@@ -16,7 +16,7 @@ export type Situation =
       /** What a new copy declares. */
       readonly missing: MissingEntries;
       /** What is lost; empty: the archive is new, or another node may still continue it. */
-      readonly loss: string;
+      readonly loss: string | null;
       /** Since then no other node has added anything. */
       readonly sinceMs: number;
       /** The time that other nodes have to continue the log. */
@@ -48,7 +48,7 @@ export function nextSituation(before: Situation, observation: Observation): Situ
   const { view, found, status, firstIndex, wasArchived, nowMs } = observation;
   const sinceMs = before.kind === "needsCopy" && found === "same" ? before.sinceMs : nowMs;
   if (view.copies.base === null) {
-    const loss = wasArchived ? "the archive has lost its copies of the database" : "";
+    const loss = wasArchived ? "the archive has lost its copies of the database" : null;
     const missing = { first: 1, reason: "the archive begins with this copy" };
     return { kind: "needsCopy", missing, loss, sinceMs, waitMs: 0 };
   }
@@ -72,6 +72,6 @@ export function nextSituation(before: Situation, observation: Observation): Situ
   const isSuspect = !isConfirmed && view.copies.forks.length > 0;
   const waitMs = isSuspect ? Number.POSITIVE_INFINITY : isLost || isAlone ? 0 : GAP_MS;
   const loss =
-    nowMs - sinceMs >= waitMs ? `the archive lacks the log from entry ${end + 1} on` : "";
+    nowMs - sinceMs >= waitMs ? `the archive lacks the log from entry ${end + 1} on` : null;
   return { kind: "needsCopy", missing: { first: end + 1, reason }, loss, sinceMs, waitMs };
 }

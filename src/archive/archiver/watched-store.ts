@@ -7,37 +7,31 @@
 
 import { hash } from "node:crypto";
 import { posix } from "node:path";
-import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { isLost } from "../archive.ts";
 import { type BaseManifest, baseFolder, decodePiece } from "../base-copy.ts";
 import { decodeLogObject, indexText, parseLogObjectName } from "../log-object.ts";
 import type { ObjectStore, StoredObject } from "../store.ts";
-import type { KnownArchives } from "./known-archives.ts";
+import type { ArchiverParts } from "./archiver-parts.ts";
 
 /** Captures the log index in the key of a piece or log object. Manifests are not watched: every listing reads them. */
 const WATCHED = /\/(\d{16})-.*\.gz$/;
 /** The checkpoint is saved once it is out of date by this many objects. */
 const CHECKPOINT_OBJECTS = 16;
 
-export interface WatchedStoreParts {
-  readonly store: ObjectStore;
-  readonly logger: Pick<Logger, "error">;
-  readonly known: Pick<KnownArchives, "checkpoint" | "saveCheckpoint">;
-  /** Called for each damaged object. Earlier listings have reported that object as intact. */
-  onDamage(): void;
-}
-
-export class WatchedStore implements ObjectStore {
+export class WatchedStore implements Omit<ObjectStore, "folders"> {
   readonly name: string;
-  readonly #parts: WatchedStoreParts;
+  readonly #parts: ArchiverParts;
+  readonly #onDamage: () => void;
   readonly #versions = new Map<string, string>();
   readonly #unverified = new Set<string>();
   readonly #damaged = new Set<string>();
   #from: LogIndex = 0;
 
-  constructor(parts: WatchedStoreParts) {
+  /** @param onDamage called for each damaged object, which earlier listings have reported as intact */
+  constructor(parts: ArchiverParts, onDamage: () => void) {
+    this.#onDamage = onDamage;
     this.name = parts.store.name;
     this.#parts = parts;
   }
@@ -109,7 +103,7 @@ export class WatchedStore implements ObjectStore {
 
   /** Checks a log object against the digest in its name, or a piece against the manifest. */
   async #verifyObject(key: string, base: BaseManifest): Promise<void> {
-    const { store, logger, onDamage } = this.#parts;
+    const { store, logger } = this.#parts;
     const name = posix.basename(key);
     const range = parseLogObjectName(name);
     const piece = Number.parseInt(name, 10) - 1;
@@ -126,7 +120,7 @@ export class WatchedStore implements ObjectStore {
         const facts = { archive: this.name, key, error: messageOf(error) };
         logger.error(facts, "an archived object is damaged; it will be replaced");
         this.#damaged.add(key);
-        onDamage();
+        this.#onDamage();
       }
     }
     // A concurrent listing may have queued a newer version.
@@ -135,10 +129,6 @@ export class WatchedStore implements ObjectStore {
 
   get(key: string): Promise<Buffer> {
     return this.#parts.store.get(key);
-  }
-
-  folders(): Promise<string[]> {
-    return this.#parts.store.folders();
   }
 
   remove(key: string): Promise<void> {

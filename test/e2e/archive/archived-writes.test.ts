@@ -77,7 +77,7 @@ test("nodes that are stopped upload their last writes, or warn that this takes t
     readFileSync(join(cluster.dir, `node${id}.log`), "utf8"),
   );
   // A very busy machine can exceed the time limit.
-  if (logs.some((text) => text.includes("the upload takes too long"))) return;
+  if (logs.some((text) => text.includes("the upload timed out"))) return;
   expect(found?.restorable.at(-1)?.to.index).toBeGreaterThanOrEqual(index);
 });
 

@@ -1,0 +1,166 @@
+/** The passive half of an archiver, which every node runs: it follows the archive and works out what can be restored. */
+
+import type { LocalStatus } from "../../ports/node-service.ts";
+import type { LogIndex, Term } from "../../raft/entry.ts";
+import { Archive } from "../archive.ts";
+import { LeaderEngines } from "../engine-guard.ts";
+import { type EngineIdentity, encodeEngine, engineDifferences } from "../engine-identity.ts";
+import { foreignHistoryText } from "./archive-problems.ts";
+import { ArchiveView, type ReadDepth, type ReadResult } from "./archive-view.ts";
+import { type ArchiverParts, appliedOf, type Lifecycle } from "./archiver-parts.ts";
+import type { ReadableLog } from "./node-log.ts";
+import { PendingAge } from "./pending-age.ts";
+import { nextSituation, type Situation } from "./situation.ts";
+import { WatchedStore } from "./watched-store.ts";
+
+export class ArchiveMonitor {
+  readonly view: ArchiveView;
+  readonly store: WatchedStore;
+  readonly age = new PendingAge();
+  /** The node's log. Reading through this wrapper detects engine changes that were made and reverted while no archiver ran. */
+  readonly log: ReadableLog;
+  readonly #parts: ArchiverParts;
+  readonly #leaderEngines = new LeaderEngines();
+  situation: Situation = { kind: "unread" };
+  /** When the whole log after the newest base copy was last listed, or null if there is no valid listing. */
+  listedAtMs: number | null = null;
+  /** The last entry read from the log whose engine differs from that of the newest base copy. */
+  #otherEngineIndex: LogIndex = 0;
+  /** The cluster's engine version and the term in which its engine last changed, or null until they are known. */
+  #noted: { readonly engineVersion: LocalStatus["engineVersion"]; readonly term: Term } | null =
+    null;
+
+  constructor(parts: ArchiverParts, { turn }: Lifecycle, cluster: string) {
+    const { log, status } = parts;
+    this.#parts = parts;
+    this.store = new WatchedStore(parts, () => {
+      this.listedAtMs = null;
+    });
+    this.log = {
+      firstIndex: () => log.firstIndex(),
+      term: (index) => log.term(index),
+      entries: (...range) => this.#readEntries(...range),
+    };
+    const applied = () => appliedOf(status());
+    this.view = new ArchiveView(new Archive(this.store, cluster), { log: this.log, applied, turn });
+  }
+
+  /** The last entry that a single engine can replay: the end of the archived log, or the newest base copy after an engine change. */
+  get replayable(): LogIndex {
+    return this.hasNewEngine ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
+  }
+
+  /** The last entry of this node's history that is known to be restorable. */
+  get restorable(): LogIndex {
+    if (this.situation.kind !== "continuing" || this.store.unverified > 0) return 0;
+    const { agreed, copies } = this.view;
+    return Math.min(
+      this.replayable,
+      agreed,
+      (copies.forks[0]?.index ?? Number.POSITIVE_INFINITY) - 1,
+    );
+  }
+
+  /** Whether new entries cannot be restored until there is a new base copy. */
+  get awaitsCopy(): boolean {
+    return this.situation.kind === "needsCopy" || this.hasNewEngine;
+  }
+
+  /** Lists the archive and updates `situation`. Stores a fork marker if the archive holds another cluster's history. */
+  async read(depth: ReadDepth): Promise<ReadResult> {
+    const { environment, log, logger, store } = this.#parts;
+    const { view, situation: before } = this;
+    const startedAtMs = environment.monotonicMs();
+    const found = await view.read(depth);
+    if (this.store.watchFrom(view.copies.base?.index)) return this.read("all");
+    const wasArchived = await this.#checkVolume(depth);
+    if (depth === "all") this.listedAtMs = startedAtMs;
+    const status = this.#parts.status();
+    const own = { status, firstIndex: log.firstIndex(), nowMs: environment.monotonicMs() };
+    const situation = nextSituation(before, { view, found, wasArchived, ...own });
+    this.situation = situation;
+    // Entries from another cluster's history do not count as archived.
+    const isOwn = situation.kind !== "forked" && situation.kind !== "ahead";
+    this.age.archived(isOwn ? view.coverage.end : view.agreed);
+    if (situation.kind === "needsCopy" && situation.loss !== null) {
+      const isNew = before.kind !== "needsCopy" || before.loss === null;
+      if (isNew)
+        logger.error({ archive: store.name }, `${situation.loss}; uploading a new base copy`);
+    }
+    if (situation.kind === "forked") {
+      const { index } = situation;
+      if (before.kind !== "forked")
+        logger.error({ archive: store.name, index }, foreignHistoryText(index));
+      const isMarked = view.copies.forks.some(
+        (mark) => mark.node === status.id && mark.index <= index,
+      );
+      if (!isMarked) await view.archive.putFork(index, status.id);
+    }
+    return found;
+  }
+
+  /**
+   * Distinguishes an emptied directory from a mount point whose disk is missing, where no new archive may be started.
+   * @returns whether this node has seen a base copy in the archive before
+   */
+  async #checkVolume(depth: ReadDepth): Promise<boolean> {
+    const { known, store } = this.#parts;
+    const name = `${store.name}/${this.view.archive.cluster}`;
+    const volume = (await store.volume?.()) ?? null;
+    const before = known.volumeOf(name);
+    const isSeen = this.view.copies.base !== null && depth !== "tail";
+    if (before !== volume && isSeen) known.add(name, volume);
+    else if (before !== volume && before !== undefined) {
+      throw new Error(
+        `${store.name} is not the directory that held this cluster's archive: is its disk mounted? If you replaced it on ` +
+          `purpose, remove ${known.path} to start a new archive`,
+      );
+    }
+    return before !== undefined;
+  }
+
+  // --- engine changes ---------------------------------------------------------------------------------------------
+
+  /** Whether entries after the newest base copy ran on a different engine than its manifest records. */
+  get hasNewEngine(): boolean {
+    const { base } = this.view.copies;
+    const status = this.#parts.status();
+    if (base === null || status.appliedIndex <= base.index) return false;
+    const hasChanged = base.term < (this.#noted?.term ?? 0) || base.index < this.#otherEngineIndex;
+    return hasChanged || engineDifferences(base, this.#clusterEngine(status)).length > 0;
+  }
+
+  /** Records the cluster's engine in the data directory, so that a change is remembered across restarts. */
+  noteEngine(status: LocalStatus): void {
+    const { engineVersion, term } = status;
+    if (this.#noted?.engineVersion === engineVersion || !this.followsLeader(status)) return;
+    const engine = encodeEngine(this.#clusterEngine(status));
+    const { cluster } = this.view.archive;
+    this.#noted = { engineVersion, term: this.#parts.known.noteEngine(cluster, engine, term) };
+  }
+
+  /** Whether the node has applied an entry from the current leader, which proves that both have the same platform and extensions. */
+  followsLeader(status: LocalStatus): boolean {
+    const applied = appliedOf(status);
+    const hasLeader = status.members.some(({ id }) => id === status.leader);
+    return (
+      hasLeader && applied + 1 >= this.log.firstIndex() && this.log.term(applied) >= status.term
+    );
+  }
+
+  #clusterEngine({ engineVersion }: LocalStatus): EngineIdentity {
+    const { engine } = this.#parts;
+    return { ...engine, engineVersion: engineVersion || engine.engineVersion };
+  }
+
+  #readEntries(...range: Parameters<ReadableLog["entries"]>) {
+    const entries = this.#parts.log.entries(...range);
+    const { base } = this.view.copies;
+    if (base === null || (entries.at(-1)?.index ?? 0) <= base.index) return entries;
+    for (const { index, engine } of this.#leaderEngines.read(entries)) {
+      if (engineDifferences(base, engine).length === 0) continue;
+      this.#otherEngineIndex = Math.max(this.#otherEngineIndex, index);
+    }
+    return entries;
+  }
+}

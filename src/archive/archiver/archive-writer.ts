@@ -1,0 +1,193 @@
+/** The active half of an archiver: it decides when this node should lead the uploads, and uploads log objects and base copies. */
+
+import type { LocalStatus } from "../../ports/node-service.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { type BaseManifest, isReplaced } from "../base-copy.ts";
+import { LOG_OBJECT_BYTES } from "../log-object.ts";
+import type { ArchiveMonitor } from "./archive-monitor.ts";
+import type { ReadDepth } from "./archive-view.ts";
+import {
+  type ArchiverParts,
+  appliedOf,
+  type Lifecycle,
+  rankOf,
+  timingOf,
+} from "./archiver-parts.ts";
+import { BaseUploader } from "./base-uploader.ts";
+import { collectEntries } from "./node-log.ts";
+import { removeExpired } from "./retention.ts";
+
+/** `ranked`: the node waits for the nodes ranked before it. `takeover`: they have failed to upload, so it acts as the first node. */
+type Duty = { readonly kind: "ranked" } | { readonly kind: "takeover"; readonly untilMs: number };
+
+/** Extra time that each node waits, beyond the node ranked before it, before it makes an urgently needed base copy. */
+const URGENT_COPY_TAKEOVER_MS = 60_000;
+/** The corresponding delay for the daily base copy. */
+const COPY_TAKEOVER_MS = 3_600_000;
+/** How long a takeover lasts before the node defers to the first-ranked node again. */
+const DUTY_MS = 600_000;
+/** A new base copy is due after this much time or this many entries, which bounds the replay during a restore. */
+const BASE_MS = 86_400_000;
+const BASE_ENTRIES = 20_000_000;
+
+export class ArchiveWriter {
+  readonly bases: BaseUploader;
+  readonly #parts: ArchiverParts;
+  readonly #lifecycle: Lifecycle;
+  readonly #monitor: ArchiveMonitor;
+  #duty: Duty = { kind: "ranked" };
+  /** When this node last uploaded a log object. */
+  uploadedAtMs = Number.NEGATIVE_INFINITY;
+  /** When the newest base copy became due for replacement, or null if it is current. */
+  copyDueSinceMs: number | null = null;
+  /** Whether expired objects are being removed in the background. */
+  isRemoving = false;
+
+  /** @param onCopyUploaded called when a base copy is ready for its manifest */
+  constructor(
+    parts: ArchiverParts,
+    lifecycle: Lifecycle,
+    monitor: ArchiveMonitor,
+    onCopyUploaded: () => void,
+  ) {
+    this.#parts = parts;
+    this.#lifecycle = lifecycle;
+    this.#monitor = monitor;
+    this.bases = new BaseUploader(parts, lifecycle, onCopyUploaded);
+  }
+
+  /** Reads the archive, and ends a takeover if another node has resumed uploading. */
+  async refresh(depth: ReadDepth): Promise<void> {
+    if ((await this.#monitor.read(depth)) === "extended") this.#duty = { kind: "ranked" };
+  }
+
+  // --- log --------------------------------------------------------------------------------------------------------
+
+  /** @param isRetry the last round failed; only a successful upload can show that the store works again */
+  isUploadDue(isRetry: boolean): boolean {
+    const { environment, intervalMs, log, status } = this.#parts;
+    const { view, situation, age } = this.#monitor;
+    if (situation.kind !== "continuing") return false;
+    const { end, gaps } = view.coverage;
+    const now = status();
+    if (appliedOf(now) <= end) return false;
+    if (gaps.length > 0 || this.bases.uploaded !== null || isRetry) return true;
+    const nowMs = environment.monotonicMs();
+    const rank = this.#hasTakenOver(nowMs) ? 0 : rankOf(now);
+    if (age.ageMs(nowMs) >= intervalMs + rank * timingOf(this.#parts).takeoverMs) return true;
+    return rank === 0 && log.tailFrom(Number.MAX_SAFE_INTEGER, LOG_OBJECT_BYTES) > end + 1;
+  }
+
+  #hasTakenOver(nowMs: number): boolean {
+    return this.#duty.kind === "takeover" && nowMs < this.#duty.untilMs;
+  }
+
+  /** Uploads the entries that the archive lacks, including those whose objects were lost. */
+  async uploadLog(): Promise<void> {
+    const { environment, intervalMs, status } = this.#parts;
+    const { view, situation, age, log } = this.#monitor;
+    const { turn } = this.#lifecycle;
+    if (situation.kind !== "continuing") return;
+    const nowMs = environment.monotonicMs();
+    const isOverdue = age.ageMs(nowMs) >= intervalMs + timingOf(this.#parts).takeoverMs;
+    if (isOverdue && !this.#hasTakenOver(nowMs))
+      this.#duty = { kind: "takeover", untilMs: nowMs + DUTY_MS };
+    const applied = appliedOf(status());
+    for (let { end } = view.coverage; end < applied; { end } = view.coverage) {
+      await turn();
+      // This node cannot continue from here, so a full read must decide what happens next.
+      if (view.agreed < end || log.firstIndex() > end + 1) return this.refresh("all");
+      const range = { first: end + 1, last: Math.min(applied, view.holeAfter(end)) };
+      const writer = await collectEntries(log, view.archive.cluster, range, turn);
+      const object = writer.seal();
+      await view.archive.putLog(object, await writer.compress());
+      view.uploaded(object);
+      this.uploadedAtMs = environment.monotonicMs();
+      age.archived(view.coverage.end);
+    }
+  }
+
+  // --- base copies ------------------------------------------------------------------------------------------------
+
+  /** Returns whether this node should start a base copy now. Also updates `copyDueSinceMs`. */
+  shouldStartCopy(): boolean {
+    const status = this.#parts.status();
+    const { view, situation } = this.#monitor;
+    const nowMs = this.#parts.environment.monotonicMs();
+    const isDue = this.#isCopyOutdated(status);
+    this.copyDueSinceMs = isDue ? (this.copyDueSinceMs ?? nowMs) : null;
+    if (!isDue && situation.kind !== "needsCopy") this.bases.clearFailure();
+    // Without a leader the nodes may disagree about their ranks, and two of them would start a copy.
+    const isReady = this.#monitor.followsLeader(status) && !status.unavailableReason;
+    if (!isReady || !this.bases.canStart) return false;
+    const rank = rankOf(status);
+    if (situation.kind === "needsCopy") {
+      return nowMs - situation.sinceMs >= situation.waitMs + rank * URGENT_COPY_TAKEOVER_MS;
+    }
+    if (situation.kind !== "continuing" || view.agreed === 0) return false;
+    // Only checking another copy can show that this node's database has been repaired.
+    if (this.bases.foundDamage) return true;
+    // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
+    if (isDue && this.#isReplaced(view.copies.base)) return true;
+    const takeoverMs = this.#monitor.hasNewEngine ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
+    return isDue && nowMs - (this.copyDueSinceMs ?? nowMs) >= rank * takeoverMs;
+  }
+
+  #isCopyOutdated({ appliedIndex }: LocalStatus): boolean {
+    const { base, isDamaged } = this.#monitor.view.copies;
+    if (base === null || appliedIndex <= base.index) return false;
+    if (isDamaged || this.#isReplaced(base)) return true;
+    const isOld = Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= BASE_MS;
+    return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.#monitor.hasNewEngine;
+  }
+
+  /** Whether this node made the copy and has since replaced its database. */
+  #isReplaced(copy: BaseManifest | null): boolean {
+    const { status, originIndex } = this.#parts;
+    return copy !== null && isReplaced(copy, { node: status().id, originIndex: originIndex() });
+  }
+
+  /** Publishes the uploaded base copy, if there is one, and starts a new copy if one is due. */
+  async advanceCopy(): Promise<void> {
+    const { logger, status } = this.#parts;
+    const { view, situation } = this.#monitor;
+    const copy = this.bases.uploaded;
+    if (copy !== null) {
+      if (situation.kind === "ahead") return;
+      const isObsolete = copy.index <= (view.copies.base?.index ?? 0) || this.#isReplaced(copy);
+      if (situation.kind === "forked" || isObsolete) {
+        await view.archive.removeIncomplete(copy.node);
+      } else {
+        // The manifest either waits until the log is archived up to the copy, or declares the missing entries.
+        const isReached = view.coverage.end >= copy.index;
+        const missing = !isReached && situation.kind === "needsCopy" ? situation.missing : null;
+        if (!isReached && missing === null) return;
+        await view.archive.putManifest({ ...copy, missing });
+        logger.info({ index: copy.index, bytes: copy.bytes }, "archived a copy of the database");
+        // Pieces may have been deleted during the upload.
+        await this.refresh("all");
+        await this.uploadLog();
+      }
+      this.bases.finish();
+    }
+    if (this.shouldStartCopy()) this.bases.start(view.archive, status());
+    else if (copy !== null && this.#monitor.situation.kind === "continuing") void this.#cleanUp();
+  }
+
+  /** Removes expired objects and abandoned uploads. Runs in the background because there may be thousands. Never rejects. */
+  async #cleanUp(): Promise<void> {
+    const { keepMs, logger } = this.#parts;
+    const { archive } = this.#monitor.view;
+    if (this.isRemoving || this.#lifecycle.phase !== "running") return;
+    this.isRemoving = true;
+    try {
+      if (keepMs > 0) await removeExpired(archive, keepMs);
+      await archive.removeLeftovers();
+    } catch (error) {
+      const message =
+        "cannot remove expired objects from the archive; will retry after the next base copy";
+      logger.warn({ error: messageOf(error) }, message);
+    }
+    this.isRemoving = false;
+  }
+}

@@ -1,0 +1,74 @@
+/** The dependencies, timing and lifecycle that all parts of an archiver share. */
+
+import type { Environment, Logger } from "../../ports/environment.ts";
+import type { Log } from "../../ports/log.ts";
+import type { LocalStatus } from "../../ports/node-service.ts";
+import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
+import type { LogIndex } from "../../raft/entry.ts";
+import type { EngineIdentity } from "../engine-identity.ts";
+import type { ObjectStore } from "../store.ts";
+import type { KnownArchives } from "./known-archives.ts";
+
+export interface ArchiverParts {
+  readonly store: ObjectStore;
+  readonly log: Pick<Log, "firstIndex" | "term" | "entries" | "tailFrom">;
+  readonly files: Pick<SnapshotFiles, "offer"> & CopyChecker;
+  readonly environment: Environment;
+  readonly logger: Logger;
+  status(): LocalStatus;
+  /** Returns the log index at which this node last fetched its database from another node, or 0 if it never did. */
+  originIndex(): LogIndex;
+  /** Maximum time an entry waits before it is uploaded. */
+  readonly intervalMs: number;
+  /** Maximum payload bytes of unarchived entries that the log retains. */
+  readonly holdBytes: number;
+  readonly known: KnownArchives;
+  /** Retention period, or 0 to keep everything. */
+  readonly keepMs: number;
+  /** This node's engine. */
+  readonly engine: EngineIdentity;
+}
+
+export const STOPPING = "the node is stopping";
+
+export class Lifecycle {
+  /** While `flushing`, the archiver finishes a base copy in progress but starts no new one. */
+  phase: "running" | "flushing" | "stopped" = "running";
+  /** Yields to the event loop. @throws Error if the archiver has stopped */
+  readonly turn: () => Promise<void>;
+
+  constructor(environment: Environment) {
+    this.turn = async () => {
+      await new Promise<void>((resolve) => environment.defer(resolve));
+      if (this.phase === "stopped") throw new Error(STOPPING);
+    };
+  }
+}
+
+/** Derives the archiver's timing from the upload interval. */
+export function timingOf({ intervalMs }: ArchiverParts) {
+  const clamp = (min: number, ms: number, max: number) => Math.max(min, Math.min(max, ms));
+  return {
+    tickMs: clamp(20, intervalMs / 10, 1_000),
+    /** Extra time that each node waits, beyond the node ranked before it, before it uploads pending entries. */
+    takeoverMs: clamp(10_000, 3 * intervalMs, 30_000),
+    /** Time between checks for missing objects on the first-ranked node. */
+    checkMs: clamp(3_000, 30 * intervalMs, 300_000),
+    /** Time between rounds while there is a problem. */
+    retryMs: clamp(1_000, intervalMs, 10_000),
+  };
+}
+
+/** Returns the node's position in the upload order, starting at 0: followers by id, then the leader. */
+export function rankOf({ id, leader, members }: LocalStatus): number {
+  const followers = members
+    .filter((member) => member.role === "voter" && member.connected && member.id !== leader)
+    .map((member) => member.id)
+    .sort((one, other) => one - other);
+  return followers.includes(id) ? followers.indexOf(id) : followers.length;
+}
+
+/** Returns the last committed entry in the node's log. */
+export function appliedOf({ appliedIndex, lastIndex }: LocalStatus): LogIndex {
+  return Math.min(appliedIndex, lastIndex);
+}
