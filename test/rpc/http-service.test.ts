@@ -89,7 +89,7 @@ describe("health checks", () => {
       node.reported = [problem(code, "secret", "secret")];
       const checks = [...health.live(), ...health.ready()];
       expect(JSON.stringify(checks)).not.toContain("secret");
-      return checks.some((check) => check.problem !== "");
+      return checks.some((check) => check.problem !== null);
     });
     expect(failing).toEqual(["NOT_SERVING", "CERTIFICATE_INVALID"]);
   });
@@ -136,7 +136,7 @@ describe("health checks", () => {
     const health = new HealthChecks(node);
     const checks = [health.leader(), health.leader()];
     expect(node.queries).toHaveLength(1);
-    for (const { problem } of await Promise.all(checks)) expect(problem).toBe("");
+    for (const { problem } of await Promise.all(checks)) expect(problem).toBeNull();
     await health.leader();
     expect(node.queries).toHaveLength(2);
     health.close();
