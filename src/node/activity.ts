@@ -13,8 +13,8 @@ import type { ReadGate } from "./read/read-gate.ts";
 import { ReadTransaction } from "./read/read-transaction.ts";
 import { PendingQuery } from "./read/reads.ts";
 import type { Proposals } from "./write/proposals.ts";
-import type { WriterDriver } from "./writer-driver/writer-driver.ts";
 import { describeHolder } from "./writer-driver/writer-holder.ts";
+import type { WriterLeader } from "./writer-driver/writer-leader.ts";
 
 /** A request that holds the writer for this long is a problem: half of a client's default deadline. */
 const BLOCKED_MS = 5_000;
@@ -22,7 +22,7 @@ const BLOCKED_MS = 5_000;
 export interface NodeActivityParts {
   readonly id: NodeId;
   readonly environment: Environment;
-  readonly driver: Pick<WriterDriver, "holder" | "requests">;
+  readonly writer: Pick<WriterLeader, "holder" | "requests">;
   readonly proposals: Pick<Proposals, "requests">;
   readonly gate: Pick<ReadGate, "waiters">;
   readonly readers: Readers;
@@ -64,7 +64,7 @@ export class NodeActivity {
   }
 
   problems(): Problem[] {
-    const holder = this.#parts.driver.holder();
+    const holder = this.#parts.writer.holder();
     if (holder === null || holder.request.isOver || holder.heldMs < BLOCKED_MS) return [];
     const id = this.idOf(holder.request);
     const message = `node ${this.#parts.id} executes no other writes: ${describeHolder(id, holder)}`;
@@ -77,11 +77,11 @@ export class NodeActivity {
   }
 
   #writes(): Map<Listable, Position> {
-    const { driver, proposals } = this.#parts;
+    const { writer, proposals } = this.#parts;
     const found = new Map<Listable, Position>();
-    const holder = driver.holder();
+    const holder = writer.holder();
     const blockedBy = holder === null ? "" : this.idOf(holder.request);
-    for (const request of driver.requests()) {
+    for (const request of writer.requests()) {
       if (request !== holder?.request)
         found.set(request, { state: "waiting", blocks: 0, blockedBy });
     }

@@ -233,7 +233,7 @@ export class Node implements NodeService {
 
   #createActivity(): NodeActivity {
     const { environment, engine } = this.#parts;
-    const queues = { driver: this.#driver, proposals: this.#proposals, gate: this.#gate };
+    const queues = { writer: this.#driver.leader, proposals: this.#proposals, gate: this.#gate };
     return new NodeActivity({
       id: this.#config.id,
       environment,
@@ -324,7 +324,7 @@ export class Node implements NodeService {
       isConnected: (peer) => this.#peers.isConnected(peer),
       limit: (limit) => this.#driver.limitSpace(limit),
       fits: (peer) => this.#versions.fits(peer),
-      refuse: (why) => this.#driver.refuseWaiting(why),
+      refuse: (why) => this.#driver.leader.rejectWaiting(why),
     });
   }
 
@@ -332,7 +332,7 @@ export class Node implements NodeService {
     return new Handover({
       environment: this.#parts.environment,
       raft: this.#raft,
-      driver: this.#driver,
+      writer: this.#driver.leader,
       notLeader: () => this.#notLeader(),
       hasSpace: (peer) => this.#disk.hasSpace(peer),
       fits: (peer) => this.#versions.fits(peer),

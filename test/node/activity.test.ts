@@ -62,7 +62,14 @@ beforeEach(() => {
     readers,
     ...refusals,
   });
-  activity = new NodeActivity({ id: 1, environment, driver, proposals, gate, readers });
+  activity = new NodeActivity({
+    id: 1,
+    environment,
+    writer: driver.leader,
+    proposals,
+    gate,
+    readers,
+  });
   driver.start(() => {});
   log.terms.push(2);
   driver.lead({ index: 1, term: 2 });

@@ -78,7 +78,7 @@ describe("a node whose effects differ", () => {
         get applicableIndex() {
           return log.lastIndex();
         },
-        settle: (verdict) => settled.push(verdict),
+        applyVerdict: (verdict) => settled.push(verdict),
       },
       electionMs: 500,
       raft: {

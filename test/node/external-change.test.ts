@@ -40,7 +40,7 @@ describe("a node whose file was changed", () => {
       log,
       verdicts: verdictCodec,
       transport: { sendFinding: (to, finding) => sent.push({ to, finding }) },
-      driver: { applied: 4, applicableIndex: 7, settle: () => undefined },
+      driver: { applied: 4, applicableIndex: 7, applyVerdict: () => undefined },
       electionMs: 500,
       raft: {
         status: () => status,
@@ -282,9 +282,9 @@ describe("the writer's driver", () => {
     driver.applicable(1);
     engine.writer.events.applied({ index: 1, term: 2 }, null);
     const [proposed, waiting] = [request(), request()];
-    driver.submit(proposed.request);
+    driver.leader.submit(proposed.request);
     engine.writer.proposal(0);
-    driver.submit(waiting.request);
+    driver.leader.submit(waiting.request);
     engine.writer.events.changed("somebody wrote to it");
     driver.applicable(log.lastIndex());
     clock.advance(100);
@@ -293,7 +293,7 @@ describe("the writer's driver", () => {
     expect(waiting.answer).toMatchObject({ code: "NOT_SERVING", outcome: "not-applied" });
     expect(proposed.answer).toBeNull();
     const late = request();
-    driver.submit(late.request);
+    driver.leader.submit(late.request);
     clock.advance(100);
     expect(engine.writer.jobs).toHaveLength(2);
   });

@@ -44,10 +44,10 @@ describe("handing over", () => {
         progress: () => progress,
         step: (input) => calls.push(transferOf(input)),
       },
-      driver: {
+      writer: {
         drain: (done) => drained.push(done),
         resumeExecuting: () => calls.push("resume"),
-        refuseWaiting: ({ message }) => calls.push(`refuse: ${message}`),
+        rejectWaiting: ({ message }) => calls.push(`refuse: ${message}`),
       },
       notLeader,
       hasSpace: (id) => !full.includes(id),
@@ -160,13 +160,13 @@ test("a named successor takes over although the core has just reset which peers 
       progress: () => [peer(1, 9), peer(2, 9, isHeard), peer(3, 9, isHeard)],
       step: (input) => calls.push(transferOf(input)),
     },
-    driver: {
+    writer: {
       drain: (done) => {
         isHeard = false;
         done();
       },
       resumeExecuting: () => calls.push("resume"),
-      refuseWaiting: () => calls.push("refuse"),
+      rejectWaiting: () => calls.push("refuse"),
     },
     notLeader: () => failure("NOT_LEADER", "another node leads"),
     hasSpace: () => true,
@@ -183,10 +183,10 @@ test("a follower has nothing to hand over", () => {
   const handover = new Handover({
     environment: clock.environment,
     raft: new FakeRaft(() => ({ id: 1, role: "follower", leader: 2, configuration })),
-    driver: {
+    writer: {
       drain: () => calls.push("drain"),
       resumeExecuting: () => calls.push("resume"),
-      refuseWaiting: () => {},
+      rejectWaiting: () => {},
     },
     notLeader: () => failure("NOT_LEADER", "node 2 leads"),
     hasSpace: () => true,

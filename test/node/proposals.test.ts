@@ -99,7 +99,7 @@ describe("answers that wait for Raft", () => {
     expect(waiting.answer).toBeNull();
     proposals.expire(500);
     expect(waiting.answer).toMatchObject({ code: "LEADERSHIP_LOST", outcome: "unknown" });
-    expect(proposals.pending).toBe(0);
+    expect(proposals.requests().length).toBe(0);
   });
 
   it("after its deadline a proposed write has an unknown outcome, and an answer without an entry is not applied", () => {
@@ -114,6 +114,6 @@ describe("answers that wait for Raft", () => {
     expect(write.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
     expect(orphan.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
     expect(error.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
-    expect(proposals.pending).toBe(0);
+    expect(proposals.requests().length).toBe(0);
   });
 });

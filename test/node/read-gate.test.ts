@@ -71,7 +71,7 @@ describe("the read gate", () => {
         isApplyingLongWrite: false,
         demand: (index) => demanded.push(index),
         demandCommitted: () => {},
-        readStale: () => {
+        recordStaleRead: () => {
           taken += 1;
         },
       },

@@ -4,7 +4,10 @@ import { expect, test } from "vitest";
 import { RestartBackoff } from "../../src/node/writer-driver/restart-backoff.ts";
 import type { Environment } from "../../src/ports/environment.ts";
 
-const backoff = new RestartBackoff({} as Environment, () => {});
+function actionAfter(reason: string) {
+  const backoff = new RestartBackoff({} as Environment, () => {});
+  return backoff.exited({ reason, executing: [], isLowOnSpace: false, nextIndex: 1 });
+}
 
 test.each([
   "SQLITE_FULL: database or disk is full",
@@ -12,7 +15,7 @@ test.each([
   "cannot start a writer process: spawn /usr/bin/node EAGAIN",
   "the process ended with exit code 1: Error: ENFILE: file table overflow, open 'a.js'",
 ])("a writer that lacked space, files or processes is opened again later: %s", (reason) => {
-  expect(backoff.isShortage(reason, false)).toBe(true);
+  expect(actionAfter(reason)).toMatchObject({ code: "NO_SPACE" });
 });
 
 test.each([
@@ -20,5 +23,5 @@ test.each([
   "the process ended with signal SIGKILL",
   "SQLITE_IOERR_WRITE: disk I/O error",
 ])("a writer that died of something else is replaced at once: %s", (reason) => {
-  expect(backoff.isShortage(reason, false)).toBe(false);
+  expect(actionAfter(reason)).toBe("restart");
 });

@@ -159,9 +159,9 @@ describe("an interactive transaction", () => {
   const verbs = () => engine.writer.jobs.map(({ action }) => action.kind);
 
   it("a transaction begins once SQLite has committed all earlier writes, and excludes later ones until it ends", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running, state] = begin();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     expect(verbs()).toEqual(["batch"]);
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     expect(verbs()).toEqual(["batch"]);
@@ -190,7 +190,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a transaction with a first step begins while Raft replicates the writes before it", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     expect(verbs()).toEqual(["batch", "begin"]);
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -210,8 +210,8 @@ describe("an interactive transaction", () => {
 
   it("a long write starts again after the commit of earlier writes, and a transaction behind it keeps its place", () => {
     const long = request();
-    driver.submit(request().request);
-    driver.submit(long.request);
+    driver.leader.submit(request().request);
+    driver.leader.submit(long.request);
     const [, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     driver.applicable(2);
@@ -227,7 +227,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a step that may take long waits until SQLite has committed the writes before its transaction", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer({ kind: "needsCommit" });
@@ -240,19 +240,19 @@ describe("an interactive transaction", () => {
   });
 
   it("a transaction ends if its begin is cancelled while it waits for a commit", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer({ kind: "needsCommit" });
     running.cancel();
     expect(state.ended?.code).toBe("CANCELLED");
     answer();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     expect(verbs()).toEqual(["batch", "begin", "rollback", "batch"]);
   });
 
   it("steps sent together keep their order if the first must wait for a commit", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer();
@@ -267,7 +267,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a read waits for one step of an early transaction, and not for all that were sent together", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer();
@@ -281,7 +281,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a read does not wait for transactions that follow each other without a pause", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -310,7 +310,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a read waits for the writes before an open transaction", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer();
@@ -324,7 +324,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a transaction ends if its step waits for a commit until the step's deadline", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer();
@@ -342,7 +342,7 @@ describe("an interactive transaction", () => {
   });
 
   it("a transaction that began early and is open when the leader is deposed ends with the writer process", () => {
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const [, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     answer();
@@ -376,7 +376,7 @@ describe("an interactive transaction", () => {
     clock.advance(499);
     expect(state.ended).toBeNull();
     const waiting = request();
-    driver.submit(waiting.request);
+    driver.leader.submit(waiting.request);
     clock.advance(2);
     expect(state.ended).toMatchObject({ code: "TRANSACTION_TIMEOUT", outcome: "not-applied" });
     expect(verbs()).toEqual(["begin", "run", "rollback"]);
@@ -418,7 +418,7 @@ describe("an interactive transaction", () => {
     answer();
     step(running);
     answer();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     running.cancel();
     expect(verbs()).toEqual(["begin", "run", "rollback", "batch"]);
     expect(state.ended?.code).toBe("CANCELLED");
@@ -507,7 +507,7 @@ describe("an interactive transaction", () => {
 
       it("a refused transaction does not hold the writer", () => {
         const [running, state] = begin();
-        driver.submit(request().request);
+        driver.leader.submit(request().request);
         answer(refused);
         expect(state).toEqual({ opened: false, ended: why });
         expect(verbs()).toEqual(["begin", "batch"]);
@@ -518,7 +518,7 @@ describe("an interactive transaction", () => {
       it("a refused transaction does not hold the writer while its refusal waits for a majority", () => {
         holdsObserved = true;
         const [running, state] = begin();
-        driver.submit(request().request);
+        driver.leader.submit(request().request);
         answer(refused);
         expect(verbs()).toEqual(["begin", "batch"]);
         running.cancel();
@@ -528,7 +528,7 @@ describe("an interactive transaction", () => {
 
       it("a transaction that was cancelled before its refusal does not hold the writer", () => {
         const [running] = begin();
-        driver.submit(request().request);
+        driver.leader.submit(request().request);
         running.cancel();
         answer(refused);
         answer();
@@ -540,7 +540,7 @@ describe("an interactive transaction", () => {
   it("a transaction is rolled back when its commit is refused because of overload", () => {
     const [running, state] = begin();
     answer();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const { pendingBytes } = DEFAULT_LIMITS;
     admission.enterWrite(pendingBytes);
     const commit = step(running, "commit");
@@ -554,7 +554,7 @@ describe("an interactive transaction", () => {
   it("a transaction that is committed before it is open never begins, or is rolled back", () => {
     const [open] = begin();
     const [early] = begin();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     for (const running of [early, open]) {
       const commit = step(running, "commit");
       clock.advance(1);
@@ -582,7 +582,7 @@ describe("an interactive transaction", () => {
     step(running);
     answer();
     let drained = false;
-    driver.drain(() => {
+    driver.leader.drain(() => {
       drained = true;
     });
     expect(state.ended?.code).toBe("TRANSACTION_ABORTED");

@@ -42,7 +42,7 @@ describe("the writer driver", () => {
     lead();
     const requests = [request(), request(), request()];
     const [first, killer, last] = requests as [TestRequest, TestRequest, TestRequest];
-    for (const one of requests) driver.submit(one.request);
+    for (const one of requests) driver.leader.submit(one.request);
     engine.writer.events.exited("signal SIGSEGV");
     engine.writer.ready(1);
     // Any of the three may be the cause, so each is alone in the writer.
@@ -62,7 +62,7 @@ describe("the writer driver", () => {
     lead();
     for (let count = 0; count < 50; count += 1) {
       const killer = request();
-      driver.submit(killer.request);
+      driver.leader.submit(killer.request);
       for (const _ of [1, 2]) {
         engine.writer.events.exited("signal SIGSEGV");
         engine.writer.ready(1);
@@ -76,7 +76,7 @@ describe("the writer driver", () => {
   it("a request is refused and the restart delayed when its writer ends twice because of a fault of the machine", () => {
     lead();
     const asked = request();
-    driver.submit(asked.request);
+    driver.leader.submit(asked.request);
     engine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
     engine.writer.ready(1);
     engine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
@@ -87,8 +87,8 @@ describe("the writer driver", () => {
   it("a request that takes too much memory is executed once more in a new writer, then refused", () => {
     lead();
     const [greedy, other] = [request(), request()];
-    driver.submit(greedy.request);
-    driver.submit(other.request);
+    driver.leader.submit(greedy.request);
+    driver.leader.submit(other.request);
     engine.writer.events.memoryUsed(1_000);
     expect(engine.writers).toHaveLength(1);
     engine.writer.events.memoryUsed(1_001);

@@ -75,7 +75,7 @@ describe("the writer driver", () => {
     const { call } = request().request;
     const submit = (id: number, action = call.action) => {
       const sink = { done() {}, failed() {} };
-      driver.submit(new WriteRequest(id, { ...call, action }, Infinity, sink, NO_OWNER));
+      driver.leader.submit(new WriteRequest(id, { ...call, action }, Infinity, sink, NO_OWNER));
     };
     submit(1);
     submit(2);
@@ -92,9 +92,10 @@ describe("the writer driver", () => {
     lead();
     const { call } = request().request;
     const sink = { done() {}, failed() {} };
-    for (const id of [1, 2, 3]) driver.submit(new WriteRequest(id, call, Infinity, sink, NO_OWNER));
+    for (const id of [1, 2, 3])
+      driver.leader.submit(new WriteRequest(id, call, Infinity, sink, NO_OWNER));
     clock.advance(1_000);
-    driver.submit(new WriteRequest(4, call, Infinity, sink, NO_OWNER));
+    driver.leader.submit(new WriteRequest(4, call, Infinity, sink, NO_OWNER));
     for (const id of [1, 2, 3]) engine.writer.events.executed(id, { kind: "needsCommit" });
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([1, 2, 3, 1, 2, 3, 4]);
   });
@@ -104,7 +105,7 @@ describe("the writer driver", () => {
     engine.writer.ready(0);
     log.terms.push(2);
     driver.lead({ index: 1, term: 2 });
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     expect(engine.writer.jobs).toHaveLength(0);
     driver.applicable(1);
     expect(engine.writer.jobs).toHaveLength(0);
@@ -114,7 +115,7 @@ describe("the writer driver", () => {
 
   it("SQLite commits only entries that Raft has committed and this node has stored", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     clock.advance(5);
     expect(engine.writer.commits).toEqual([]);
@@ -125,7 +126,7 @@ describe("the writer driver", () => {
   it("a COMMIT that no request waits for is delayed, so that the next write can join it", () => {
     lead();
     for (const at of [2, 3]) {
-      driver.submit(request().request);
+      driver.leader.submit(request().request);
       engine.writer.proposal(at - 2);
       driver.applicable(at);
       clock.advance(1);
@@ -137,12 +138,12 @@ describe("the writer driver", () => {
 
   it("a delayed COMMIT is sent at once when a read needs it or is being confirmed", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     driver.applicable(2);
     driver.demand(2);
     expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(1);
     driver.applicable(3);
     driver.demandCommitted();
@@ -154,17 +155,17 @@ describe("the writer driver", () => {
 
   it("a delayed COMMIT is sent at once when a transaction begins", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     driver.applicable(2);
-    driver.submit(request(1_000_000, { kind: "begin", batch: new Uint8Array(0) }).request);
+    driver.leader.submit(request(1_000_000, { kind: "begin", batch: new Uint8Array(0) }).request);
     expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(engine.writer.jobs).toHaveLength(2);
   });
 
   it("a leader that is deposed sends its delayed COMMIT and keeps its writer", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     driver.applicable(2);
     driver.follow(notLeader);
@@ -174,9 +175,9 @@ describe("the writer driver", () => {
 
   it("a leader executes further writes while earlier ones wait for a majority", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     expect(engine.writer.jobs).toHaveLength(2);
     engine.writer.proposal(1);
     driver.applicable(2);
@@ -188,10 +189,10 @@ describe("the writer driver", () => {
 
   it("a COMMIT is forced after 10 ms, so that readers see a fresh database", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     clock.advance(11);
     engine.writer.proposal(0);
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     expect(engine.writer.jobs).toHaveLength(1);
     driver.applicable(2);
     expect(engine.writer.commits).toHaveLength(1);
@@ -200,10 +201,10 @@ describe("the writer driver", () => {
 
   it("a COMMIT is forced at once when a read waits for it", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     driver.demand(2);
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     expect(engine.writer.jobs).toHaveLength(1);
     driver.applicable(2);
     expect(engine.writer.commits).toHaveLength(1);
@@ -215,9 +216,9 @@ describe("the writer driver", () => {
     lead();
     const first = request();
     const second = request();
-    driver.submit(first.request);
+    driver.leader.submit(first.request);
     engine.writer.proposal(0);
-    driver.submit(second.request);
+    driver.leader.submit(second.request);
     const old = engine.writer;
     driver.follow(notLeader);
     expect(old.ended).toBe("killed");
@@ -237,7 +238,7 @@ describe("the writer driver", () => {
 
   it("a deposed leader does not apply entries again that its last COMMIT includes", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     driver.applicable(2);
     driver.follow(notLeader);
@@ -251,8 +252,8 @@ describe("the writer driver", () => {
   it("a refused proposal replaces the writer, and the other writes are executed again", () => {
     lead();
     const others = [request(), request()];
-    driver.submit(request().request);
-    for (const other of others) driver.submit(other.request);
+    driver.leader.submit(request().request);
+    for (const other of others) driver.leader.submit(other.request);
     refuse = true;
     engine.writer.proposal(0);
     refuse = false;
@@ -267,8 +268,8 @@ describe("the writer driver", () => {
     lead();
     const endless = request();
     const waiting = request();
-    driver.submit(endless.request);
-    driver.submit(waiting.request);
+    driver.leader.submit(endless.request);
+    driver.leader.submit(waiting.request);
     const old = engine.writer;
     clock.advance(30_100);
     expect(old.ended).toBe("killed");
@@ -279,14 +280,14 @@ describe("the writer driver", () => {
 
   it("a new writer executes nothing until it has applied all earlier proposals", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
     const endless = request(1_000);
-    driver.submit(endless.request);
+    driver.leader.submit(endless.request);
     clock.advance(1_400);
     expect(endless.answer).toMatchObject({ code: "DEADLINE_EXCEEDED" });
     const next = request();
-    driver.submit(next.request);
+    driver.leader.submit(next.request);
     engine.writer.ready(1);
     expect(engine.writer.jobs).toHaveLength(0);
     driver.applicable(2);
@@ -299,11 +300,11 @@ describe("the writer driver", () => {
     lead();
     const slow = request();
     const late = request(500);
-    driver.submit(slow.request);
+    driver.leader.submit(slow.request);
     clock.advance(1);
     // The pipe to the writer is full: nothing more is handed to it.
-    for (let filler = 0; filler < 255; filler += 1) driver.submit(request().request);
-    driver.submit(late.request);
+    for (let filler = 0; filler < 255; filler += 1) driver.leader.submit(request().request);
+    driver.leader.submit(late.request);
     clock.advance(600);
     expect(late.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
     expect(engine.writer.ended).toBeNull();
@@ -311,9 +312,9 @@ describe("the writer driver", () => {
 
   it("an answer without an entry is reported with the last entry that it may have seen", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     engine.writer.proposal(0);
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const unique = { code: "SQLITE_CONSTRAINT_UNIQUE", message: "x", statementIndex: 0, facts: {} };
     engine.writer.answer(
       { kind: "failure", failure: { ...unique, outcome: "not-applied", code: "SQLITE_ERROR" } },
@@ -324,9 +325,9 @@ describe("the writer driver", () => {
 
   it("a statement that ends the open transaction replaces the writer", () => {
     lead();
-    driver.submit(request().request);
+    driver.leader.submit(request().request);
     const other = request();
-    driver.submit(other.request);
+    driver.leader.submit(other.request);
     const why = failure("INTERNAL", "INSERT OR ROLLBACK");
     engine.writer.answer({ kind: "broken", failure: why }, 0);
     expect(observed).toHaveLength(1);
@@ -354,15 +355,15 @@ describe("the writer driver", () => {
       expect(broken).toEqual([]);
       engine.writer.events.exited("disk full");
     }
-    expect(broken).toEqual(["the writer process ends repeatedly: disk full"]);
+    expect(broken).toEqual(["the writer process keeps exiting: disk full"]);
   });
 
   it("without disk space the writer is restarted with backoff, waiting writes are refused, and the node never halts", () => {
     lead();
     const first = request();
     const second = request();
-    driver.submit(first.request);
-    driver.submit(second.request);
+    driver.leader.submit(first.request);
+    driver.leader.submit(second.request);
     engine.writer.events.exited("SQLITE_FULL: database or disk is full");
     expect(first.answer).toMatchObject({ code: "NO_SPACE", outcome: "not-applied" });
     expect(second.answer).toMatchObject({ code: "NO_SPACE" });
@@ -382,7 +383,7 @@ describe("the writer driver", () => {
     engine.writer.ready(1);
     expect(rests).toEqual([true, false]);
     const third = request();
-    driver.submit(third.request);
+    driver.leader.submit(third.request);
     expect(engine.writer.jobs).toHaveLength(1);
   });
 
@@ -487,12 +488,12 @@ describe("the writer driver", () => {
   it("before a handover executed writes are committed, and waiting ones stay in the queue", () => {
     lead();
     const [executed, waiting] = [request(), request()];
-    driver.submit(executed.request);
+    driver.leader.submit(executed.request);
     let drained = 0;
-    driver.drain(() => {
+    driver.leader.drain(() => {
       drained += 1;
     });
-    driver.submit(waiting.request);
+    driver.leader.submit(waiting.request);
     engine.writer.proposal(0);
     clock.advance(1);
     expect(drained).toBe(0);
@@ -503,7 +504,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs).toHaveLength(1);
     driver.follow(notLeader, true);
     expect(waiting.answer).toBeNull();
-    driver.refuseWaiting(notLeader);
+    driver.leader.rejectWaiting(notLeader);
     expect(waiting.answer).toEqual(notLeader);
   });
 

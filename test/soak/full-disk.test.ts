@@ -103,7 +103,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await items.write(36, MIB);
     await cluster.until("the node's disk did not fill", LIMIT_MS, async () => {
       const log = cluster.logOf(full);
-      const isPausing = log.includes("the writer lacks space, open files or processes");
+      const isPausing = log.includes("the writer ran out of disk space");
       return isPausing && log.includes("the log finds no space") ? true : null;
     });
     await items.write(20);

@@ -9,13 +9,13 @@ import type { Environment, Timer } from "../../ports/environment.ts";
 import type { RaftStatus } from "../../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../../raft/entry.ts";
 import type { ProgressView } from "../../raft/progress.ts";
-import type { WriterDriver } from "../writer-driver/writer-driver.ts";
+import type { WriterLeader } from "../writer-driver/writer-leader.ts";
 import type { RaftLoop } from "./raft-loop.ts";
 
 export interface HandoverParts {
   readonly environment: Environment;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
-  readonly driver: Pick<WriterDriver, "drain" | "resumeExecuting" | "refuseWaiting">;
+  readonly writer: Pick<WriterLeader, "drain" | "resumeExecuting" | "rejectWaiting">;
   /** Refers the waiting requests to the new leader. */
   notLeader(): Failure;
   /** Whether this peer's disk has free space. */
@@ -76,7 +76,7 @@ export class Handover {
   to(target: NodeId, timeoutMs: number, done: (end: HandoverEnd) => void): void {
     this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX + DRAIN_MS_MAX), (end) => {
       drainTimer.cancel();
-      if (end !== "done") this.#parts.driver.resumeExecuting();
+      if (end !== "done") this.#parts.writer.resumeExecuting();
       done(end);
     });
     const drainTimer = this.#parts.environment.after(DRAIN_MS_MAX, () => {
@@ -85,11 +85,11 @@ export class Handover {
   }
 
   #begin(target: NodeId, ms: number, done: (end: HandoverEnd) => void): void {
-    const { environment, driver } = this.#parts;
+    const { environment, writer } = this.#parts;
     this.#done = done;
     this.#timer = environment.after(ms, () => this.#end("late"));
     if (this.#best(target) === NO_NODE) return this.#end("none");
-    driver.drain(() => {
+    writer.drain(() => {
       if (this.#done === done) this.#transfer(target);
     });
   }
@@ -120,8 +120,8 @@ export class Handover {
     this.#done = null;
     this.#timer?.cancel();
     if (done === null) return;
-    const { raft, driver, environment, notLeader } = this.#parts;
-    if (raft.status().role !== "leader") driver.refuseWaiting(notLeader());
+    const { raft, writer, environment, notLeader } = this.#parts;
+    if (raft.status().role !== "leader") writer.rejectWaiting(notLeader());
     environment.defer(() => done(end));
   }
 }

@@ -26,7 +26,7 @@ export interface ReadGateParts {
     /** Applies soon all that is committed: a round begins, and its reads will need it. */
     demandCommitted(): void;
     /** A stale read took what is applied; more may follow. */
-    readStale(): void;
+    recordStaleRead(): void;
   };
 }
 
@@ -97,7 +97,7 @@ export class ReadGate {
 
   #admitStale(maxStalenessMs: number, waiter: Waiter): void {
     const ageMs = this.#ageMs();
-    this.#parts.driver.readStale();
+    this.#parts.driver.recordStaleRead();
     if (maxStalenessMs === 0) waiter.admit(lagOf(ageMs));
     else if (ageMs <= maxStalenessMs) waiter.admit(ageMs);
     else this.barrier(waiter);

@@ -112,7 +112,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
   }
 
   cancel(): void {
-    this.#abort(failure("CANCELLED", "the caller gave up the transaction"));
+    this.#abort(failure("CANCELLED", "the caller cancelled the transaction"));
   }
 
   describe(): RequestFacts {
@@ -196,7 +196,7 @@ function bytesOf({ batch }: { readonly batch: Uint8Array }): number {
 }
 
 function timeout(limit: "idleMs" | "totalMs", value: number): Failure {
-  const what = limit === "idleMs" ? "no request came for" : "it was open for";
+  const what = limit === "idleMs" ? "it was idle for" : "it was open for";
   const flag = limit === "idleMs" ? "--transaction-idle-ms" : "--transaction-total-ms";
   const message = `the transaction has ended: ${what} ${value} ms (${limit}, at most ${flag})`;
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", { limit, value: `${value}` });

@@ -42,7 +42,7 @@ export interface DivergenceRepairParts {
   readonly verdicts: VerdictCodec;
   readonly transport: Pick<Transport, "sendFinding">;
   readonly raft: Pick<RaftLoop, "status" | "propose" | "step">;
-  readonly driver: Pick<WriterDriver, "applied" | "applicableIndex" | "settle">;
+  readonly driver: Pick<WriterDriver, "applied" | "applicableIndex" | "applyVerdict">;
   /** Fails all pending requests. */
   stopServing(): void;
   /** Replaces the database by a copy from one of these nodes, as of `atLeast` or later. */
@@ -442,7 +442,7 @@ export class DivergenceRepair {
     logger.warn({ ...verdict }, "the log has the majority's digest of this entry: applying it");
     this.#recover();
     this.#settled = verdict;
-    driver.settle(verdict);
+    driver.applyVerdict(verdict);
     return true;
   }
 

@@ -1,10 +1,9 @@
 /**
- * Proposes executed writes to Raft, and answers each once its entry is committed.
- * A result that only read the writer's open transaction waits until all entries that it may have seen are committed.
+ * Proposes executed writes to Raft, and answers each one when its entry is committed.
+ * A result that only read from the writer's open transaction is held until every entry it may have seen is committed.
  */
 
-import type { Failure } from "../../model/errors.ts";
-import { failure } from "../../model/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { EntryId, LogIndex, Term } from "../../raft/entry.ts";
@@ -13,76 +12,81 @@ import { Deque } from "../../std/deque.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { Waiter } from "../read/read-gate.ts";
-import { saysNothingOfData, type WriteRequest } from "../writer-driver/write-request.ts";
+import type { WriteRequest } from "../writer-driver/write-request.ts";
 
 export interface ProposalsParts {
   readonly raft: Pick<RaftLoop, "propose" | "status">;
   readonly metrics: NodeMetrics;
   notLeader(): Failure;
-  /** Admits the waiter once everything acknowledged before is known to be committed. */
+  /** Admits the waiter once all previously acknowledged writes are known to be committed. */
   barrier(waiter: Waiter): void;
 }
 
-/** The outcome of a request that logged nothing. */
+/** The outcome of a request that produced no log entry. */
 export type UnloggedOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
 
 type Answer =
   | { readonly kind: "result"; readonly bytes: Uint8Array; readonly index: number }
   | { readonly kind: "failure"; readonly failure: Failure };
 
-/** An answer that waits until the entry `at` is committed. */
+/** An answer that is held until the entry `at` is committed. */
 interface PendingAnswer {
   readonly at: EntryId;
-  /** `write`: `at` is its own entry. `read`: the last entry that it may have seen. */
+  /** For a `write`, `at` is the request's own entry. For a `read`, it is the last entry that the request may have seen. */
   readonly kind: "write" | "read";
   readonly request: WriteRequest;
   readonly answer: Answer;
   readonly sinceMs: number;
 }
 
-/** A write of an earlier leadership. */
+/** A write that this node proposed before it lost leadership. */
 interface Orphan extends PendingAnswer {
   readonly lostAtMs: number;
 }
 
 /**
- * How long an orphan waits for its outcome here. This node may be cut off from the others, where the client finds the outcome
- * sooner: it sends the write again, and the new leader applies it at most once.
+ * How long an orphaned write waits for its outcome on this node.
+ * The node may be partitioned, so the client learns the outcome sooner by retrying on the new leader, which deduplicates it.
  */
 const ORPHAN_MS_MAX = 500;
 
-const DEPOSED =
-  "the leader was deposed, and cannot reach its successor to find out whether the write was applied";
-const OVERTAKEN =
-  "the leader was deposed, and a snapshot has replaced the part of the log that shows whether the write was applied";
-const LOST = "the leader was deposed before the request was finished; nothing was applied";
+const LEADER_UNREACHABLE =
+  "the node lost leadership and cannot reach the new leader to determine whether the write was applied";
+const LOG_REPLACED =
+  "the node lost leadership and cannot determine whether the write was applied, because a snapshot replaced its log";
+const NOT_APPLIED = "the node lost leadership before the request completed; nothing was applied";
 const TOO_MUCH_UNCOMMITTED = overloaded(
   "uncommittedBytes",
   DEFAULT_RAFT_OPTIONS.maxUncommittedBytes,
 );
 
+/** Errors that reveal nothing about uncommitted data, and can therefore be returned without waiting for a commit. */
+const DATA_INDEPENDENT = new Set([
+  "REFUSED",
+  "INVALID_ARGUMENT",
+  "NO_LEADER",
+  "NO_SPACE",
+  "TRANSACTION_ABORTED",
+]);
+
 export class Proposals {
   readonly #parts: ProposalsParts;
-  /** Requests of the current leadership, by log index. */
+  /** Pending answers of the current term, ordered by log index. */
   readonly #pending = new Deque<PendingAnswer>();
-  /** Writes of earlier leaderships whose entries are neither committed nor overwritten yet. */
+  /** Writes from earlier terms whose entries have not been committed or overwritten yet. */
   #orphans: Orphan[] = [];
 
   constructor(parts: ProposalsParts) {
     this.#parts = parts;
   }
 
-  get pending(): number {
-    return this.#pending.length + this.#orphans.length;
-  }
-
-  /** Those whose answers wait for a majority. */
+  /** Lists the requests that are waiting for a majority. */
   requests(): WriteRequest[] {
     const all = [...this.#orphans, ...this.#pending.toArray()];
     return all.map(({ request }) => request).filter(({ isOver }) => !isOver);
   }
 
-  /** Proposes `payload`; the request gets `result` when it is committed. @returns its entry; null: it was refused */
+  /** Proposes `payload`, and answers the request with `result` once it is committed. Returns null if Raft refuses the entry. */
   propose(request: WriteRequest, payload: Uint8Array, result: Uint8Array): EntryId | null {
     const { raft, metrics, notLeader } = this.#parts;
     const proposed = raft.propose(payload);
@@ -92,24 +96,26 @@ export class Proposals {
       return null;
     }
     const at = proposed.last;
-    // Its deadline may have passed in the writer, behind a long write.
+    // The request may already have timed out in the writer, behind a long write.
     if (request.stage !== "answered") request.stage = "proposed";
     const answer: Answer = { kind: "result", bytes: result, index: at.index };
     this.#pending.push({ at, kind: "write", request, answer, sinceMs: metrics.nowMs() });
     return at;
   }
 
-  /** Answers a request that logged nothing. `seen`: the last entry proposed before it. */
+  /** Answers a request that produced no log entry. `seen` is the last entry that was proposed before it. */
   respond(request: WriteRequest, outcome: UnloggedOutcome, seen: EntryId): void {
     const { raft, metrics, barrier } = this.#parts;
     const answer: Answer =
       outcome.kind === "answer"
-        ? // Index 0: it repeats a write whose entry is not committed yet, and so among those seen.
+        ? // Index 0 marks a duplicate of a write that is not committed yet, so its entry is at or before `seen`.
           { kind: "result", bytes: outcome.result, index: outcome.index || seen.index }
         : { kind: "failure", failure: outcome.failure };
     const isImmediate =
-      outcome.kind === "answer" ? request.isProvisional : saysNothingOfData(outcome.failure.code);
-    if (isImmediate) return give(request, answer);
+      outcome.kind === "answer"
+        ? request.isProvisional
+        : DATA_INDEPENDENT.has(outcome.failure.code);
+    if (isImmediate) return deliver(request, answer);
     if (seen.index > raft.status().commitIndex) {
       const sinceMs = metrics.nowMs();
       return this.#pending.push({ at: seen, kind: "read", request, answer, sinceMs });
@@ -117,12 +123,12 @@ export class Proposals {
     barrier({
       deadlineAtMs: request.deadlineAtMs,
       cancelled: false,
-      admit: () => give(request, answer),
-      refuse: (why) => request.fail(why),
+      admit: () => deliver(request, answer),
+      refuse: (error) => request.fail(error),
     });
   }
 
-  /** `termAt`: term of the entry that this node's log holds at a committed index; null if it was dropped. */
+  /** Answers all requests up to `commitIndex`. `termAt` returns the term of a committed entry, or null if it was compacted. */
   committed(commitIndex: LogIndex, termAt: (index: LogIndex) => Term | null): void {
     const { metrics } = this.#parts;
     for (;;) {
@@ -130,48 +136,48 @@ export class Proposals {
       if (first === undefined || first.at.index > commitIndex) break;
       this.#pending.shift();
       if (first.kind === "write") metrics.commits.observe(metrics.nowMs() - first.sinceMs);
-      give(first.request, first.answer);
+      deliver(first.request, first.answer);
     }
     if (this.#orphans.length > 0) this.#resolveOrphans(commitIndex, termAt);
   }
 
-  /** Once an index is committed, its term shows whether the entry there is ours. */
+  /** Resolves orphans whose index is committed. The term at that index shows whether their entry survived. */
   #resolveOrphans(commitIndex: LogIndex, termAt: (index: LogIndex) => Term | null): void {
-    const open: Orphan[] = [];
+    const unresolved: Orphan[] = [];
     for (const orphan of this.#orphans) {
       const { at, request, answer } = orphan;
       const term = at.index > commitIndex ? 0 : termAt(at.index);
-      if (at.index > commitIndex) open.push(orphan);
-      else if (term === at.term) give(request, answer);
-      else if (term === null) request.fail(failure("LEADERSHIP_LOST", OVERTAKEN, "unknown"));
-      else request.fail(failure("LEADERSHIP_LOST", LOST));
+      if (at.index > commitIndex) unresolved.push(orphan);
+      else if (term === at.term) deliver(request, answer);
+      else if (term === null) request.fail(failure("LEADERSHIP_LOST", LOG_REPLACED, "unknown"));
+      else request.fail(failure("LEADERSHIP_LOST", NOT_APPLIED));
     }
-    this.#orphans = open;
+    this.#orphans = unresolved;
   }
 
   leadershipLost(): void {
     const lostAtMs = this.#parts.metrics.nowMs();
     for (const pending of this.#pending.drain()) {
       if (pending.kind === "write") this.#orphans.push({ ...pending, lostAtMs });
-      else pending.request.fail(failure("LEADERSHIP_LOST", LOST));
+      else pending.request.fail(failure("LEADERSHIP_LOST", NOT_APPLIED));
     }
   }
 
-  /** Fails requests whose deadline has passed. A proposed entry may still be committed: its outcome is unknown. */
+  /** Fails requests whose deadline has passed. The outcome of a write is unknown, because its entry may still be committed. */
   expire(nowMs: number): void {
-    const isLate = ({ request }: PendingAnswer) => request.deadlineAtMs <= nowMs;
-    const expired: PendingAnswer[] = this.#orphans.filter(isLate);
-    this.#orphans = this.#orphans.filter((orphan) => !isLate(orphan));
-    expired.push(...this.#pending.filter((pending) => !isLate(pending)));
+    const isExpired = ({ request }: PendingAnswer) => request.deadlineAtMs <= nowMs;
+    const expired: PendingAnswer[] = this.#orphans.filter(isExpired);
+    this.#orphans = this.#orphans.filter((orphan) => !isExpired(orphan));
+    expired.push(...this.#pending.filter((pending) => !isExpired(pending)));
     const message = "the deadline passed while waiting for a majority of the nodes";
     for (const pending of expired) failUnresolved(pending, "DEADLINE_EXCEEDED", message);
     const isAbandoned = ({ lostAtMs }: Orphan) => nowMs - lostAtMs >= ORPHAN_MS_MAX;
     const abandoned = this.#orphans.filter(isAbandoned);
     this.#orphans = this.#orphans.filter((orphan) => !isAbandoned(orphan));
-    for (const orphan of abandoned) failUnresolved(orphan, "LEADERSHIP_LOST", DEPOSED);
+    for (const orphan of abandoned) failUnresolved(orphan, "LEADERSHIP_LOST", LEADER_UNREACHABLE);
   }
 
-  /** The node stops: fails all requests. */
+  /** Fails all pending requests because the node is stopping. */
   abandon(code: "CLOSED" | "NOT_SERVING", message: string): void {
     const all = [...this.#orphans, ...this.#pending.drain()];
     this.#orphans = [];
@@ -187,7 +193,7 @@ function failUnresolved(
   request.fail(failure(code, message, kind === "write" ? "unknown" : "not-applied"));
 }
 
-function give(request: WriteRequest, answer: Answer): void {
+function deliver(request: WriteRequest, answer: Answer): void {
   if (answer.kind === "result") request.done(answer.bytes, answer.index);
   else request.fail(answer.failure);
 }

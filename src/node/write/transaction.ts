@@ -1,11 +1,10 @@
 /**
- * One interactive transaction on the leader: passes its steps to the writer in order.
- * It ends when it is idle or open for too long, or when its caller or the writer process is gone. Once the writer has the
- * commit, it is not aborted: its answer shows the outcome.
+ * An interactive transaction on the leader. It passes its steps to the writer in order.
+ * The transaction is aborted if it is idle or open for too long, or if its client or the writer process goes away.
+ * It can no longer be aborted once the writer has received the commit, whose response reports the outcome.
  */
 
-import type { Failure } from "../../model/errors.ts";
-import { failure } from "../../model/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
@@ -26,17 +25,17 @@ import {
   type WriteOwner,
   WriteRequest,
 } from "../writer-driver/write-request.ts";
-import type { WriterDriver } from "../writer-driver/writer-driver.ts";
+import type { WriterLeader } from "../writer-driver/writer-leader.ts";
 
 export interface LeaderTransactionParts {
   readonly id: NodeId;
   readonly environment: Environment;
-  readonly driver: Pick<WriterDriver, "submit" | "stepped" | "abandon" | "cancel">;
+  readonly leader: Pick<WriterLeader, "submit" | "stepQueued" | "abandon" | "cancel">;
   readonly admission: Pick<AdmissionControl, "enterWrite" | "leaveWrite">;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
   readonly totalMs: number;
-  /** For each step. */
+  /** The maximum duration of each step. */
   readonly writeDeadlineMs: number;
   nextId(): number;
 }
@@ -49,13 +48,13 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   readonly #call: BeginCall;
   readonly #begin: WriteRequest;
   readonly #startedAtMs: number;
-  /** Steps without an answer. */
+  /** Steps that have not been answered yet. */
   readonly #steps = new Set<WriteRequest>();
   #state: "waiting" | "open" | "committing" | "ended" = "waiting";
   #lastBatch: Uint8Array;
-  #end: Failure | null = null;
-  #idle: Timer | null = null;
-  #total: Timer | null = null;
+  #endError: Failure | null = null;
+  #idleTimer: Timer | null = null;
+  #totalTimer: Timer | null = null;
 
   constructor(
     call: BeginCall,
@@ -70,23 +69,23 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#startedAtMs = parts.metrics.nowMs();
     this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
       done: (result, index) => this.#opened(index, result),
-      failed: (why) => this.#fail(why),
+      failed: (error) => this.fail(error),
     });
-    // Foreign keys can be turned off only between SQLite's transactions.
-    this.#begin.isApart = call.writeOptions?.foreignKeys === false;
+    // SQLite can disable foreign keys only outside a transaction.
+    this.#begin.needsOwnTransaction = call.writeOptions?.foreignKeys === false;
   }
 
-  /** Waits for its turn among the writes. */
+  /** Queues the transaction behind the pending writes, or fails it if it was refused. */
   start(refusal: Failure | null): void {
-    const { admission, driver, environment } = this.#parts;
-    const full = admission.enterWrite(this.#begin.bytes, this.#call.user);
-    const why = refusal ?? full;
-    if (why === null) driver.submit(this.#begin);
-    else environment.defer(() => this.#begin.fail(why));
+    const { admission, leader, environment } = this.#parts;
+    const overload = admission.enterWrite(this.#begin.bytes, this.#call.user);
+    const error = refusal ?? overload;
+    if (error === null) leader.submit(this.#begin);
+    else environment.defer(() => this.#begin.fail(error));
   }
 
   step(call: StepCall, sink: ExecuteSink): { cancel(): void } {
-    const { environment, admission, driver, writeDeadlineMs } = this.#parts;
+    const { environment, admission, leader, writeDeadlineMs } = this.#parts;
     const timeoutMs =
       call.timeoutMs > 0 ? Math.min(call.timeoutMs, writeDeadlineMs) : writeDeadlineMs;
     const deadlineAtMs = environment.monotonicMs() + timeoutMs;
@@ -94,47 +93,46 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     const isLast = step === "commit" || step === "rollback";
     const action = step === "run" ? { kind: step, batch } : { kind: step };
     const request = this.#request(action, deadlineAtMs, sink);
-    const full = admission.enterWrite(request.bytes, this.#call.user);
-    const refusal = this.#refusal() ?? full;
+    const overload = admission.enterWrite(request.bytes, this.#call.user);
+    const refusal = this.#refusal() ?? overload;
     if (refusal !== null) {
       environment.defer(() => {
         request.fail(refusal);
-        // No other request follows: the transaction would keep the writer until its idle limit.
+        // No further request will arrive, so the transaction would otherwise hold the writer until its idle timeout.
         if (isLast) this.abort(refusal);
       });
       return { cancel: () => {} };
     }
     this.#steps.add(request);
     if (step === "run") this.#lastBatch = batch;
-    this.#idle?.cancel();
+    this.#idleTimer?.cancel();
     if (isLast) this.#state = "committing";
     this.waiting.push(request);
-    driver.stepped();
-    return { cancel: () => this.abort(failure("CANCELLED", "the caller gave up a step")) };
+    leader.stepQueued();
+    return {
+      cancel: () =>
+        this.abort(failure("CANCELLED", "the caller cancelled a step of the transaction")),
+    };
   }
 
-  /** The caller gave it up, or has disconnected. */
+  /** Cancels the transaction because the client requested it or disconnected. */
   cancel(): void {
-    if (this.#state === "waiting") this.#parts.driver.cancel(this.#begin);
-    this.abort(failure("CANCELLED", "the caller gave up the transaction"));
+    if (this.#state === "waiting") this.#parts.leader.cancel(this.#begin);
+    this.abort(failure("CANCELLED", "the caller cancelled the transaction"));
   }
 
-  abort(why: Failure): void {
+  abort(error: Failure): void {
     if (this.#state === "ended") return;
     const running = this.#running();
-    if (running.some(isEnd)) return;
-    // Steps in the writer are stopped if they take long.
+    if (running.some(isFinalStep)) return;
+    // Expire the steps that are executing, so that they are stopped if they run for a long time.
     for (const step of [this.#begin, ...running]) step.deadlineAtMs = 0;
-    const isBegun = this.#state !== "waiting" || this.#begin.stage === "executing";
-    this.#fail(why);
-    if (!isBegun) return;
+    const hasBegun = this.#state !== "waiting" || this.#begin.stage === "executing";
+    this.fail(error);
+    if (!hasBegun) return;
     const rollback = this.#request({ kind: "rollback" }, Number.POSITIVE_INFINITY, NO_SINK);
     this.#parts.admission.enterWrite(rollback.bytes, this.#call.user);
-    this.#parts.driver.abandon(this, rollback);
-  }
-
-  lost(why: Failure): void {
-    this.#fail(why);
+    this.#parts.leader.abandon(this, rollback);
   }
 
   get isOver(): boolean {
@@ -144,20 +142,20 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   describe(): RequestFacts {
     const running = this.#running();
     const action = running[0]?.call.action;
-    const cancel = (why: Failure) => {
-      if (this.#begin.stage === "waiting") this.#parts.driver.cancel(this.#begin, why);
-      this.abort(why);
+    const cancel = (error: Failure) => {
+      if (this.#begin.stage === "waiting") this.#parts.leader.cancel(this.#begin, error);
+      this.abort(error);
     };
     return {
       kind: "transaction",
       sender: this.#call,
       startedAtMs: this.#startedAtMs,
       sql: { kind: "batch", bytes: action?.kind === "run" ? action.batch : this.#lastBatch },
-      cancel: running.some(isEnd) ? null : cancel,
+      cancel: running.some(isFinalStep) ? null : cancel,
     };
   }
 
-  /** The steps that the writer has received. */
+  /** Returns the steps that have been sent to the writer. */
   #running(): WriteRequest[] {
     return [...this.#steps].filter((step) => step.stage !== "waiting");
   }
@@ -174,7 +172,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
       token,
       writeOptions,
     };
-    const answered: WriteOwner["answered"] = (request, why) => this.#answered(request, why);
+    const answered: WriteOwner["answered"] = (request, error) => this.#answered(request, error);
     const { nextId, metrics } = this.#parts;
     const owner = { ...NO_OWNER, answered };
     const request = new WriteRequest(nextId(), call, deadlineAtMs, sink, owner, this);
@@ -187,75 +185,75 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#state = "open";
     this.openedAtMs = this.#parts.metrics.nowMs();
     const { environment, totalMs } = this.#parts;
-    this.#total = environment.after(totalMs, () => this.abort(tooLong(totalMs)));
+    this.#totalTimer = environment.after(totalMs, () => this.abort(totalTimeout(totalMs)));
     this.#startIdleTimer();
     this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
   }
 
-  #answered(request: WriteRequest, why: Failure | null): void {
+  #answered(request: WriteRequest, error: Failure | null): void {
     const { action } = request.call;
     const { admission, metrics } = this.#parts;
     admission.leaveWrite(request.bytes, this.#call.user);
     if (!this.#steps.delete(request)) return;
-    if (action.kind === "run") metrics.stepped(request.startedAtMs, why, action.batch);
-    if (isEnd(request)) this.#close(why);
+    if (action.kind === "run") metrics.stepped(request.startedAtMs, error, action.batch);
+    if (isFinalStep(request)) this.#close(error);
     else if (this.#steps.size === 0) this.#startIdleTimer();
   }
 
-  /** Called when no step is under way. */
+  /** Restarts the idle timeout. Called when no step is in progress. */
   #startIdleTimer(): void {
     if (this.#state !== "open") return;
     const { environment, idleMs } = this.#parts;
-    this.#idle?.cancel();
-    this.#idle = environment.after(idleMs, () => this.abort(tooIdle(idleMs)));
+    this.#idleTimer?.cancel();
+    this.#idleTimer = environment.after(idleMs, () => this.abort(idleTimeout(idleMs)));
   }
 
   #refusal(): Failure | null {
-    if (this.#end !== null) return this.#end;
+    if (this.#endError !== null) return this.#endError;
     if (this.#state === "open") return null;
     return failure("INVALID_ARGUMENT", "the transaction is not open");
   }
 
-  /** Ends the transaction, and fails its open steps. */
-  #fail(why: Failure): void {
+  /** Ends the transaction and fails its pending steps. */
+  fail(error: Failure): void {
     if (this.#state === "ended") return;
     const wasCommitting = this.#state === "committing";
-    this.#end = why;
-    this.#close(why);
-    this.#begin.fail(why);
-    for (const step of [...this.#steps]) step.fail(why);
+    this.#endError = error;
+    this.#close(error);
+    this.#begin.fail(error);
+    for (const step of [...this.#steps]) step.fail(error);
     this.waiting.drain();
-    if (!wasCommitting) this.#sink.failed(why);
+    if (!wasCommitting) this.#sink.failed(error);
   }
 
-  #close(why: Failure | null): void {
-    if (this.#state !== "ended") this.#parts.metrics.transactionEnded(this.#startedAtMs, why);
+  #close(error: Failure | null): void {
+    if (this.#state !== "ended") this.#parts.metrics.transactionEnded(this.#startedAtMs, error);
     this.#state = "ended";
-    this.#idle?.cancel();
-    this.#total?.cancel();
-    this.#end ??= failure("INVALID_ARGUMENT", "the transaction has ended");
+    this.#idleTimer?.cancel();
+    this.#totalTimer?.cancel();
+    this.#endError ??= failure("INVALID_ARGUMENT", "the transaction has ended");
   }
 }
 
-function isEnd({ call }: WriteRequest): boolean {
+function isFinalStep({ call }: WriteRequest): boolean {
   return call.action.kind === "commit" || call.action.kind === "rollback";
 }
 
 const NO_SINK: ExecuteSink = { done() {}, failed() {} };
 
-function tooIdle(idleMs: number): Failure {
+function idleTimeout(idleMs: number): Failure {
   const message =
-    `the transaction was rolled back: no request came for ${idleMs} ms (idleMs, at most --transaction-idle-ms); ` +
-    "if it was waiting for another write, make that write a part of it";
+    `the transaction was rolled back: it was idle for ${idleMs} ms (idleMs, at most --transaction-idle-ms); ` +
+    "if it was waiting for another write, move that write into the transaction";
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", {
     limit: "idleMs",
     value: `${idleMs}`,
   });
 }
 
-function tooLong(totalMs: number): Failure {
+function totalTimeout(totalMs: number): Failure {
   const limit = "totalMs, at most --transaction-total-ms";
-  const message = `the transaction was rolled back: it was open for ${totalMs} ms (${limit}); split it up`;
+  const message = `the transaction was rolled back: it was open for ${totalMs} ms (${limit}); split it into shorter ones`;
   const facts = { limit: "totalMs", value: `${totalMs}` };
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", facts);
 }

@@ -1,4 +1,4 @@
-/** Entry point for writes and interactive transactions: checks limits, sets deadlines, and queues them for the writer. */
+/** The entry point for writes and interactive transactions: checks limits, sets deadlines and queues them for the writer. */
 
 import type { Failure } from "../../model/errors.ts";
 import type { Readers } from "../../ports/engine.ts";
@@ -18,6 +18,7 @@ import type { ReadGate } from "../read/read-gate.ts";
 import { ReadTransaction } from "../read/read-transaction.ts";
 import { NO_OWNER, type WriteOwner, WriteRequest } from "../writer-driver/write-request.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
+import type { WriterLeader } from "../writer-driver/writer-leader.ts";
 import { LeaderTransaction } from "./transaction.ts";
 
 export interface WritesParts {
@@ -26,33 +27,31 @@ export interface WritesParts {
   readonly driver: WriterDriver;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
-  /** Both for read-only transactions. */
+  /** `gate` and `readers` serve read-only transactions. */
   readonly gate: Pick<ReadGate, "admit">;
   readonly readers: Readers;
-  /** @returns why this node takes no writes now; null: it does */
+  /** Returns the reason why this node cannot accept writes right now, or null if it can. */
   refuseWrite(): Failure | null;
-  /** @returns why this node serves no reads now; null: it does */
+  /** Returns the reason why this node cannot serve reads right now, or null if it can. */
   refuseRead(): Failure | null;
 }
 
 export class Writes {
   readonly #parts: WritesParts;
-  readonly #config: NodeConfig;
-  readonly #driver: WriterDriver;
+  readonly #leader: WriterLeader;
   readonly #owner: WriteOwner;
   #nextId = 0;
 
   constructor(parts: WritesParts) {
-    const { config, driver, admission, metrics } = parts;
+    const { driver, admission, metrics } = parts;
     this.#parts = parts;
-    this.#config = config;
-    this.#driver = driver;
+    this.#leader = driver.leader;
     this.#owner = {
-      answered: ({ bytes, startedAtMs, call: { action, user } }, why) => {
+      answered: ({ bytes, startedAtMs, call: { action, user } }, error) => {
         admission.leaveWrite(bytes, user);
-        metrics.wrote(startedAtMs, why, action.kind === "batch" ? action.batch : undefined);
+        metrics.wrote(startedAtMs, error, action.kind === "batch" ? action.batch : undefined);
       },
-      cancelled: (request, why) => driver.cancel(request, why),
+      cancelled: (request, error) => this.#leader.cancel(request, error),
     };
   }
 
@@ -61,35 +60,35 @@ export class Writes {
     const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
     request.startedAtMs = metrics.nowMs();
-    const full = admission.enterWrite(request.bytes, call.user);
-    const refusal = refuseWrite() ?? full;
-    if (refusal === null) this.#driver.submit(request);
+    const overload = admission.enterWrite(request.bytes, call.user);
+    const refusal = refuseWrite() ?? overload;
+    if (refusal === null) this.#leader.submit(request);
     else environment.defer(() => request.fail(refusal));
     return request;
   }
 
-  /** Sets a cluster setting. The caller has checked that this node leads. */
+  /** Changes a cluster setting. The caller must have checked that this node is the leader. */
   set({ name, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
-    const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0 };
+    const noSession = { session: 0, sequence: 0, acknowledgedThrough: 0 };
     const action = { kind: "setting", setting: { name, value } } as const;
-    const call = { ...numbers, action, timeoutMs, user, token };
+    const call = { ...noSession, action, timeoutMs, user, token };
     const deadlineAtMs = this.#deadlineAtMs(timeoutMs);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER);
     request.startedAtMs = this.#parts.metrics.nowMs();
-    this.#driver.submit(request);
+    this.#leader.submit(request);
   }
 
   begin(call: BeginCall, sink: BeginSink): RunningTransaction {
-    if (call.readOnly) return this.#read(call, sink);
-    const { config, environment, driver, admission, metrics, refuseWrite } = this.#parts;
+    if (call.readOnly) return this.#beginReadOnly(call, sink);
+    const { config, environment, admission, metrics, refuseWrite } = this.#parts;
     const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
       id: config.id,
       environment,
-      driver,
+      leader: this.#leader,
       admission,
       metrics,
-      idleMs: atMost(call.idleMs, config.transactionIdleMs),
-      totalMs: atMost(call.totalMs, config.transactionTotalMs),
+      idleMs: capped(call.idleMs, config.transactionIdleMs),
+      totalMs: capped(call.totalMs, config.transactionTotalMs),
       writeDeadlineMs: config.writeDeadlineMs,
       nextId: () => this.#newId(),
     });
@@ -97,7 +96,7 @@ export class Writes {
     return transaction;
   }
 
-  #read(call: BeginCall, sink: BeginSink): RunningTransaction {
+  #beginReadOnly(call: BeginCall, sink: BeginSink): RunningTransaction {
     const { config, environment, driver, admission, metrics, gate, readers } = this.#parts;
     const { readDeadlineMs } = config;
     const timeoutMs = call.timeoutMs > 0 ? call.timeoutMs : readDeadlineMs;
@@ -111,12 +110,12 @@ export class Writes {
       driver,
       admission,
       metrics,
-      idleMs: atMost(call.idleMs, config.transactionIdleMs),
-      totalMs: atMost(call.totalMs, config.transactionTotalMs),
+      idleMs: capped(call.idleMs, config.transactionIdleMs),
+      totalMs: capped(call.totalMs, config.transactionTotalMs),
       readDeadlineMs,
     });
-    const full = transaction.enter();
-    const refusal = this.#parts.refuseRead() ?? full;
+    const overload = transaction.enter();
+    const refusal = this.#parts.refuseRead() ?? overload;
     const query = { ...call, statement: new Uint8Array(0), timeoutMs, window: 1 };
     if (refusal === null) gate.admit(query, transaction);
     else environment.defer(() => transaction.refuse(refusal));
@@ -130,11 +129,11 @@ export class Writes {
 
   #deadlineAtMs(timeoutMs: number): number {
     const nowMs = this.#parts.metrics.nowMs();
-    return nowMs + (timeoutMs > 0 ? timeoutMs : this.#config.writeDeadlineMs);
+    return nowMs + (timeoutMs > 0 ? timeoutMs : this.#parts.config.writeDeadlineMs);
   }
 }
 
-/** `requested` 0: the most there may be. */
-function atMost(requested: number, most: number): number {
-  return requested > 0 ? Math.min(requested, most) : most;
+/** Caps a requested duration at `max`. Zero requests the maximum. */
+function capped(requested: number, max: number): number {
+  return requested > 0 ? Math.min(requested, max) : max;
 }

@@ -1,32 +1,32 @@
 /**
- * Gives an interactive transaction exclusive use of the writer, from its turn in the queue until it ends.
- * Raft may still replicate the writes before it. Until SQLite has committed them, only short steps are executed.
+ * Gives an interactive transaction exclusive use of the writer, from when it reaches the front of the queue until it ends.
+ * A transaction can start early, while Raft is still replicating the preceding writes. Until SQLite has committed those
+ * writes, only short steps are executed.
  */
 
-import type { Failure } from "../../model/errors.ts";
-import { failure } from "../../model/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes } from "../../model/write-action.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Deque } from "../../std/deque.ts";
-import { type HoldingTransaction, lateInLine, type WriteRequest } from "./write-request.ts";
+import { type HoldingTransaction, queueTimeout, type WriteRequest } from "./write-request.ts";
 
 type FailedOutcome = Extract<ExecuteOutcome, { readonly failure: Failure }>;
 
 export interface WriterProgress {
-  /** SQLite has committed everything that was executed. */
+  /** Whether every executed request is covered by a COMMIT. */
   readonly isClean: boolean;
-  /** Reads wait for a COMMIT, or have for long enough. */
-  readonly isDue: boolean;
-  /** The request that was passed to the writer last, if it has no answer yet. */
+  /** Whether a read is waiting for a COMMIT, or the group commit has reached its limit. */
+  readonly isCommitDue: boolean;
+  /** The most recent request sent to the writer, if it is still executing. */
   readonly last: WriteRequest | undefined;
 }
 
 export class ExclusiveWriter {
   #holder: HoldingTransaction | null = null;
-  /** SQLite has not committed the writes before the transaction. `blocked`: its next step waits for that. */
-  #early: "no" | "yes" | "blocked" = "no";
-  /** The last request had a SQLite transaction of its own: a COMMIT must follow it. */
-  #wasApart = false;
+  /** Whether SQLite has committed the writes that precede the transaction. `blocking` means that a step is waiting for them. */
+  #prefix: "committed" | "uncommitted" | "blocking" = "committed";
+  /** Whether the last request had its own SQLite transaction, in which case a COMMIT must follow it. */
+  #hadOwnTransaction = false;
 
   get holder(): HoldingTransaction | null {
     return this.#holder;
@@ -36,73 +36,74 @@ export class ExclusiveWriter {
     return this.#holder !== null;
   }
 
-  /** SQLite may commit the writes before the transaction, which stays open. */
-  get mayCommitBefore(): boolean {
-    return this.#early !== "no";
+  /** Whether the transaction started early. SQLite can commit the preceding writes while the transaction stays open. */
+  get hasUncommittedPrefix(): boolean {
+    return this.#prefix !== "committed";
   }
 
   get isBlocked(): boolean {
-    return this.#early === "blocked";
+    return this.#prefix === "blocking";
   }
 
-  /** SQLite commits everything before the next request. */
+  /** Records that a COMMIT was sent for all writes that precede the transaction. */
   committed(): void {
-    this.#early = "no";
+    this.#prefix = "committed";
   }
 
-  /** The writer did not execute this step, or begin, of the transaction: it must wait for the commit. */
+  /** Holds back a `begin` or a step that the writer cannot execute until the preceding writes are committed. */
   block(request: WriteRequest): void {
     if (this.#holder === null || this.#holder !== request.transaction) return;
     this.#holder.waiting.unshift([request]);
-    this.#early = "blocked";
+    this.#prefix = "blocking";
   }
 
-  /** @returns the next request for the writer */
+  /** Dequeues the next request to execute, or returns undefined if the writer has to wait. */
   next(
     waiting: Deque<WriteRequest>,
-    { isClean, isDue, last }: WriterProgress,
+    { isClean, isCommitDue, last }: WriterProgress,
   ): WriteRequest | undefined {
     if (this.#holder !== null) {
-      if (this.#early === "blocked") return undefined;
-      // If the step before must wait for the commit, this one must not overtake it.
-      if (this.#early === "yes" && last?.transaction === this.#holder) return undefined;
+      if (this.#prefix === "blocking") return undefined;
+      // The previous step may be sent back to wait for the COMMIT, and this step must not overtake it.
+      if (this.#prefix === "uncommitted" && last?.transaction === this.#holder) return undefined;
       const step = this.#holder.waiting.shift();
       const kind = step?.call.action.kind;
       if (kind === "commit" || kind === "rollback") this.release(this.#holder);
       return step;
     }
-    if (this.#wasApart && !isClean) return undefined;
+    if (this.#hadOwnTransaction && !isClean) return undefined;
     const first = waiting.first();
     const isBegin = first?.call.action.kind === "begin";
-    if (first?.stage === "waiting" && (isBegin || first.isApart)) {
-      // Without a first step nothing is gained by an early begin; the content check takes its snapshot in such a transaction.
-      const mustBeClean = first.isApart || isDue || batchBytes(first.call.action) === 0;
+    if (first?.stage === "waiting" && (isBegin || first.needsOwnTransaction)) {
+      // Starting early only helps if the `begin` carries a first step. The content check relies on an empty `begin` waiting.
+      const mustBeClean =
+        first.needsOwnTransaction || isCommitDue || batchBytes(first.call.action) === 0;
       if (!isClean && mustBeClean) return undefined;
       if (isBegin) this.#holder = first.transaction;
-      if (isBegin && !isClean) this.#early = "yes";
+      if (isBegin && !isClean) this.#prefix = "uncommitted";
     }
-    this.#wasApart = first?.stage === "waiting" && first.isApart;
+    this.#hadOwnTransaction = first?.stage === "waiting" && first.needsOwnTransaction;
     return waiting.shift();
   }
 
-  /** Ends the transaction if its step, or begin, has waited for the commit until its deadline. */
+  /** Aborts the transaction if its blocked request has reached its deadline. */
   expire(nowMs: number): void {
     const blocked = this.isBlocked ? this.#holder?.waiting.first() : undefined;
-    if (blocked !== undefined && blocked.deadlineAtMs <= nowMs) this.#holder?.abort(lateInLine());
+    if (blocked !== undefined && blocked.deadlineAtMs <= nowMs) this.#holder?.abort(queueTimeout());
   }
 
-  /** Releases the writer if no transaction is open there after this failure. */
-  failed({ call, transaction }: WriteRequest, { kind, failure: why }: FailedOutcome): void {
-    const isOver = call.action.kind === "begin" || kind === "broken";
-    if (!isOver || transaction === null || !this.release(transaction)) return;
-    if (kind === "broken") transaction.lost(endedByStatement(why));
+  /** Releases the writer if this failure left no transaction open in it. */
+  failed({ call, transaction }: WriteRequest, { kind, failure: error }: FailedOutcome): void {
+    const hasEnded = call.action.kind === "begin" || kind === "broken";
+    if (!hasEnded || transaction === null || !this.release(transaction)) return;
+    if (kind === "broken") transaction.fail(rolledBackByStatement(error));
   }
 
-  /** @returns false if this transaction does not hold the writer */
+  /** Releases the writer. Returns false if this transaction did not hold it. */
   release(transaction: HoldingTransaction): boolean {
     if (this.#holder !== transaction) return false;
     this.#holder = null;
-    this.#early = "no";
+    this.#prefix = "committed";
     return true;
   }
 
@@ -110,16 +111,15 @@ export class ExclusiveWriter {
     this.#holder?.abort(aborted(reason));
   }
 
+  /** Fails the transaction without a rollback, because its writer or the leadership is gone. */
   lose(reason: string): void {
     const holder = this.#holder;
-    this.#holder = null;
-    this.#early = "no";
-    holder?.lost(aborted(reason));
+    if (holder !== null && this.release(holder)) holder.fail(aborted(reason));
   }
 }
 
-/** Clients do not retry such a transaction: it would fail again. */
-function endedByStatement({ code, message, statementIndex }: Failure): Failure {
+/** Builds the error for a transaction that a failed statement rolled back. Clients do not retry it, as it would fail again. */
+function rolledBackByStatement({ code, message, statementIndex }: Failure): Failure {
   const text = `the transaction was rolled back by a statement that failed: ${message}`;
   return failure("TRANSACTION_ABORTED", text, "not-applied", {
     reason: "statement",
@@ -129,8 +129,8 @@ function endedByStatement({ code, message, statementIndex }: Failure): Failure {
   });
 }
 
-/** Nothing of the transaction was applied, or will be. */
+/** Builds the error for a transaction that had no effect and is safe to retry. */
 export function aborted(reason: string): Failure {
-  const message = `the transaction was rolled back: ${reason}; it may be run again`;
+  const message = `the transaction was rolled back: ${reason}; it is safe to retry`;
   return failure("TRANSACTION_ABORTED", message, "not-applied", { reason });
 }

@@ -1,13 +1,13 @@
-/** Decides when a leader's open SQLite transaction is committed, so that many writes share one COMMIT. */
+/** Group commit: decides when the leader commits its open SQLite transaction, so that many writes share one COMMIT. */
 
 import type { Environment } from "../../ports/environment.ts";
 
 /**
- * A COMMIT that nothing waits for is delayed this long: the next write of a sequential client can still join.
- * A COMMIT for each write would cost a third of its latency.
+ * How long to delay a COMMIT that nothing is waiting for, so that a sequential client's next write can join it.
+ * Committing each write separately would account for a third of its latency.
  */
 const DELAY_MS = 3;
-/** A COMMIT is forced after this time or this many requests; otherwise it comes when nothing is in flight. */
+/** A COMMIT is forced after this much time or this many requests. Otherwise it is sent when no request is in flight. */
 const OPEN_MS_MAX = 10;
 const REQUESTS_MAX = 1_000;
 
@@ -21,12 +21,12 @@ export class GroupCommit {
     return this.#isOpen;
   }
 
-  /** No request was executed: it only covers entries without one. */
+  /** Whether the group contains no requests, only entries such as configurations. */
   get isEmpty(): boolean {
     return this.#requests === 0;
   }
 
-  /** Does nothing if it is open. */
+  /** Opens a group unless one is already open. */
   open(nowMs: number): void {
     if (this.#isOpen) return;
     this.#isOpen = true;
@@ -43,24 +43,23 @@ export class GroupCommit {
   }
 
   /**
-   * `isHeld`: a transaction is open, whose steps would be executed again.
-   *
-   * @returns whether the COMMIT may wait; then `ended` is called when it may no longer
+   * Delays the COMMIT if the group is still young, and calls `onExpired` when the delay is over. Returns true if it did.
+   * The delay is longer while a transaction holds the writer (`isHeld`), because a COMMIT forces its steps to be re-executed.
    */
-  delays(environment: Environment, isHeld: boolean, ended: () => void): boolean {
+  delay(environment: Environment, isHeld: boolean, onExpired: () => void): boolean {
     const delayMs = isHeld ? OPEN_MS_MAX : DELAY_MS;
-    const leftMs = this.#sinceMs + delayMs - environment.monotonicMs();
-    if (leftMs <= 0) return false;
+    const remainingMs = this.#sinceMs + delayMs - environment.monotonicMs();
+    if (remainingMs <= 0) return false;
     if (this.#isDelayed) return true;
     this.#isDelayed = true;
-    environment.after(leftMs, () => {
+    environment.after(remainingMs, () => {
       this.#isDelayed = false;
-      ended();
+      onExpired();
     });
     return true;
   }
 
-  /** The COMMIT must come before anything else is executed. */
+  /** Whether the group has reached its limit and must be committed before another request is executed. */
   isDue(nowMs: number): boolean {
     return this.#requests >= REQUESTS_MAX || nowMs - this.#sinceMs >= OPEN_MS_MAX;
   }

@@ -1,8 +1,8 @@
 /**
- * Decides when the writer process is started again after it has ended.
- * At once after most ends; with exponential backoff while the disk is full, processes or files are short, or the same log
- * entry ends it again. A request that ends the process twice is refused. The node halts only if it cannot open its database
- * when it starts.
+ * Decides when to restart the writer process after it exits.
+ * Most exits cause an immediate restart. Exponential backoff applies if the system is out of disk space, file descriptors or
+ * processes, or if the same log entry keeps crashing the writer. A request that crashes the writer twice is rejected.
+ * The node halts only if it cannot open its database at startup.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -11,94 +11,90 @@ import { backoffMs } from "../../std/backoff.ts";
 import { noSpace } from "../unavailable-errors.ts";
 import type { WriteRequest } from "./write-request.ts";
 
-/** The node halts after this many processes that could not open the database at its start. */
-const STARTS_MAX = 5;
+/** The node halts at startup after this many failed attempts to open the database. */
+const START_ATTEMPTS_MAX = 5;
 const DELAY_MS_MIN = 1_000;
 const DELAY_MS_MAX = 30_000;
-/** Most delay while space, files or processes are short: that may pass at any moment. */
+/** Maximum delay during a resource shortage. It is short because the shortage can end at any moment. */
 const SHORTAGE_DELAY_MS_MAX = 4_000;
-/** A full disk as SQLite reports it for a write, or a process that cannot start or open its files. */
+/** Matches a full disk, or a process that could not be spawned or could not open its files. */
 const SHORTAGE = /\b(NO_SPACE|SQLITE_FULL|EMFILE|ENFILE)\b|\bspawn .*\b(EAGAIN|ENOMEM)\b/;
-/** Other errors that a full disk can cause: in the WAL's index, or when a file is created. */
-const MAYBE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
-/** The process ended itself because of the machine's state: the request is not the cause. */
-const ENGINE = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
+/** Matches other errors that a full disk can cause, for example in the WAL index or when a file is created. */
+const POSSIBLE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
+/** Matches exits that are caused by the state of the database rather than by the request. */
+const ENGINE_FAULT = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
 
 export interface WriterExit {
   readonly reason: string;
-  /** Requests that were in the process, in order; empty if it applied entries, committed or was idle. */
+  /** The requests that were executing, in order. Empty if the process was applying entries, committing or idle. */
   readonly executing: readonly WriteRequest[];
-  /** The disk is nearly full. */
-  readonly isLow: boolean;
-  /** The first entry that the database lacks; null: no writer has opened the database yet. */
+  /** Whether the disk is nearly full. */
+  readonly isLowOnSpace: boolean;
+  /** The first entry that has not been applied, or null if no writer has opened the database yet. */
   readonly nextIndex: number | null;
 }
 
 export class RestartBackoff {
   readonly #environment: Environment;
-  readonly #changed: (why: Failure | null) => void;
+  readonly #onPaused: (error: Failure | null) => void;
   #delayMs = DELAY_MS_MIN;
   #timer: Timer | null = null;
   #isActive = false;
-  /** Processes that ended in a row without any progress. */
+  /** The number of consecutive exits without progress. */
   #exits = 0;
 
-  /** `changed`: the node has no writer for this reason; null: it has one again. */
-  constructor(environment: Environment, changed: (why: Failure | null) => void) {
+  /** `onPaused` receives the reason when a backoff begins, and null when the writer has recovered. */
+  constructor(environment: Environment, onPaused: (error: Failure | null) => void) {
     this.#environment = environment;
-    this.#changed = changed;
-  }
-
-  /** True if a writer that ended with this message lacked space, files or processes. */
-  isShortage(reason: string, isLow: boolean): boolean {
-    return SHORTAGE.test(reason) || (isLow && MAYBE_SHORTAGE.test(reason));
+    this.#onPaused = onPaused;
   }
 
   /**
-   * Requests that were in the process are executed one at a time afterwards (`WriteRequest.deaths`), so that a second exit
-   * shows which one is the cause. @returns what to do; a failure: restart with backoff, and why
+   * Classifies an exit and returns the action to take. A `Failure` means a restart with backoff, and gives the reason.
+   * The requests that were executing are retried one at a time, so that a second crash identifies the culprit.
    */
-  exited({ reason, executing, isLow, nextIndex }: WriterExit): Failure | "restart" | "halt" {
-    if (this.isShortage(reason, isLow)) {
-      return noSpace(`the writer lacks space, open files or processes: ${reason}`);
+  exited({ reason, executing, isLowOnSpace, nextIndex }: WriterExit): Failure | "restart" | "halt" {
+    if (SHORTAGE.test(reason) || (isLowOnSpace && POSSIBLE_SHORTAGE.test(reason))) {
+      return noSpace(`the writer ran out of disk space, file descriptors or processes: ${reason}`);
     }
     this.#exits += 1;
-    if (nextIndex === null) return this.#exits < STARTS_MAX ? "restart" : "halt";
-    for (const request of executing) request.deaths += 1;
+    if (nextIndex === null) return this.#exits < START_ATTEMPTS_MAX ? "restart" : "halt";
+    for (const request of executing) request.crashes += 1;
     const [first] = executing;
-    const isFound = executing.length === 1 && first !== undefined && first.deaths > 1;
-    if (isFound && !ENGINE.test(reason)) first.fail(crashed(reason));
-    else if (isFound || (executing.length === 0 && this.#exits > 1)) {
-      const where = isFound
-        ? "while it executed a write"
-        : `before log entry ${nextIndex} was applied`;
-      const message = `the writer process of this node ended ${this.#exits} times in a row, ${where}: ${reason}`;
-      return failure("UNAVAILABLE", `${message}; it is started again with growing pauses`);
+    const isCulprit = executing.length === 1 && first !== undefined && first.crashes > 1;
+    if (isCulprit && !ENGINE_FAULT.test(reason)) first.fail(crashed(reason));
+    else if (isCulprit || (executing.length === 0 && this.#exits > 1)) {
+      const where = isCulprit
+        ? "while executing a write"
+        : `before applying log entry ${nextIndex}`;
+      const message = `this node's writer process exited ${this.#exits} times in a row ${where}: ${reason}`;
+      return failure("UNAVAILABLE", `${message}; restarting it with backoff`);
     }
     return "restart";
   }
 
-  begin(why: Failure, restart: () => void): void {
+  /** Calls `restart` after the current delay, and doubles the delay. */
+  schedule(error: Failure, restart: () => void): void {
     this.#timer = this.#environment.after(this.#delayMs, restart);
-    const max = why.code === "NO_SPACE" ? SHORTAGE_DELAY_MS_MAX : DELAY_MS_MAX;
+    const max = error.code === "NO_SPACE" ? SHORTAGE_DELAY_MS_MAX : DELAY_MS_MAX;
     this.#delayMs = backoffMs(this.#delayMs, 1, max);
     if (this.#isActive) return;
     this.#isActive = true;
-    this.#changed(why);
+    this.#onPaused(error);
   }
 
-  /** A writer has applied everything that is committed. */
-  end(): void {
+  /** Ends the backoff because the writer has applied all committed entries. */
+  recovered(): void {
     if (!this.#isActive) return;
     this.#isActive = false;
-    this.#changed(null);
+    this.#onPaused(null);
   }
 
-  /** A writer has applied or executed something. */
-  progressed(): void {
+  /** Ends the backoff and resets the delay, because the writer has made progress. */
+  reset(): void {
     this.#exits = 0;
     this.#delayMs = DELAY_MS_MIN;
-    this.end();
+    this.recovered();
   }
 
   cancel(): void {
@@ -108,6 +104,6 @@ export class RestartBackoff {
 
 function crashed(reason: string): Failure {
   const message =
-    "the write ended the writer process each time it was executed, and is not executed again; nothing of it took effect";
+    "the write crashed the writer process on every attempt, so it was not applied and will not be retried";
   return failure("PROCESS_CRASHED", `${message}: ${reason}`, "not-applied", { reason });
 }

@@ -1,58 +1,56 @@
-/** One write request inside the node, from its arrival to its answer. */
+/** A write request inside the node, from its arrival until it is answered. */
 
-import { type Failure, failure, isBalsaCode, toFailure } from "../../model/errors.ts";
-import { limitExceeded } from "../../model/limits.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
 import type { ExecuteJob } from "../../ports/engine.ts";
-import type { Environment } from "../../ports/environment.ts";
 import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import type { Deque } from "../../std/deque.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 
-/** An interactive transaction that holds the writer. */
+/** An interactive transaction that holds the writer or is waiting for it. */
 export interface HoldingTransaction extends Listable {
-  /** Monotonic time at which the writer opened it; null: it has not yet. */
+  /** The monotonic time at which the writer opened the transaction, or null if it is not open yet. */
   readonly openedAtMs: number | null;
-  /** Its client has the last answer. */
+  /** Whether the client has received its final response. */
   readonly isOver: boolean;
-  /** Steps that wait for the writer. */
+  /** Steps that are waiting for the writer. */
   readonly waiting: Deque<WriteRequest>;
-  /** Ends it; the writer can still roll it back. */
-  abort(why: Failure): void;
-  /** Its writer or the leadership is lost: nothing of it was proposed. */
-  lost(why: Failure): void;
+  /** Fails the transaction and rolls it back in the writer. */
+  abort(error: Failure): void;
+  /** Fails the transaction without a rollback, because the writer has already discarded it. Nothing was proposed. */
+  fail(error: Failure): void;
 }
 
 export type WriteStage = "waiting" | "executing" | "proposed" | "answered";
 
-/** Notified when a request is answered or cancelled. One object serves all requests. */
+/** Receives a callback when a request is answered or cancelled. A single owner is shared by many requests. */
 export interface WriteOwner {
-  /** `why`: the failure; null: it succeeded. */
-  answered(request: WriteRequest, why: Failure | null): void;
-  /** `why`: absent if its caller gave up. */
-  cancelled(request: WriteRequest, why?: Failure): void;
+  /** Called once per request. `error` is null on success. */
+  answered(request: WriteRequest, error: Failure | null): void;
+  /** Called to cancel a request. `error` is omitted if the caller cancelled it. */
+  cancelled(request: WriteRequest, error?: Failure): void;
 }
 
-/** For requests that are neither counted nor cancelled. */
+/** The owner of requests that are not counted and cannot be cancelled. */
 export const NO_OWNER: WriteOwner = { answered: () => {}, cancelled: () => {} };
 
-/** It is also the caller's handle: one object each, because thousands wait during an overload. */
+/** A write request. It doubles as the caller's handle, which saves memory when thousands are queued during an overload. */
 export class WriteRequest implements Listable {
   readonly id: number;
   readonly call: ExecuteCall;
   readonly bytes: number;
-  /** Monotonic time after which the caller waits no more. */
+  /** The monotonic time at which the request times out. */
   deadlineAtMs: number;
   stage: WriteStage = "waiting";
-  /** When it arrived, for monitoring. */
+  /** The arrival time, for monitoring. */
   startedAtMs = 0;
-  /** Needs a SQLite transaction of its own. */
-  isApart: boolean;
-  /** Writer processes that ended while it was in them. Above 0 it is executed alone. */
-  deaths = 0;
-  /** It was cancelled in the writer: its effects must not be proposed. */
+  /** Whether the request must run in its own SQLite transaction. */
+  needsOwnTransaction: boolean;
+  /** How many writer processes crashed or ran out of memory with this request in flight. If any did, it runs alone. */
+  crashes = 0;
+  /** Whether the request was cancelled during execution, in which case its effects must not be proposed. */
   isDiscarded = false;
-  /** The interactive transaction of which this is a step. */
+  /** The interactive transaction that this step belongs to, if any. */
   readonly transaction: HoldingTransaction | null;
   readonly #sink: ExecuteSink;
   readonly #owner: WriteOwner;
@@ -72,14 +70,14 @@ export class WriteRequest implements Listable {
     this.#sink = sink;
     this.#owner = owner;
     this.transaction = transaction;
-    this.isApart = call.action.kind === "setting";
+    this.needsOwnTransaction = call.action.kind === "setting";
   }
 
   get isSetting(): boolean {
     return this.call.action.kind === "setting";
   }
 
-  /** A transaction's answers before its end need not wait for Raft, because that does. */
+  /** Whether this is an intermediate step of a transaction. Only the final step has to wait for Raft. */
   get isProvisional(): boolean {
     const { kind } = this.call.action;
     return this.transaction !== null && kind !== "commit" && kind !== "rollback";
@@ -92,20 +90,32 @@ export class WriteRequest implements Listable {
   describe(): RequestFacts {
     const { call, startedAtMs } = this;
     const facts = { kind: "write", sender: call, startedAtMs } as const;
-    // Other actions are short, and more than one call may depend on them.
+    // Other actions cannot be cancelled: they are short, and several calls may depend on them.
     if (call.action.kind !== "batch") return { ...facts, sql: null, cancel: null };
     const sql = { kind: "batch", bytes: call.action.batch } as const;
-    return { ...facts, sql, cancel: (why) => this.#owner.cancelled(this, why) };
+    return { ...facts, sql, cancel: (error) => this.#owner.cancelled(this, error) };
   }
 
-  /** Prepares it for another execution, in a SQLite transaction of its own. */
-  setApart(): this {
-    this.isApart = true;
-    if (this.stage !== "answered") this.stage = "waiting";
-    return this;
+  /** Builds the job for the writer process. The log time and the random seed make its result the same on every node. */
+  toJob(timeMs: number, seed: ExecuteJob["seed"]): ExecuteJob {
+    const { id, call } = this;
+    // A batch needs its own transaction only in order to disable foreign keys.
+    const disablesKeys = this.needsOwnTransaction && call.action.kind === "batch";
+    return {
+      id,
+      action: call.action,
+      session: call.session,
+      sequence: call.sequence,
+      acknowledgedThrough: call.acknowledgedThrough,
+      user: call.user,
+      token: call.token,
+      writeOptions: disablesKeys ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
+      timeMs,
+      seed,
+    };
   }
 
-  /** The caller gives it up. */
+  /** Cancels the request on behalf of the caller. */
   cancel(): void {
     this.#owner.cancelled(this);
   }
@@ -118,72 +128,14 @@ export class WriteRequest implements Listable {
     if (this.#answer(failure)) this.#sink.failed(failure);
   }
 
-  #answer(why: Failure | null): boolean {
+  #answer(error: Failure | null): boolean {
     if (this.stage === "answered") return false;
     this.stage = "answered";
-    this.#owner.answered(this, why);
+    this.#owner.answered(this, error);
     return true;
   }
 }
 
-/** Builds the writer's job. Log time and a random seed make it deterministic on every node. */
-export function jobOf(
-  { id, call, isApart }: WriteRequest,
-  timeMs: number,
-  environment: Environment,
-): ExecuteJob {
-  // A batch needs a transaction of its own only to turn foreign keys off.
-  const isOwnTransaction = isApart && call.action.kind === "batch";
-  return {
-    id,
-    action: call.action,
-    session: call.session,
-    sequence: call.sequence,
-    acknowledgedThrough: call.acknowledgedThrough,
-    user: call.user,
-    token: call.token,
-    writeOptions: isOwnTransaction ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
-    timeMs,
-    seed: environment.seed(),
-  };
-}
-
-export function lateInLine(): Failure {
-  return failure("DEADLINE_EXCEEDED", "the deadline passed while the request waited for its turn");
-}
-
-export function stoppedAfter(ranMs: number, limitMs: number): Failure {
-  const limit = `the node's limit is ${limitMs} ms (writeDeadlineMs, balsa serve --write-deadline-ms)`;
-  const message = `the write was stopped after ${Math.round(ranMs)} ms; ${limit}`;
-  return failure("DEADLINE_EXCEEDED", message);
-}
-
-/**
- * Its writer process has used too much memory. The first time earlier requests may be the cause, so it is executed again in
- * a new process. A step of a transaction cannot be, and ends the transaction.
- */
-export function outgrown(request: WriteRequest, bytes: number, limitBytes: number): void {
-  request.deaths += 1;
-  if (request.deaths < 2 && request.transaction === null) return;
-  const subject = `the process that executed the write (${bytes} bytes of memory)`;
-  const why = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
-  request.transaction?.lost(why);
-  request.fail(why);
-}
-
-const DATA_FREE: ReadonlySet<string> = new Set([
-  "REFUSED",
-  "INVALID_ARGUMENT",
-  "NO_LEADER",
-  "NO_SPACE",
-  "TRANSACTION_ABORTED",
-]);
-
-/**
- * True for refusals that do not depend on the data, and for transactions to be run again: they need not wait until the open
- * transaction is committed.
- */
-export function saysNothingOfData(code: string): boolean {
-  if (!isBalsaCode(code)) return false;
-  return DATA_FREE.has(code);
+export function queueTimeout(): Failure {
+  return failure("DEADLINE_EXCEEDED", "the deadline passed while the request was queued");
 }

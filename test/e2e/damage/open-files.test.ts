@@ -41,7 +41,7 @@ it("a leader that can open no more files hands over, and continues when it can",
   limitFiles(pid, 16);
   for (const child of children) process.kill(Number(child), "SIGKILL");
   await cluster.until("its writer was not missed", LIMIT_MS, async () => {
-    return cluster.logOf(leader).includes("the writer lacks space, open files or") || null;
+    return cluster.logOf(leader).includes("the writer ran out of disk space") || null;
   });
   await write(2);
   limitFiles(pid, null);

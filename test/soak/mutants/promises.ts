@@ -7,7 +7,7 @@ const WRITES: readonly Mutant[] = [
     guards: ["P1"],
     effect: "a write is acknowledged when it is proposed",
     function: "Proposals.propose",
-    change: { call: "push", becomes: "give(request, answer)" },
+    change: { call: "push", becomes: "deliver(request, answer)" },
     killedBy: ["node/proposals"],
   },
   {
@@ -55,7 +55,7 @@ const WRITES: readonly Mutant[] = [
     guards: ["P5"],
     effect: "an SQL error is returned before what it saw is committed",
     function: "Proposals.respond",
-    change: { call: "push", becomes: "give(request, answer)" },
+    change: { call: "push", becomes: "deliver(request, answer)" },
     killedBy: ["node/proposals"],
   },
   {
@@ -68,7 +68,7 @@ const WRITES: readonly Mutant[] = [
   {
     guards: ["P9"],
     effect: "a write runs on after its deadline",
-    function: "WriterDriver.#checkDeadlines",
+    function: "WriterLeader.#checkDeadlines",
     change: { begin: "return;" },
     killedBy: ["node/writer-driver"],
   },

@@ -1,0 +1,106 @@
+/**
+ * The follower half of the writer driver: sends committed log entries to the writer process in batches.
+ * Each batch costs a message, a wake-up and a COMMIT, so batches are throttled unless a read or a new leader is waiting.
+ */
+
+import type { Environment, Timer } from "../../ports/environment.ts";
+import type { Log } from "../../ports/log.ts";
+import type { Entry, LogIndex } from "../../raft/entry.ts";
+import type { SharedState } from "./writer-state.ts";
+
+export interface WriterFollowerParts {
+  readonly log: Log;
+  readonly environment: Environment;
+  /** Whether the application reads this node's database file directly. The node cannot observe such reads. */
+  readonly isReadLocally: boolean;
+  /** Returns how many of these entries can be applied now. If it holds any back, it calls `applicable` again later. */
+  admit(entries: readonly Entry[]): number;
+  readonly events: { broken(error: Error): void };
+}
+
+/** Maximum entries and payload bytes that a follower applies per SQLite transaction. */
+const BATCH_ENTRIES_MAX = 4_096;
+const BATCH_BYTES_MAX = 4 * 1024 * 1024;
+/** Minimum interval between throttled batches. The shorter one applies while this node serves stale reads. */
+const THROTTLE_MS = 25;
+const THROTTLE_WITH_READS_MS = 5;
+/** How long the shorter interval stays in effect after a stale read. */
+const RECENT_READ_MS = 1_000;
+/** Reads do not wait for a write that runs longer than this (docs/decisions/execute-then-replicate.md). */
+export const LONG_WRITE_MS = 500;
+
+export class WriterFollower {
+  readonly #parts: WriterFollowerParts;
+  readonly #shared: SharedState;
+  readonly #pump: () => void;
+  /** When the batch in progress was sent, or null if there is none. */
+  #applyingSinceMs: number | null = null;
+  #throttle: Timer | null = null;
+  #staleReadAtMs = Number.NEGATIVE_INFINITY;
+  /** The upper bound of the most recent batch. */
+  #batchEnd: LogIndex = 0;
+  /** Entries up to this index are applied one at a time, to isolate an entry that crashes the writer. */
+  #isolateThrough: LogIndex = 0;
+
+  constructor(parts: WriterFollowerParts, shared: SharedState, pump: () => void) {
+    this.#parts = parts;
+    this.#shared = shared;
+    this.#pump = pump;
+  }
+
+  get isApplyingLongWrite(): boolean {
+    const sinceMs = this.#applyingSinceMs;
+    return sinceMs !== null && this.#parts.environment.monotonicMs() - sinceMs >= LONG_WRITE_MS;
+  }
+
+  /** Sends the next batch if one is due. Returns true if the writer is idle and has applied every applicable entry. */
+  catchUp(isElected: boolean): boolean {
+    const { applied, committing, applicable, demanded } = this.#shared;
+    // If this node has just stepped down, its last COMMIT may still be in progress.
+    if (this.#applyingSinceMs !== null || committing > applied) return false;
+    if (applied >= applicable) return true;
+    const isUrgent = isElected || demanded > applied;
+    if (isUrgent || this.#throttle === null) this.#applyNext(isUrgent);
+    return false;
+  }
+
+  /** Records that no batch is in progress, because it was applied or the writer was replaced. */
+  endBatch(): void {
+    this.#applyingSinceMs = null;
+  }
+
+  writerCrashed(): void {
+    this.#isolateThrough = this.#batchEnd;
+  }
+
+  recordStaleRead(): void {
+    this.#staleReadAtMs = this.#parts.environment.monotonicMs();
+  }
+
+  stop(): void {
+    this.#throttle?.cancel();
+  }
+
+  #applyNext(isUrgent: boolean): void {
+    const { log, admit, environment, events, isReadLocally } = this.#parts;
+    const from = this.#shared.applied + 1;
+    const countMax = from <= this.#isolateThrough ? 1 : BATCH_ENTRIES_MAX;
+    this.#batchEnd = Math.min(this.#shared.applicable, from + countMax - 1);
+    try {
+      const entries = log.entries(from, this.#batchEnd + 1, BATCH_BYTES_MAX);
+      const count = admit(entries);
+      if (count === 0) return;
+      this.#applyingSinceMs = environment.monotonicMs();
+      this.#shared.state.writer?.apply(count < entries.length ? entries.slice(0, count) : entries);
+    } catch (error) {
+      return events.broken(error instanceof Error ? error : new Error(String(error)));
+    }
+    if (isUrgent || this.#throttle !== null) return;
+    const isRead =
+      isReadLocally || environment.monotonicMs() - this.#staleReadAtMs < RECENT_READ_MS;
+    this.#throttle = environment.after(isRead ? THROTTLE_WITH_READS_MS : THROTTLE_MS, () => {
+      this.#throttle = null;
+      this.#pump();
+    });
+  }
+}
