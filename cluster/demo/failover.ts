@@ -60,7 +60,7 @@ async function demo(): Promise<Outcome> {
     }
     return { loaded, writers, outageMs, check };
   } catch (error) {
-    process.stderr.write(`${cluster.lastWords()}\n`);
+    process.stderr.write(`${cluster.logTail()}\n`);
     throw error;
   } finally {
     await cluster.stop();

@@ -129,7 +129,7 @@ export class NodeProcess {
   }
 
   /** Returns the last lines of the node's log file. */
-  lastWords(lines = 10): string {
+  logTail(lines = 10): string {
     const { log } = this.options;
     try {
       const text = typeof log === "string" ? readFileSync(log, "utf8") : "";

@@ -147,7 +147,7 @@ export class TestCluster {
       if (!reasons.includes("")) return `the nodes cannot form a cluster: ${reasons[0]}`;
       return view.followedLeader === null ? null : "";
     });
-    if (failure !== "") throw new Error(`${failure}\n${this.lastWords()}`);
+    if (failure !== "") throw new Error(`${failure}\n${this.logTail()}`);
   }
 
   /**
@@ -361,7 +361,7 @@ export class TestCluster {
       return (isDown ? this.nodes.find(hasFailed) : undefined) ?? (await this.#view())[kind];
     });
     if ("role" in found) return found;
-    throw new Error(`node ${found.id} could not start: ${await found.exited}\n${this.lastWords()}`);
+    throw new Error(`node ${found.id} could not start: ${await found.exited}\n${this.logTail()}`);
   }
 
   async #view(): Promise<ClusterView> {
@@ -516,12 +516,12 @@ export class TestCluster {
       await sleep(pauseMs);
       pauseMs = backoffMs(pauseMs, 1, POLL_MS_MAX);
     } while (performance.now() < end);
-    throw new Error(`${failure} within ${limitMs / 1000} s\n${this.lastWords()}`, { cause: last });
+    throw new Error(`${failure} within ${limitMs / 1000} s\n${this.logTail()}`, { cause: last });
   }
 
   /** Returns the last lines of each node's log. */
-  lastWords(lines = 10): string {
-    return this.nodes.map((node) => `--- node ${node.id}\n${node.lastWords(lines)}`).join("\n");
+  logTail(lines = 10): string {
+    return this.nodes.map((node) => `--- node ${node.id}\n${node.logTail(lines)}`).join("\n");
   }
 
   /** Stops the nodes cleanly, and keeps their files. */

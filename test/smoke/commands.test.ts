@@ -279,7 +279,7 @@ describe("one cluster", () => {
     await db.exec("INSERT INTO loaded VALUES (3)");
     expect(await db.prepare("SELECT count(*) AS n FROM loaded").get()).toEqual({ n: 3 });
     await cluster.until("node 2 did not name the wrong cluster", 20_000, async () => {
-      return two.lastWords(40).includes("WRONG_CLUSTER") || null;
+      return two.logTail(40).includes("WRONG_CLUSTER") || null;
     });
     const { flags } = await startNew(5);
     const added = await balsa("member", "add", ...flags, ...endpoints, "--endpoints", one.endpoint);

@@ -58,7 +58,7 @@ async function restart(node: NodeProcess): Promise<void> {
 
 /** Waits until the node logs that it took another node's database. */
 async function replaced(node: NodeProcess, action: () => Promise<void>): Promise<void> {
-  const times = () => node.lastWords(1_000_000).split(REPLACED).length;
+  const times = () => node.logTail(1_000_000).split(REPLACED).length;
   const before = times();
   await action();
   await cluster.until(`node ${node.id} took no database`, 30_000, async () => {
@@ -112,7 +112,7 @@ test("a follower fetches a snapshot when the log no longer has its next entry", 
   const { index } = await db.prepare("INSERT INTO t (n) VALUES (0)").run();
   await insert(LOG_TAIL * 2);
   for (const other of cluster.nodes.filter((each) => each !== node)) {
-    await untilDropped(index, () => other.lastWords(1_000_000));
+    await untilDropped(index, () => other.logTail(1_000_000));
   }
   await replaced(node, () => restart(node));
 });

@@ -27,7 +27,7 @@ const SHORT: readonly Action[] = [
 let churn: Churn;
 
 afterEach(async ({ task }) => {
-  if (task.result?.state === "fail") process.stderr.write(`${churn.cluster.lastWords(80)}\n`);
+  if (task.result?.state === "fail") process.stderr.write(`${churn.cluster.logTail(80)}\n`);
   await churn.cluster.stop();
 });
 

@@ -153,7 +153,7 @@ class Run {
       await pause(100);
       const stopped = cluster.nodes.find(({ pid }) => pid === null);
       if (stopped !== undefined) {
-        this.findings.push(`node ${stopped.id} has stopped:\n${stopped.lastWords(15)}`);
+        this.findings.push(`node ${stopped.id} has stopped:\n${stopped.logTail(15)}`);
         return;
       }
       if (performance.now() < nextMs) continue;

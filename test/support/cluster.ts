@@ -95,7 +95,7 @@ export class FaultCluster {
 
   logs(): string {
     return this.#cluster.nodes
-      .map((node) => `--- node ${node.id}\n${node.lastWords(LOG_LINES_SHOWN)}`)
+      .map((node) => `--- node ${node.id}\n${node.logTail(LOG_LINES_SHOWN)}`)
       .join("\n");
   }
 

@@ -97,11 +97,11 @@ describe("a cluster with extensions", () => {
     try {
       const differs = /pure is declared otherwise there \(here (\w+), there (\w+)\)/;
       await until(
-        () => differs.test(undeclared.lastWords(50)) && differs.test(leader.lastWords(50)),
-        () => `${undeclared.lastWords(50)}\n${leader.lastWords(50)}`,
+        () => differs.test(undeclared.logTail(50)) && differs.test(leader.logTail(50)),
+        () => `${undeclared.logTail(50)}\n${leader.logTail(50)}`,
       );
-      expect(differs.exec(undeclared.lastWords(50))?.[1]).toBe("undeclared");
-      expect(differs.exec(leader.lastWords(50))?.[1]).toBe("deterministic");
+      expect(differs.exec(undeclared.logTail(50))?.[1]).toBe("undeclared");
+      expect(differs.exec(leader.logTail(50))?.[1]).toBe("deterministic");
       await db.prepare("INSERT INTO t(n) VALUES (1)").run();
     } finally {
       await undeclared.kill();

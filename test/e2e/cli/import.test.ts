@@ -136,7 +136,7 @@ describe("a cluster with an imported file", () => {
       });
       return new Set(digests).size === 1;
     };
-    await until(alike, () => `the nodes differ: ${cluster?.node(lost).lastWords(30)}`);
+    await until(alike, () => `the nodes differ: ${cluster?.node(lost).logTail(30)}`);
     expect(contentOf(4).tables.find(({ name }) => name === "plain")?.rows).toBe(4);
     fourth.child.kill("SIGTERM");
     await fourth.ended;

@@ -242,10 +242,10 @@ describe("a node with certificates", () => {
   });
 
   function logged(pattern: string): Promise<void> {
-    return vi.waitFor(
-      () => expect(cluster.node(1).lastWords(10_000)).toMatch(new RegExp(pattern)),
-      { timeout: 30_000, interval: 100 },
-    );
+    return vi.waitFor(() => expect(cluster.node(1).logTail(10_000)).toMatch(new RegExp(pattern)), {
+      timeout: 30_000,
+      interval: 100,
+    });
   }
 });
 
@@ -331,7 +331,7 @@ describe("three nodes with certificates", () => {
       // Until the node has noticed: it logs that.
       await vi.waitFor(
         () =>
-          expect(cluster.node(1).lastWords(10_000)).toMatch(
+          expect(cluster.node(1).logTail(10_000)).toMatch(
             /"user":"admin".*disconnected: the token/,
           ),
         { timeout: 30_000, interval: 50 },
@@ -433,7 +433,7 @@ describe("the certificate of a removed node", () => {
     await change("remove");
     for (const id of [1, 2, 3]) {
       const refusal = /refused a peer's connection: .* node 4, which was removed/;
-      await vi.waitFor(() => expect(cluster.node(id).lastWords(100)).toMatch(refusal), WAIT);
+      await vi.waitFor(() => expect(cluster.node(id).logTail(100)).toMatch(refusal), WAIT);
     }
     await cluster.node(4).stop();
     await cluster.node(1).kill();

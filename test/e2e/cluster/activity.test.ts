@@ -111,7 +111,7 @@ test("a transaction that blocks writes is shown, and cancelled without harm to t
   expect([runs, await takeRows()]).toEqual([1, [{ a: "other" }]]);
   const again = await balsa("cancel", id, ...flags);
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("no request has this id") });
-  expect(cluster.lastWords(200)).toMatch(new RegExp(`${id}.*ana.*cancelled a request`));
+  expect(cluster.logTail(200)).toMatch(new RegExp(`${id}.*ana.*cancelled a request`));
 });
 
 test("a read on a follower and a write that it relays show their user", async () => {

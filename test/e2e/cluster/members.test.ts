@@ -52,8 +52,8 @@ async function write(...more: readonly NodeProcess[]): Promise<void> {
 }
 
 function logs(node: NodeProcess, pattern: RegExp): Promise<true> {
-  return cluster.until(`${pattern} was not logged:\n${node.lastWords(20)}`, 30_000, async () =>
-    pattern.test(node.lastWords(500)) ? true : null,
+  return cluster.until(`${pattern} was not logged:\n${node.logTail(20)}`, 30_000, async () =>
+    pattern.test(node.logTail(500)) ? true : null,
   );
 }
 

@@ -19,7 +19,7 @@ interface Leadership {
 
 /** The last leader in the node's log lines. */
 function lastLeadership(node: NodeProcess): Leadership {
-  const lines = node.lastWords(1_000).split("\n");
+  const lines = node.logTail(1_000).split("\n");
   const events = lines.flatMap((line) => {
     const event = JSON.parse(line) as Leadership & { readonly event?: string };
     return event.event === "leader" ? [event] : [];

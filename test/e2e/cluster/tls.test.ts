@@ -17,7 +17,7 @@ const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/e
 
 /** Waits for a line in the node's log. */
 function logged(node: NodeProcess, pattern: RegExp): Promise<void> {
-  return vi.waitFor(() => expect(node.lastWords(10_000)).toMatch(pattern), {
+  return vi.waitFor(() => expect(node.logTail(10_000)).toMatch(pattern), {
     timeout: 30_000,
     interval: 100,
   });

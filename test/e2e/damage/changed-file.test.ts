@@ -47,7 +47,7 @@ async function begin(nodes: number): Promise<void> {
   await cluster.caughtUp();
 }
 
-const logOf = (node: NodeProcess): string => node.lastWords(1_000_000);
+const logOf = (node: NodeProcess): string => node.logTail(1_000_000);
 
 /** Log lines since the start of the test. */
 function newLogOf(node: NodeProcess): string {
@@ -273,7 +273,7 @@ describe("a single node", () => {
   async function ended(...flags: string[]): Promise<string> {
     node.start(flags);
     await until(() => node.pid === null, "it runs on");
-    return node.lastWords(3);
+    return node.logTail(3);
   }
 
   const stands = () => db.prepare("SELECT n FROM t WHERE id = 2").get();

@@ -134,7 +134,7 @@ describe("a wrong data directory", () => {
       damageLog(join(node.dir, "log"), () => 0.5);
       node.start();
       await single.until("it did not end", 20_000, async () => node.pid === null || null);
-      expect(node.lastWords()).toMatch(/LOG_CORRUPTED/);
+      expect(node.logTail()).toMatch(/LOG_CORRUPTED/);
       expect(readdirSync(node.dir).some((name) => name.startsWith("log.damaged"))).toBe(false);
     } finally {
       await single.stop();
@@ -150,7 +150,7 @@ describe("a wrong data directory", () => {
     cpSync(first.dir, second.dir, { recursive: true });
     second.start();
     await cluster.until("it did not end", 20_000, async () => second.pid === null || null);
-    expect(second.lastWords()).toMatch(/belongs to node 1/);
+    expect(second.logTail()).toMatch(/belongs to node 1/);
   });
 
   it("a node with the directory of another cluster does not join, and reports why", async () => {

@@ -69,7 +69,7 @@ describe("a node whose data differs", () => {
     await cluster.ready();
     expect(await raise()).toEqual({ n: 11 });
     await cluster.until("the difference was not found", WAIT_MS, async () => {
-      return diverged.lastWords(200).includes("the database was replaced by a snapshot") || null;
+      return diverged.logTail(200).includes("the database was replaced by a snapshot") || null;
     });
     await healed(diverged.id);
     const read = cluster.connectTo(diverged.id).with({ consistency: "stale" });
@@ -91,7 +91,7 @@ describe("a node whose data differs", () => {
     await cluster.until("the other nodes did not log the majority's digest", WAIT_MS, async () => {
       const others = cluster.nodes.filter(({ id }) => id !== first.id);
       return (
-        others.every((node) => node.lastWords(200).includes("the log has the majority's digest")) ||
+        others.every((node) => node.logTail(200).includes("the log has the majority's digest")) ||
         null
       );
     });

@@ -78,7 +78,7 @@ it("a leader that starts on an older copy of its directory is readmitted like a 
   renameSync(`${node.dir}.older`, node.dir);
   node.start();
   expect(await node.exited).toBe("exit status 1");
-  expect(node.lastWords()).toMatch(/LOG_COPIED: the directory of node \d is an older copy/);
+  expect(node.logTail()).toMatch(/LOG_COPIED: the directory of node \d is an older copy/);
   node.start();
   await expectVoter(node);
   expect(readdirSync(node.dir)).toContain("log.damaged-1");

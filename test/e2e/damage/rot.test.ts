@@ -72,7 +72,7 @@ async function followerOf(running: TestCluster): Promise<NodeProcess> {
 }
 
 function foundBy(node: NodeProcess): boolean {
-  const lines = node.lastWords(10_000).split("\n");
+  const lines = node.logTail(10_000).split("\n");
   return lines.some((line) => line.includes("a majority has other content"));
 }
 
@@ -82,7 +82,7 @@ async function heals(running: TestCluster, damaged: NodeProcess): Promise<void> 
     const { nodes } = await running.status();
     const all = nodes.every(({ status }) => status?.unavailableReason === "" && status.leader > 0);
     return (
-      (all && damaged.lastWords(10_000).includes("the database was replaced by a snapshot")) || null
+      (all && damaged.logTail(10_000).includes("the database was replaced by a snapshot")) || null
     );
   });
   await running.caughtUp();

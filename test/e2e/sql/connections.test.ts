@@ -314,7 +314,7 @@ it("the leader logs the orphans that DROP TABLE leaves", async () => {
   await db.exec("DROP TABLE post");
   expect(await items()).toBe(2);
   const warning = "2 rows of item without a parent in post";
-  await vi.waitFor(() => expect(cluster.lastWords(50)).toContain(warning), 20_000);
+  await vi.waitFor(() => expect(cluster.logTail(50)).toContain(warning), 20_000);
 });
 
 it("concurrent callers of one Kysely get their own id or an error", async () => {

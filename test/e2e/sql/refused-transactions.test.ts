@@ -110,7 +110,7 @@ test.each([
         stream.cancel();
       }
     }
-    expect(cluster.lastWords(1_000)).not.toContain("replacing the writer process");
+    expect(cluster.logTail(1_000)).not.toContain("replacing the writer process");
   },
 );
 

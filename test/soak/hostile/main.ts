@@ -161,7 +161,7 @@ try {
   console.log(run.summary());
   if (run.findings.length === 0) await run.compare();
   for (const finding of run.findings) console.log(finding);
-  if (run.findings.length > 0) console.log(cluster.lastWords(20));
+  if (run.findings.length > 0) console.log(cluster.logTail(20));
   console.log(`seed ${given.seed}: ${run.findings.length === 0 ? "no harm done" : "FAILED"}`);
   process.exitCode = run.findings.length === 0 ? 0 : 1;
 } finally {
