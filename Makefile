@@ -25,7 +25,7 @@ install: ## install the dependencies if some are missing
 build: install ## compile src/ to dist/
 	npm run --silent build
 
-check: install ## formatter, linter, types and house rules
+check: install ## formatter, linter, types, dead code and house rules
 	npm run --silent check
 	npm run --silent tidy
 

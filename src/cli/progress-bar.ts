@@ -3,6 +3,8 @@
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
 
+const require = createRequire(import.meta.url);
+
 export interface ProgressUpdate {
   /** What the command is doing, such as `copying`. */
   readonly step: string;
@@ -33,7 +35,7 @@ export class ProgressBar {
       if (step !== this.#step) bar.render();
     } else {
       this.hide();
-      const library: typeof import("cli-progress") = createRequire(import.meta.url)("cli-progress");
+      const library: typeof import("cli-progress") = require("cli-progress");
       // With `linewrap` it cuts long lines itself, and changes no mode of the terminal.
       const options = { format, barsize: 20, clearOnComplete: true, linewrap: true };
       this.#shown = { bar: new library.SingleBar(options), format };

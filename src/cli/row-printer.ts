@@ -7,6 +7,8 @@ import { cellText, jsonRow } from "./cell.ts";
 import type { Output } from "./result.ts";
 import { columnWidths, padded } from "./table.ts";
 
+const require = createRequire(import.meta.url);
+
 interface TableStyle {
   /** Around each cell. */
   readonly side: string;
@@ -101,7 +103,7 @@ export class RowPrinter {
 
   /** Writes NULL as an empty field and the empty string as `""`, like the sqlite3 shell. */
   #printCsv(): void {
-    const csv: typeof Csv = createRequire(import.meta.url)("csv-stringify/sync");
+    const csv: typeof Csv = require("csv-stringify/sync");
     this.#output.out(csv.stringify(this.#csvRows.splice(0), { quoted_match: /^$|\r/ }));
   }
 

@@ -3,6 +3,8 @@
 import { createRequire } from "node:module";
 import type stringWidth from "string-width";
 
+const require = createRequire(import.meta.url);
+
 export interface Column {
   readonly title: string;
   /** Default `left`. */
@@ -60,5 +62,4 @@ function displayWidth(text: string): number {
   return total;
 }
 
-const measure: typeof stringWidth = (text) =>
-  createRequire(import.meta.url)("string-width").default(text);
+const measure: typeof stringWidth = (text) => require("string-width").default(text);
