@@ -48,7 +48,7 @@ export interface WriterOptions {
 }
 
 /** The end of the log, where writing continues. */
-export interface WriterState {
+export interface BatchWriterState {
   /** null: the log is new. */
   readonly active: Segment | null;
   /** Offset of the next batch in the active segment. */
@@ -121,7 +121,7 @@ export class BatchWriter {
 
   constructor(
     options: WriterOptions,
-    state: WriterState,
+    state: BatchWriterState,
     parts: {
       readonly disk: Disk;
       readonly random: () => number;

@@ -6,7 +6,7 @@ import { Connection } from "../../src/client/connection/connection.ts";
 import { connect } from "../../src/client/index.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
-import { type RequestBody, type ResponseBody } from "../../src/wire/sql-codec.ts";
+import type { RequestBody, ResponseBody } from "../../src/wire/sql-codec.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { encodeServerFrame } from "../support/sql-frames.ts";

@@ -17,7 +17,7 @@ import type { BalsaCode, Facts, Outcome } from "../../src/model/errors.ts";
 import { StatusResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Request, StatusResponse } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
-import { type ResponseBody } from "../../src/wire/sql-codec.ts";
+import type { ResponseBody } from "../../src/wire/sql-codec.ts";
 import {
   type BoundStatement,
   decodeBatch,
