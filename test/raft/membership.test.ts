@@ -59,8 +59,8 @@ describe("a configuration change", () => {
   });
 
   test("a joint configuration accepts no change except its end", () => {
-    expect(change(joint, "v5")).toBe("the configuration is joint already");
-    expect(change(joint, "v5", "implicit")).toBe("the configuration is joint already");
+    expect(change(joint, "v5")).toBe("the configuration is already joint");
+    expect(change(joint, "v5", "implicit")).toBe("the configuration is already joint");
     expect(change(joint, "")).toBe("voters=(1 2 3)");
   });
 
