@@ -1,12 +1,12 @@
 /**
- * The archive of one cluster: its objects and their names.
+ * Reads and writes the objects in one cluster's archive, which is laid out as follows.
  *
  *   <cluster id>/log/<billions>/<millions>/<thousands>/<last>-<first>-<digest>.gz  log entries (log-object.ts)
- *   <cluster id>/base/<index>-<digest>-<node>/manifest.json  copies of the database (base-copy.ts)
- *   <cluster id>/base/fork-<index>-<node>.json  a second cluster with this id was found
+ *   <cluster id>/base/<index>-<digest>-<node>/manifest.json  base copies (base-copy.ts)
+ *   <cluster id>/base/fork-<index>-<node>.json  fork markers: a second cluster has the same id
  *
- * The folders of the log are digits of `last`, so none has more than about a thousand names. Fork marks sort after the copies,
- * so the listing that checks the newest copy finds them too.
+ * Log folders are named after the digits of `last`, so each holds about a thousand names at most. Fork markers sort after the
+ * base copies, so the listing that checks the newest copy also finds them.
  */
 
 import type { LogIndex, NodeId } from "../raft/entry.ts";
@@ -34,17 +34,17 @@ export interface StoredLog extends LogRange {
   readonly bytes: number;
 }
 
-/** A node has found that the archive holds another history than its own log: two clusters with one id have used it. */
+/** A fork marker: a node found that the archive's history differs from its own log, so two clusters share one id. */
 export interface ForkMark {
-  /** The archive's entries from this one on may be those of the wrong cluster. */
+  /** Archived entries from this index onward may belong to the wrong cluster. */
   readonly index: LogIndex;
-  /** Id of the node that has found it, and stopped archiving. */
+  /** The node that detected the fork and stopped archiving. */
   readonly node: NodeId;
-  /** The object's full address. Removing the object clears the alarm. */
+  /** The marker's full address. Deleting the marker clears the alarm. */
   readonly address: string;
 }
 
-/** An object of the archive cannot be used. The message names it. */
+/** Thrown when an archived object is missing or corrupt. The message names the object. */
 export class ArchiveDamaged extends Error {
   override readonly name = "ArchiveDamaged";
 }
@@ -61,13 +61,13 @@ export class Archive {
   // --- log --------------------------------------------------------------------------------------------------------
 
   /**
-   * Objects with entries after `after`, sorted by their last and then by their first entry.
-   * @param until objects that end after this entry may be left out
+   * Lists the log objects with entries after `after`, sorted by last entry and then by first entry.
+   * @param until objects that end after this entry may be omitted
    */
   async *logs(after: LogIndex, until = Number.MAX_SAFE_INTEGER): AsyncGenerator<StoredLog> {
     const top = `${this.cluster}/log/`;
     const [from, to] = [after, until].map((index) => logFolder(index).split("/")[0]);
-    // "~" sorts after all characters of a name.
+    // "~" sorts after every character that can appear in a name.
     const start = `${top}${logFolder(after)}${indexText(after)}~`;
     for await (const { key, bytes } of this.#store.list(
       from === to ? `${top}${from}/` : top,
@@ -86,7 +86,7 @@ export class Archive {
     await this.#store.put(this.logKey(range), content);
   }
 
-  /** @throws ArchiveDamaged, or an error of the store */
+  /** Downloads and validates a log object. @throws ArchiveDamaged, or a store error */
   readLog(range: LogRange): Promise<LogObject> {
     const key = this.logKey(range);
     return this.#read(key, async (outside) => {
@@ -98,14 +98,14 @@ export class Archive {
     await this.#store.remove(this.logKey(range));
   }
 
-  // --- copies of the database -------------------------------------------------------------------------------------
+  // --- base copies ------------------------------------------------------------------------------------------------
 
-  /** Objects of all copies, also of incomplete ones. */
+  /** Lists the objects of all base copies, including incomplete copies. */
   baseObjects(after?: string): AsyncIterable<StoredObject> {
     return this.#store.list(`${this.cluster}/base/`, after);
   }
 
-  /** The manifest, if this is the key of one. @throws ArchiveDamaged, or an error of the store */
+  /** Reads a manifest, or returns null if the key does not name one. @throws ArchiveDamaged, or a store error */
   async readManifest(key: string): Promise<BaseManifest | null> {
     const [folder = "", name] = key.slice(`${this.cluster}/base/`.length).split("/");
     if (name !== MANIFEST) return null;
@@ -114,17 +114,17 @@ export class Archive {
     });
   }
 
-  /** The log index of the copy to which this key belongs. */
+  /** Returns the log index of the base copy that a key belongs to. */
   baseIndexOf(key: string): LogIndex {
     return Number(key.slice(`${this.cluster}/base/`.length).split("-")[0]);
   }
 
-  /** @param key from `baseObjects` */
+  /** Removes an object listed by `baseObjects`. */
   async remove(key: string): Promise<void> {
     await this.#store.remove(key);
   }
 
-  /** Removes the pieces of copies that this node has begun and not completed. */
+  /** Removes the pieces of base copies that the given node started but never published. */
   async removeIncomplete(node: NodeId): Promise<void> {
     const folders = new Map<string, string[]>();
     for await (const { key } of this.baseObjects()) {
@@ -137,22 +137,25 @@ export class Archive {
     }
   }
 
-  /** Removes what killed uploads have left behind. */
+  /** Removes temporary files left by interrupted uploads. */
   async removeLeftovers(): Promise<void> {
     await this.#store.removeLeftovers(`${this.cluster}/`);
   }
 
-  /** @returns its version in the store */
+  /** Stores one object of a base copy. @returns the object's version */
   putPiece(folder: string, name: string, content: Uint8Array): Promise<string> {
     return this.#store.put(`${this.cluster}/base/${folder}/${name}`, content, true);
   }
 
-  /** Makes the copy count. */
+  /** Publishes a base copy by storing its manifest. */
   async putManifest(manifest: BaseManifest): Promise<void> {
     await this.putPiece(baseFolder(manifest), MANIFEST, encodeManifest(manifest));
   }
 
-  /** Passes on the parts of a copy. @throws ArchiveDamaged, or an error of the store or of `receive` */
+  /**
+   * Downloads a base copy and passes each piece to `receive`.
+   * @throws ArchiveDamaged, a store error, or whatever `receive` throws
+   */
   readBase(
     manifest: BaseManifest,
     receive: (piece: Uint8Array, at: number) => Promise<void>,
@@ -166,7 +169,7 @@ export class Archive {
 
   // --- forks ------------------------------------------------------------------------------------------------------
 
-  /** The mark, if this is the key of one. The name alone counts, so damage cannot hide it. */
+  /** Parses the key of a fork marker, or returns null. Only the name matters, so corrupt content cannot hide a marker. */
   forkOf(key: string): ForkMark | null {
     const [, index, node] = /\/base\/fork-(\d{16})-(\d+)\.json$/.exec(key) ?? [];
     if (index === undefined) return null;
@@ -179,7 +182,7 @@ export class Archive {
     await this.#store.put(key, Buffer.from(content));
   }
 
-  /** Adds the key to errors of the store, which may not name it. */
+  /** Downloads an object, adding its key to any store error. */
   async #get(key: string): Promise<Buffer> {
     try {
       return await this.#store.get(key);
@@ -189,21 +192,21 @@ export class Archive {
     }
   }
 
-  /** An error means damage, unless it comes from a step that `read` passes to `outside`: that one may be temporary. */
+  /** Runs `read` and reports its errors as damage, except for possibly transient errors from steps wrapped in `outside`. */
   async #read<T>(
     key: string,
     read: (outside: <U>(step: Promise<U>) => Promise<U>) => Promise<T>,
   ): Promise<T> {
-    let isOutside = false;
+    let isTransient = false;
     try {
       return await read((step) =>
         step.catch((error: unknown) => {
-          isOutside = !isLost(error);
+          isTransient = !isLost(error);
           throw error;
         }),
       );
     } catch (error) {
-      if (isOutside) throw error;
+      if (isTransient) throw error;
       throw new ArchiveDamaged(`${this.#store.name}/${key} cannot be used: ${messageOf(error)}`, {
         cause: error,
       });
@@ -211,13 +214,13 @@ export class Archive {
   }
 }
 
-/** `0000000/001/234/` for the entry 1,234,567. */
+/** Returns the folder for a log index: `0000000/001/234/` for entry 1,234,567. */
 function logFolder(index: LogIndex): string {
   const digits = indexText(index);
   return `${digits.slice(0, 7)}/${digits.slice(7, 10)}/${digits.slice(10, 13)}/`;
 }
 
-/** Whether an error of the store concerns one object and will last: it is missing, on a bad sector, or in cold storage. */
+/** Whether a store error means that one object is permanently unavailable: missing, on a bad sector, or in cold storage. */
 export function isLost(error: unknown): boolean {
   if (error instanceof ObjectMissing) return true;
   const { code, name, syscall } = error as NodeJS.ErrnoException;

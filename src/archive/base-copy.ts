@@ -1,8 +1,8 @@
 /**
- * The format of an archived copy of the database, from which a restore begins.
+ * The format of a base copy: an archived copy of the database that a restore starts from.
  *
- * A copy is a folder `<log index>-<digest>-<node>` with pieces of 8 MiB, `00001.gz` and so on, and `manifest.json`. That is
- * written last: without it the copy does not count.
+ * A base copy is a folder named `<log index>-<digest>-<node>`. It holds 8 MiB pieces (`00001.gz` and so on) and
+ * `manifest.json`, which is written last. A copy without a manifest is ignored.
  */
 
 import { createHash } from "node:crypto";
@@ -22,45 +22,45 @@ const DIGEST_DIGITS = 16;
 const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
 const decompress = promisify<Uint8Array, { chunkSize: number }, Buffer>(gunzip);
 
-/** Entries that are in no object of the archive, from `first` to the base copy that declares them. */
+/** Entries that were never archived or were lost, from `first` up to the base copy that declares them. */
 export interface MissingEntries {
   readonly first: LogIndex;
   readonly reason: string;
 }
 
-/** Its engine executes the entries after the copy, until one names another. A change of the engine starts a new copy. */
+/** Describes a base copy. Its engine applies to the entries after the copy until an entry names a different engine. */
 export interface BaseManifest extends EngineIdentity {
   readonly balsa: "base";
   readonly version: number;
   readonly cluster: string;
-  /** Id of the node that has made it. No other one writes into its folder, or removes the pieces of a copy that failed. */
+  /** The node that made the copy. Only that node writes to the folder or cleans up after a failed upload. */
   readonly node: NodeId;
-  /** The entry as of which that node had last fetched its database from another one, as in a repair; 0: never. */
+  /** The log index at which that node last fetched its database from another node, as in a repair; 0 if it never did. */
   readonly originIndex: LogIndex;
   /** The last entry that the copy contains. */
   readonly index: LogIndex;
   readonly term: Term;
-  /** CRC-32 of that entry's payload, which ties the copy to one log; null: unknown. */
+  /** CRC-32 of that entry's payload, which ties the copy to one history. Null if unknown. */
   readonly entryChecksum: number | null;
-  /** Log time there, ms since 1970. */
+  /** Log time of that entry, in milliseconds since the epoch. */
   readonly timeMs: number;
   /** When the copy was archived. */
   readonly madeAtMs: number;
   readonly bytes: number;
-  /** SHA-256 of the database file and of each piece, hex. */
+  /** Hex-encoded SHA-256 of the database file and of each piece. */
   readonly sha256: string;
   readonly pieces: readonly string[];
-  /** Size of each stored piece, so that a listing reveals one that was truncated. */
+  /** Stored size of each piece, so that a listing can detect truncation. */
   readonly pieceBytes: readonly number[];
-  /** Version that the store gave each piece, so that a listing reveals one that was overwritten. */
+  /** The store's version of each piece, so that a listing can detect an overwrite. */
   readonly pieceVersions?: readonly string[];
-  /** Digest of the stored values: `readFileContent(path).digest` of the copy. No other node has confirmed it. */
+  /** Digest of the stored values (`readFileContent(path).digest`). Other nodes have not confirmed it. */
   readonly contentDigest: string;
-  /** Null: the archive has all entries between the copy before and this one. */
+  /** Null if the archive has every entry between the previous copy and this one. */
   readonly missing: MissingEntries | null;
 }
 
-/** Facts that the copy itself does not have. */
+/** The manifest fields that cannot be derived from the snapshot itself. */
 export type BaseFacts = Pick<
   BaseManifest,
   | "cluster"
@@ -89,7 +89,7 @@ export function baseFolder({
   return `${indexText(index)}-${sha256.slice(0, DIGEST_DIGITS)}-${node}`;
 }
 
-/** Whether a node has replaced the database of which it made this copy. A majority may have found other values in it. */
+/** Whether the node that made a copy has since replaced its database, possibly because it had diverged from the majority. */
 export function isReplaced(
   copy: BaseManifest,
   later: Pick<BaseManifest, "node" | "originIndex">,
@@ -101,7 +101,7 @@ export function pieceName(piece: number): string {
   return `${String(piece + 1).padStart(5, "0")}.gz`;
 }
 
-/** Stores all pieces. @returns the manifest, which is not stored yet */
+/** Uploads all pieces of a copy. @returns the manifest, which the caller must still publish */
 export async function writePieces(
   copy: OutgoingSnapshot,
   facts: BaseFacts,
@@ -127,7 +127,7 @@ async function readPiece(copy: OutgoingSnapshot, from: number, bytes: number): P
   const parts: Uint8Array[] = [];
   for (let read = 0; read < bytes; ) {
     const part = await readPart(copy, from + read, Math.min(MIB, bytes - read));
-    if (part.length === 0) throw new Error("the copy of the database ends too early");
+    if (part.length === 0) throw new Error("the copy of the database is truncated");
     parts.push(part);
     read += part.length;
   }
@@ -143,7 +143,7 @@ function readPart(copy: OutgoingSnapshot, from: number, bytes: number): Promise<
   });
 }
 
-/** Adds a checksum: a changed digit in a time would still be valid JSON. */
+/** Serializes a manifest with a checksum, because a corrupted digit would still be valid JSON. */
 export function encodeManifest(manifest: BaseManifest): Buffer {
   const checksum = checksumOf(manifest);
   return Buffer.from(`${JSON.stringify({ ...manifest, checksum }, null, 1)}\n`);
@@ -153,24 +153,26 @@ function checksumOf(manifest: BaseManifest): string {
   return createHash("sha256").update(JSON.stringify(manifest)).digest("hex");
 }
 
-/** @throws Error if it is damaged, not the manifest of this folder, or of an unknown version */
+/** Parses a manifest. @throws Error if it is damaged, belongs to a different folder, or has an unknown version */
 export function decodeManifest(cluster: string, folder: string, content: Buffer): BaseManifest {
   const stored = JSON.parse(content.toString()) as BaseManifest & { readonly checksum: string };
   const { checksum, ...manifest } = stored;
   if (checksum !== checksumOf(manifest)) throw new Error("its content is damaged");
   if (manifest.version !== VERSION) {
-    throw new Error(`it has version ${manifest.version}, and this program knows ${VERSION}`);
+    throw new Error(
+      `it has format version ${manifest.version}, but this build supports only version ${VERSION}`,
+    );
   }
   const [issue] = v.safeParse(MANIFEST, manifest, { abortEarly: true }).issues ?? [];
   if (issue !== undefined)
     throw new Error(`its field ${v.getDotPath(issue)} is missing or invalid`);
   if (manifest.cluster !== cluster || baseFolder(manifest) !== folder) {
-    throw new Error(`it describes another copy, of cluster ${manifest.cluster}`);
+    throw new Error(`it describes a different copy, from cluster ${manifest.cluster}`);
   }
   return manifest;
 }
 
-/** @throws Error if it is not the piece that the manifest has at this position */
+/** Decompresses a piece. @throws Error if it does not match its digest in the manifest */
 export async function decodePiece(
   manifest: BaseManifest,
   at: number,
@@ -181,7 +183,7 @@ export async function decodePiece(
   throw new Error(`${pieceName(at)} is damaged`);
 }
 
-/** Reads the parts of the database file. @throws Error if a piece, or the whole, has another digest */
+/** Downloads the pieces of a database file in order. @throws Error if a piece or the whole file does not match its digest */
 export async function readPieces(
   manifest: BaseManifest,
   get: (name: string) => Promise<Buffer>,
@@ -196,6 +198,6 @@ export async function readPieces(
     written += piece.length;
   }
   if (written !== manifest.bytes || whole.digest("hex") !== manifest.sha256) {
-    throw new Error("the database is not the one that its manifest describes");
+    throw new Error("the database does not match its manifest");
   }
 }

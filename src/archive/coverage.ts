@@ -1,4 +1,4 @@
-/** Lists an archive for the planner (planner.ts): which moments can be restored, and from which objects. */
+/** Lists an archive and feeds the planner (planner.ts) to find out what can be restored, and from which objects. */
 
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
@@ -10,33 +10,33 @@ import { type KnownDamage, readUsableLog } from "./log-reader.ts";
 import { type ArchiveGap, type ArchivePart, EntryRanges, planCoverage } from "./planner.ts";
 import { ObjectMissing } from "./store.ts";
 
-/** The moment to restore. `time`: everything that was committed up to then, ms since 1970. */
+/** The point to restore. A `time` target includes everything committed up to that time, in milliseconds since the epoch. */
 export type RestoreTarget =
   | { readonly kind: "index"; readonly index: LogIndex }
   | { readonly kind: "time"; readonly timeMs: number }
   | { readonly kind: "latest" };
 
-/** The copies of the database in an archive, sorted by index. */
+/** The base copies in an archive, sorted by index. */
 export interface ListedCopies {
-  /** All manifests that can be read, also those of damaged copies. */
+  /** All readable manifests, including those of damaged copies. */
   readonly manifests: readonly BaseManifest[];
   readonly usable: readonly BaseManifest[];
-  /** Indexes of all copies, also of those whose manifest is damaged. */
+  /** Indexes of all copies, including those with a damaged manifest. */
   readonly indexes: readonly LogIndex[];
-  /** A line for each damaged or unreadable copy. */
+  /** One message per damaged or unreadable copy. */
   readonly damaged: readonly string[];
-  /** Copies whose manifest the store did not deliver. They may be intact, so a caller that needs one throws its error. */
+  /** Copies whose manifest could not be downloaded. They may be intact, so a caller that needs one rethrows its error. */
   readonly unreadable: readonly { readonly index: LogIndex; readonly error: Error }[];
   readonly forks: readonly ForkMark[];
-  /** Key of the last object of any copy, also of one that is being uploaded; empty: there is none. */
+  /** The last key of any copy, including one that is still being uploaded. Null if there are no copies. */
   readonly lastKey: string | null;
 }
 
 export interface ArchiveCoverage {
-  /** `lastTimeMs`: commit time of the last entry, ms since 1970; 0: unknown. */
+  /** The restorable ranges. `lastTimeMs` is the commit time of the last entry in milliseconds since the epoch, or 0 if unknown. */
   readonly parts: readonly (ArchivePart & { readonly lastTimeMs: number })[];
   readonly gaps: readonly ArchiveGap[];
-  /** A line for each object that is known to be damaged. */
+  /** One message per object that is known to be damaged. */
   readonly damaged: readonly string[];
   readonly forks: readonly ForkMark[];
 }
@@ -44,18 +44,18 @@ export interface ArchiveCoverage {
 export interface RestorePlan {
   readonly copies: ListedCopies;
   readonly base: BaseManifest;
-  /** The last entry to replay. For a time, the replay ends earlier, before the first later commit. */
+  /** The last entry to replay. For a time target, the replay stops earlier, at the first commit after that time. */
   readonly lastIndex: LogIndex;
-  /** Objects of the log that are read at most, and their bytes. */
+  /** Upper bounds on the number and total size of the log objects to read. */
   readonly logObjects: number;
   readonly logBytes: number;
-  /** The last entry that the listing has found. At most the log after the newest copy follows. */
+  /** The last entry found by the listing. Only the log after the newest copy can extend beyond it. */
   readonly archivedIndex: LogIndex;
 }
 
 /**
- * Reads the manifests, and compares them with the names and sizes of the pieces.
- * @param from leaves out the copies before this one
+ * Lists the base copies, and checks each manifest against the names and sizes of its pieces.
+ * @param from skip the copies before this one
  */
 export async function listCopies(
   archive: Archive,
@@ -80,7 +80,7 @@ export async function listCopies(
     indexes.push(index);
     if (isError(manifest)) {
       if (!(manifest instanceof ArchiveDamaged)) unreadable.push({ index, error: manifest });
-      // Retention may have removed it since the listing.
+      // Retention may have removed the manifest since it was listed.
       if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);
     } else {
       manifests.push(manifest);
@@ -93,8 +93,8 @@ export async function listCopies(
   return { manifests, usable, indexes, damaged, unreadable, forks, lastKey };
 }
 
-/** @throws the store's error for the newest unreadable copy with an index above `after`, up to `until` */
-export function demandReadable(
+/** Rethrows the store error of the newest unreadable copy whose index is greater than `after` and at most `until`. */
+export function requireReadable(
   { unreadable }: ListedCopies,
   after: LogIndex = 0,
   until: LogIndex = Number.MAX_SAFE_INTEGER,
@@ -118,7 +118,7 @@ function pieceProblem(
   return null;
 }
 
-/** The log objects after the entry `after` that may contain entries up to `until`. */
+/** Lists the log objects that may contain entries after `after` and up to `until`. */
 async function listLog(archive: Archive, damage: KnownDamage, after: LogIndex, until: LogIndex) {
   const ranges = new EntryRanges();
   const damaged: string[] = [];
@@ -141,20 +141,20 @@ function emptyProblem(archive: Archive, object: StoredLog): string | null {
 }
 
 /**
- * Derives the coverage from the names and sizes of the objects. It reads only the manifests and the end of each part.
- * @param until later entries and copies are left out
+ * Computes what can be restored from the names and sizes of the objects. Downloads only the manifests and the end of each part.
+ * @param until ignore later entries and copies
  */
 export async function readCoverage(
   archive: Archive,
   damage: KnownDamage = new Map(),
   until: LogIndex = Number.MAX_SAFE_INTEGER,
 ): Promise<ArchiveCoverage> {
-  // Each further round has found another damaged object.
+  // The loop repeats only after finding another damaged object.
   for (;;) {
     const known = damage.size;
     const copies = await listCopies(archive, damage);
-    // Without all manifests, moments would be reported as lost that are not.
-    demandReadable(copies);
+    // An unreadable manifest would make restorable entries look lost.
+    requireReadable(copies);
     const { usable, indexes, damaged, forks } = copies;
     const [oldest] = indexes;
     if (oldest === undefined) return { parts: [], gaps: [], damaged, forks };
@@ -177,7 +177,10 @@ export async function readCoverage(
   }
 }
 
-/** Searches backwards: the last objects may contain only entries without a time, such as those of an election. */
+/**
+ * Finds the last commit time in a part. Searches backward, because the last objects may hold only untimed entries, such as
+ * no-ops.
+ */
 async function lastTimeOf(
   archive: Archive,
   damage: KnownDamage,
@@ -200,7 +203,10 @@ async function lastTimeOf(
   return firstMs;
 }
 
-/** The earliest time that a copy restores. A copy without any write has no log time. */
+/**
+ * Returns the earliest time that a copy can restore. A copy made before any write has no log time, so its creation time is
+ * used.
+ */
 export function timeOfCopy({ timeMs, madeAtMs }: BaseManifest): number {
   return timeMs || madeAtMs;
 }
@@ -211,13 +217,13 @@ export function formatTime(timeMs: number): string {
 
 export function forkText({ index, node, address }: ForkMark): string {
   return (
-    `two clusters with one id have used this archive, such as production and a copy of its data directory: node ${node} found ` +
-    `that entry ${index} and later ones may be those of the wrong cluster (${address})`
+    `two clusters with the same id have used this archive, such as production and a copy of its data directory: node ${node} found ` +
+    `that entry ${index} and later ones may belong to the wrong cluster (${address})`
   );
 }
 
 /**
- * Chooses the newest usable copy before the target. An older one would need the same log entries.
+ * Plans a restore from the newest usable base copy before the target. An older copy would need the same log entries and more.
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged
  */
@@ -229,7 +235,7 @@ export async function planRestore(
   const copies = await listCopies(archive, damage);
   const base = copies.usable.filter((copy) => isAtOrBefore(copy, target)).at(-1);
   if (base === undefined) {
-    demandReadable(copies, 0, target.kind === "index" ? target.index : copies.usable[0]?.index);
+    requireReadable(copies, 0, target.kind === "index" ? target.index : copies.usable[0]?.index);
     throw noCopy(archive, copies, target);
   }
   const bases = copies.usable.slice(copies.usable.indexOf(base));
@@ -246,15 +252,15 @@ export async function planRestore(
   const lastTimeMs = await lastTimeOf(archive, damage, part);
   if (damage.size > known) return planRestore(archive, target, damage);
   if (target.kind === "time" && target.timeMs <= lastTimeMs) return plan;
-  if (gap === undefined) throw endsEarlier(part.last, lastTimeMs);
-  demandReadable(copies, part.last, until);
+  if (gap === undefined) throw endsBeforeTarget(part.last, lastTimeMs);
+  requireReadable(copies, part.last, until);
   const resumes = [...ranges].find(({ first }) => first > gap.first)?.first ?? gap.last + 1;
   const why = gap.reason ?? ([...damaged, ...copies.damaged].join("; ") || "objects were lost");
-  const later = bases[1] === undefined ? "" : `, and index ${next} the first one after them`;
+  const later = bases[1] === undefined ? "" : `, and index ${next} is the first one after them`;
   throw new BalsaError(
     "REFUSED",
     `the archive lacks the log entries ${gap.first} to ${Math.min(resumes - 1, gap.last)}: ` +
-      `index ${part.last} is the last moment before them${later}. Its time is ${formatTime(lastTimeMs)}. Cause: ${why}`,
+      `index ${part.last} is the last restorable point before them${later}. Its time is ${formatTime(lastTimeMs)}. Cause: ${why}`,
   );
 }
 
@@ -280,9 +286,9 @@ function noCopy(
   return new BalsaError("REFUSED", `${begins}, because of damage: ${damaged.join("; ")}`);
 }
 
-function endsEarlier(index: LogIndex, timeMs: number): BalsaError {
+function endsBeforeTarget(index: LogIndex, timeMs: number): BalsaError {
   const message =
-    `the archive ends with entry ${index} of ${formatTime(timeMs)}, before the moment to restore: later writes would be ` +
-    "missing. If there were none, or to have what is there, use --latest, or openArchive() without at and index";
+    `the archive ends with entry ${index} of ${formatTime(timeMs)}, before the restore target, so later writes could be ` +
+    "missing. To restore everything in the archive, use --latest, or openArchive() without at and index";
   return new BalsaError("INVALID_ARGUMENT", message);
 }

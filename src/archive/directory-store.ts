@@ -1,7 +1,7 @@
 /**
- * Keeps an archive in a directory, which may lie on a network file system.
+ * Stores an archive in a directory, which may be on a network file system.
  *
- * The directory itself must exist: otherwise a file system that is not mounted would be replaced by a folder on the local disk.
+ * The directory must already exist. Creating it would silently put the archive on the local disk when a mount is missing.
  */
 
 import type { Dirent, Stats } from "node:fs";
@@ -10,9 +10,9 @@ import { dirname, join } from "node:path";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPath, writeFully } from "../std/files.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
-/** Begins the names of files that are being written. */
+/** Name prefix of files that are still being written. */
 const PARTIAL = ".part-";
-/** Such files that were not written for this time belong to a process that was killed. */
+/** A partial file that has not been modified for this long was left by a killed process. */
 const UPLOAD_MS_MAX = 86_400_000;
 
 export class DirectoryStore implements ObjectStore {
@@ -25,14 +25,14 @@ export class DirectoryStore implements ObjectStore {
     this.name = root;
   }
 
-  async put(key: string, content: Uint8Array, mayBegin = false): Promise<string> {
-    await this.#demandFolder(this.#root);
+  async put(key: string, content: Uint8Array, mayCreateRoot = false): Promise<string> {
+    await this.#requireFolder(this.#root);
     const folders = key.split("/").slice(0, -1);
     const top = join(this.#root, folders[0] ?? "");
-    if (!mayBegin) await this.#demandFolder(top);
+    if (!mayCreateRoot) await this.#requireFolder(top);
     const path = join(this.#root, key);
     this.#partials += 1;
-    // In the top folder, so that leftovers are found without reading the whole archive.
+    // Partial files live in the top folder, so that leftovers can be found without scanning the whole archive.
     const partial = join(top, `${PARTIAL}${process.pid}-${this.#partials}-${Date.now()}`);
     try {
       await this.#makeFolders(folders);
@@ -56,7 +56,7 @@ export class DirectoryStore implements ObjectStore {
     }
   }
 
-  /** Durably, and one by one: a recursive `mkdir` reports a read-only file system as ENOENT. */
+  /** Creates folders durably, one level at a time, because a recursive `mkdir` reports a read-only file system as ENOENT. */
   async #makeFolders(names: readonly string[]): Promise<void> {
     let parent = this.#root;
     for (const name of names) {
@@ -70,7 +70,7 @@ export class DirectoryStore implements ObjectStore {
     }
   }
 
-  /** The number of the directory's inode, which unlike that of its device is the same after a reboot. */
+  /** Returns the directory's inode number, which, unlike the device number, survives a reboot. */
   async volume(): Promise<string> {
     return String((await stat(this.#root, { bigint: true })).ino);
   }
@@ -80,7 +80,7 @@ export class DirectoryStore implements ObjectStore {
       return await readFile(join(this.#root, key));
     } catch (error) {
       if (!isMissing(error)) throw error;
-      await this.#demandFolder(this.#root);
+      await this.#requireFolder(this.#root);
       throw new ObjectMissing(key);
     }
   }
@@ -90,7 +90,7 @@ export class DirectoryStore implements ObjectStore {
     for (const entry of entries) {
       const key = `${prefix}${entry.name}`;
       if (entry.isDirectory()) {
-        // All keys in the folder begin with its name.
+        // Skip folders whose keys all sort before `after`.
         const folder = `${key}/`;
         if (folder > after || after.startsWith(folder)) yield* this.list(folder, after);
         continue;
@@ -113,14 +113,14 @@ export class DirectoryStore implements ObjectStore {
       return entries.sort((one, other) => (keyOf(one) < keyOf(other) ? -1 : 1));
     } catch (error) {
       if (!isMissing(error)) throw error;
-      await this.#demandFolder(this.#root);
+      await this.#requireFolder(this.#root);
       return [];
     }
   }
 
   async remove(key: string): Promise<void> {
     await rm(join(this.#root, key), { force: true });
-    // Only an empty folder can be removed. An upload that wants to write into it is repeated.
+    // rmdir removes only empty folders. A concurrent upload into a removed folder fails and is retried.
     for (let folder = dirname(key); folder.includes("/"); folder = dirname(folder)) {
       try {
         await rmdir(join(this.#root, folder));
@@ -140,7 +140,7 @@ export class DirectoryStore implements ObjectStore {
   }
 
   /** @throws Error if the folder does not exist */
-  async #demandFolder(path: string): Promise<void> {
+  async #requireFolder(path: string): Promise<void> {
     const found = await statIfPresent(path);
     if (found?.isDirectory() === true) return;
     throw new Error(`the directory ${path} does not exist: create it, or mount its disk`);

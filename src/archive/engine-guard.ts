@@ -1,7 +1,7 @@
 /**
- * Follows which engine has executed the SQL in the log, because another one may store other values.
+ * Tracks which engine executed the SQL in the log, because replaying it on a different engine may store different values.
  *
- * Each leader logs its engine with its first SQL. The manifest of a copy has the engine of the leader at that entry.
+ * Each leader logs its engine along with its first SQL entry. A base copy's manifest records the leader's engine at that point.
  */
 
 import { BalsaError } from "../model/errors.ts";
@@ -9,7 +9,7 @@ import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
 import { decodeEngine, type EngineIdentity, engineDifferences } from "./engine-identity.ts";
 
-/** The engines of the SQL after a copy of the database. */
+/** Extracts the engine of each SQL entry that follows a base copy. */
 class LoggedEngines {
   readonly #base: EngineIdentity;
   #hasSql = false;
@@ -18,7 +18,7 @@ class LoggedEngines {
     this.#base = base;
   }
 
-  /** Yields the first entry with SQL, and each later one that names its engine. Call it with all entries in order. */
+  /** Yields the first SQL entry and every later entry that names its engine. Pass all entries, in order. */
   *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: EngineIdentity }> {
     for (const { index, kind, payload } of entries) {
       if (kind !== "command") continue;
@@ -32,7 +32,7 @@ class LoggedEngines {
   }
 }
 
-/** Finds the engines that leaders have logged. It decodes only the first SQL of each term. */
+/** Finds the engines that leaders have logged, decoding only up to the first SQL entry of each term. */
 export class LeaderEngines {
   #term: Term = 0;
 
@@ -46,7 +46,7 @@ export class LeaderEngines {
   }
 }
 
-/** Names of the extensions that a restore of the copy needs, and that `engine` lacks. */
+/** Returns the names of the extensions that restoring the copy requires but `engine` lacks. */
 export function missingExtensions(
   base: EngineIdentity,
   engine: Pick<EngineIdentity, "extensions">,
@@ -55,12 +55,12 @@ export function missingExtensions(
   return names.filter((name) => !engine.extensions.some((other) => other.name === name));
 }
 
-/** Finds the first entry that no single engine can restore from a copy. */
+/** Finds the first entry after a base copy that no single engine can replay. */
 export class EngineChange {
   readonly #base: EngineIdentity;
   readonly #logged: LoggedEngines;
   #first: EngineIdentity | null = null;
-  /** Null: there is none so far. */
+  /** The index of that entry, or null if none has been found yet. */
   index: LogIndex | null = null;
 
   constructor(base: EngineIdentity) {
@@ -68,7 +68,7 @@ export class EngineChange {
     this.#logged = new LoggedEngines(base);
   }
 
-  /** Call it with all entries after the copy, in order. */
+  /** Scans more entries. Pass all entries after the copy, in order. */
   read(entries: readonly Entry[]): void {
     for (const { index, engine } of this.#logged.read(entries)) {
       this.#first ??= engine;
@@ -78,12 +78,12 @@ export class EngineChange {
   }
 }
 
-/** Stops a replay before it executes SQL that the cluster has executed with another engine. */
+/** Stops a replay before it runs SQL that the cluster executed on a different engine. */
 export class EngineGuard {
   readonly #logged: LoggedEngines;
   readonly #own: EngineIdentity;
   readonly #isAllowed: boolean;
-  /** Describes the first entry that was admitted despite another engine; null: none was. */
+  /** Describes the first entry that was admitted despite a different engine, if any. */
   warning: string | null = null;
 
   constructor(base: EngineIdentity, own: EngineIdentity, isAllowed: boolean) {
@@ -92,16 +92,16 @@ export class EngineGuard {
     this.#isAllowed = isAllowed;
   }
 
-  /** Call it with all entries in order, before they are applied. @throws BalsaError REFUSED */
+  /** Checks entries before they are applied. Pass all entries, in order. @throws BalsaError REFUSED */
   admit(entries: readonly Entry[]): void {
     for (const { index, engine } of this.#logged.read(entries)) {
       const differences = engineDifferences(engine, this.#own);
       if (differences.length === 0) continue;
-      const text = `the cluster executed entry ${index} with another engine: this program has ${differences.join("; ")}`;
+      const text = `the cluster executed entry ${index} with a different engine: this build has ${differences.join("; ")}`;
       if (!this.#isAllowed) {
         throw new BalsaError(
           "REFUSED",
-          `${text}. Stored values could differ unnoticed. Restore with the cluster's version and --extension files, ` +
+          `${text}. Stored values could silently differ. Restore with the cluster's version and --extension files, ` +
             `or only up to --index ${index - 1}, or accept the risk with --allow-other-engine (openArchive: allowOtherEngine)`,
         );
       }

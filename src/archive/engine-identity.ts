@@ -1,19 +1,19 @@
-/** What the result of replaying log entries depends on, besides the database and the entries. */
+/** Identifies everything besides the database and the log that affects the result of a replay. */
 
 import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
 import type { Extension } from "../model/extension.ts";
 import { processorAndLibrary } from "../std/processor.ts";
 
-/** The nodes of a cluster agree on all of it. Settings such as `foreign_keys` are in the database and the log. */
+/** The engine that all nodes of a cluster share. Settings such as `foreign_keys` are stored in the database and the log instead. */
 export interface EngineIdentity {
-  /** The versions of better-sqlite3, which determines SQLite, and of Balsa's writer. */
+  /** The versions of better-sqlite3 (which determines the SQLite version) and of Balsa's writer. */
   readonly engineVersion: string;
-  /** Processor architecture and C library, which differ in floating-point rounding: `x64 glibc`. */
+  /** Processor architecture and C library, such as `x64 glibc`. Both affect floating-point rounding. */
   readonly platform: string;
   readonly extensions: readonly Omit<Extension, "path">[];
 }
 
-/** The engine of this process, with these extensions loaded. */
+/** Returns the engine of this process with the given extensions loaded. */
 export function ownEngine(extensions: readonly Extension[]): EngineIdentity {
   return {
     engineVersion: ownEngineVersion(),
@@ -24,7 +24,7 @@ export function ownEngine(extensions: readonly Extension[]): EngineIdentity {
   };
 }
 
-/** The form in log entries. Equal engines have equal texts. */
+/** Serializes an engine for the log. Equal engines produce equal strings. */
 export function encodeEngine({ engineVersion, platform, extensions }: EngineIdentity): string {
   const sorted = [...extensions].sort((one, other) => (one.name < other.name ? -1 : 1));
   return JSON.stringify({ engineVersion, platform, extensions: sorted });
@@ -34,7 +34,7 @@ export function decodeEngine(text: string): EngineIdentity {
   return JSON.parse(text) as EngineIdentity;
 }
 
-/** One line for each difference, such as `x64 musl instead of x64 glibc`; empty: replay gives the same results. */
+/** Describes each difference between two engines, such as `x64 musl instead of x64 glibc`. Empty if they replay identically. */
 export function engineDifferences(recorded: EngineIdentity, actual: EngineIdentity): string[] {
   const pairs = [
     [recorded.engineVersion, actual.engineVersion],

@@ -1,4 +1,4 @@
-/** Downloads an archived copy of the database, and checks its pages and its stored values. */
+/** Downloads a base copy and checks its pages and stored values. */
 
 import { open, rm } from "node:fs/promises";
 import { checkAndDigest } from "../engine/content/whole-file.ts";
@@ -10,23 +10,23 @@ import { type BaseManifest, baseFolder } from "./base-copy.ts";
 import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
 export type FetchedCopy =
-  /** The file has the digest of the stored values that its manifest records. */
+  /** The stored values match the digest in the manifest. */
   | { readonly kind: "verified" }
-  /** The file has the right checksums, but this engine cannot reproduce the digest of its values. */
+  /** The checksums match, but this engine cannot reproduce the digest of the stored values. */
   | { readonly kind: "unverified" }
-  /** The file is the one that was uploaded, but the database in it is damaged. */
+  /** The file matches the upload, but the database it contains is damaged. */
   | { readonly kind: "damagedPages"; readonly problem: string }
-  /** The file is incomplete. */
+  /** A piece is missing or corrupt, so the file is incomplete. */
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
-  /** A file that is replaced. */
+  /** The output file, which is overwritten if it exists. */
   readonly path: string;
   readonly extensions: readonly Extension[];
   fetched(bytes: number, total: number): Promise<void>;
 }
 
-/** @throws an error of the store or of the local disk */
+/** Downloads a base copy to a file and checks it. @throws a store error or a local disk error */
 export async function fetchCopy(
   archive: Archive,
   base: BaseManifest,
@@ -65,8 +65,8 @@ function checkFile(
     if (!isSameEngine) return { kind: "unverified" };
     return damaged("its stored values do not match the digest in its manifest");
   } catch (error) {
-    const isOfEngine = isSqliteError(error) && error.code.startsWith("SQLITE_ERROR");
-    if (isOfEngine && !isSameEngine) return { kind: "unverified" };
+    const isEngineError = isSqliteError(error) && error.code.startsWith("SQLITE_ERROR");
+    if (isEngineError && !isSameEngine) return { kind: "unverified" };
     throw error;
   }
 }

@@ -1,4 +1,4 @@
-/** The public interface for apps that read a continuous backup: the import "balsa/archive". */
+/** The "balsa/archive" entry point, for applications that read a continuous backup. */
 
 export { type OpenArchiveOptions, openArchive, type PastDatabase } from "./open-archive.ts";
 export type { ArchiveCredentials, ProvidedCredentials } from "./s3-store.ts";

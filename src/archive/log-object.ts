@@ -1,16 +1,16 @@
 /**
- * The format of an archived piece of the log: consecutive entries in a gzip file.
+ * The format of a log object: consecutive entries in a gzip file.
  *
- * Its content is a line of JSON, which ends with a line feed, and then the entries. Each entry is
+ * The content is a newline-terminated JSON header followed by the entries, each with this layout:
  *
  *   0  4  length of the payload, little-endian
  *   4  1  kind: 1 command, 2 noop, 3 configuration
  *   5  6  term, little-endian
- *  11  n  payload; of a command: balsa.v1.Command in proto/
+ *  11  n  payload; for a command, balsa.v1.Command in proto/
  *
- * The name is `<last index>-<first index>-<digest>.gz`. The last index comes first, so that a listing which begins after an
- * index finds all objects with later entries. The digest is a SHA-256 of entries and header: objects with different content
- * never have the same name, and a damaged one is detected.
+ * The name is `<last index>-<first index>-<digest>.gz`. The last index comes first, so that a listing that starts after an
+ * index finds every object with later entries. The digest is a SHA-256 of the entries and the header, so objects with different
+ * content never share a name, and corruption is detected.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -19,9 +19,9 @@ import { gunzip, gunzipSync, gzip } from "node:zlib";
 import type { Entry, EntryKind, LogIndex, Term } from "../raft/entry.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
-/** Most entries of an object. A reader keeps as many in memory, to compare overlapping objects. */
+/** Maximum entries per object. A reader remembers this many entries to compare overlapping objects. */
 export const LOG_OBJECT_ENTRIES_MAX = 65_536;
-/** Payload bytes after which an object is complete. One entry may be larger. */
+/** An object is full once it holds this many payload bytes. A single entry may exceed the limit. */
 export const LOG_OBJECT_BYTES = 8 * 1024 * 1024;
 
 const VERSION = 1;
@@ -33,12 +33,12 @@ const KINDS: readonly (EntryKind | undefined)[] = [undefined, "command", "noop",
 
 const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
 const decompress = promisify<Uint8Array, { chunkSize: number }, Buffer>(gunzip);
-/** Output of one step of the decompression: the default of 16 KiB causes many. */
+/** Output chunk size for decompression. The default of 16 KiB needs too many steps. */
 const STEP_BYTES = 1024 * 1024;
-/** Smaller objects are decompressed without another thread, which would take longer. */
+/** Smaller objects are decompressed synchronously, which is faster than using the thread pool. */
 const SMALL_BYTES = 32 * 1024;
 
-/** Facts in the name of an object. */
+/** The fields encoded in a log object's name. */
 export interface LogRange {
   readonly first: LogIndex;
   readonly last: LogIndex;
@@ -53,17 +53,17 @@ export interface LogObjectHeader {
   readonly last: LogIndex;
   /** Term of the entry before the first one. */
   readonly previousTerm: Term;
-  /** Log time of the last entry that has one, ms since 1970; 0: none has. */
+  /** Log time of the last entry that has one, in milliseconds since the epoch; 0 if no entry has a time. */
   readonly timeMs: number;
 }
 
 export interface LogObject {
   readonly header: LogObjectHeader;
-  /** Made when they are needed: many objects that are read ahead would burden the garbage collector. */
+  /** Decodes the entries on demand, so that prefetched objects put little pressure on the garbage collector. */
   entries(): Entry[];
 }
 
-/** Digits of an index in a name: with them, the order of names is that of indexes. */
+/** Zero-pads an index, so that names sort in index order. */
 export function indexText(index: LogIndex): string {
   return String(index).padStart(16, "0");
 }
@@ -72,14 +72,14 @@ export function logObjectName({ first, last, digest }: LogRange): string {
   return `${indexText(last)}-${indexText(first)}-${digest}.gz`;
 }
 
-/** Null if it is not the name of an object of the log. */
+/** Parses the name of a log object. Returns null for any other name. */
 export function parseLogObjectName(name: string): LogRange | null {
   const [, last, first, digest] = /^(\d{16})-(\d{16})-([0-9a-f]{32})\.gz$/.exec(name) ?? [];
   if (last === undefined || first === undefined || digest === undefined) return null;
   return { first: Number(first), last: Number(last), digest };
 }
 
-/** Collects entries for an object. Entries are copied, so their payloads may change afterwards. */
+/** Builds a log object. Entries are copied, so the caller may reuse their payloads. */
 export class LogObjectWriter {
   readonly #cluster: string;
   readonly #previousTerm: Term;
@@ -99,14 +99,14 @@ export class LogObjectWriter {
     return this.#last;
   }
 
-  /** Entries that may be added; 0: it is complete. */
+  /** How many more entries fit; 0 if the object is full. */
   get room(): number {
     if (this.#last === 0) return LOG_OBJECT_ENTRIES_MAX;
     if (this.#payloadBytes >= LOG_OBJECT_BYTES) return 0;
     return LOG_OBJECT_ENTRIES_MAX - (this.#last - this.#first + 1);
   }
 
-  /** `entries`: at least one, which follow those before. */
+  /** Appends one or more entries, which must directly follow those already added. */
   add(entries: readonly Entry[]): void {
     let bytes = 0;
     for (const { payload } of entries) bytes += ENTRY_HEADER_BYTES + payload.length;
@@ -127,7 +127,7 @@ export class LogObjectWriter {
     this.#timeMs = lastTimeOf(entries) || this.#timeMs;
   }
 
-  /** Nothing can be added afterwards. @returns what the name says */
+  /** Finishes the object. No entries can be added afterward. @returns the fields of its name */
   seal(): LogRange {
     const header: LogObjectHeader = {
       balsa: "log",
@@ -144,7 +144,7 @@ export class LogObjectWriter {
     return { first: this.#first, last: this.#last, digest };
   }
 
-  /** The object's content, after `seal`. */
+  /** Returns the compressed content. Call `seal` first. */
   compress(): Promise<Buffer> {
     return compress(Buffer.concat(this.#chunks), { level: 1 });
   }
@@ -159,7 +159,7 @@ function lastTimeOf(entries: readonly Entry[]): number {
   return 0;
 }
 
-/** @throws Error if the object is damaged, of an unknown version, or not what its name says */
+/** Parses a log object. @throws Error if it is damaged, has an unknown version, or does not match its name */
 export async function decodeLogObject(
   cluster: string,
   range: LogRange,
@@ -177,7 +177,9 @@ export async function decodeLogObject(
   }
   const header = JSON.parse(line.toString()) as LogObjectHeader;
   if (header.version !== VERSION) {
-    throw new Error(`it has version ${header.version}, and this program knows ${VERSION}`);
+    throw new Error(
+      `it has format version ${header.version}, but this build supports only version ${VERSION}`,
+    );
   }
   const { first, last } = header;
   if (header.cluster !== cluster || first !== range.first || last !== range.last) {
@@ -191,7 +193,7 @@ function readEntries(bytes: Buffer, from: number, { first, last }: LogObjectHead
   let at = from;
   for (let index = first; index <= last; index += 1) {
     const kind = KINDS[bytes[at + 4] ?? 0];
-    if (kind === undefined) throw new Error(`its entry ${index} is of an unknown kind`);
+    if (kind === undefined) throw new Error(`its entry ${index} has an unknown kind`);
     const payloadAt = at + ENTRY_HEADER_BYTES;
     const end = payloadAt + bytes.readUInt32LE(at);
     const term = bytes.readUIntLE(at + 5, 6);

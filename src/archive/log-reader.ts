@@ -1,8 +1,8 @@
 /**
- * Reads archived log entries in order, and compares objects that overlap.
+ * Reads archived log entries in order and compares overlapping objects.
  *
- * All objects with entries up to the end of the read are opened, also those that add nothing: if they differ, two clusters have
- * written to the archive, and there is no telling which entries are right.
+ * Every object in the requested range is read, even if it adds no entries. If two objects disagree, two clusters have written
+ * to the archive, and there is no way to tell which entries are right.
  */
 
 import { BalsaError } from "../model/errors.ts";
@@ -11,33 +11,33 @@ import { checksum } from "../std/crc.ts";
 import { type Archive, ArchiveDamaged, type StoredLog } from "./archive.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogObject } from "./log-object.ts";
 
-/** Why objects cannot be used, by the digest of a log object or the folder of a copy. Reads add to it, and plans avoid them. */
+/** Maps the digest of a log object, or the folder of a base copy, to the reason it is unusable. Reads add to it; plans avoid it. */
 export type KnownDamage = Map<string, string>;
 
-/** Entries that follow each other, from one object. */
+/** Consecutive entries from one log object. */
 export interface ArchivedEntries {
   readonly entries: readonly Entry[];
-  /** Commit time of the last one, ms since 1970; 0: unknown. */
+  /** Commit time of the last entry in milliseconds since the epoch, or 0 if unknown. */
   readonly timeMs: number;
 }
 
-/** The entry before the first one that is read: that of a copy of the database. */
+/** The entry just before the first one to read, normally the last entry of a base copy. */
 export interface ReadStart extends EntryId {
-  /** CRC-32 of its payload; null or undefined: unknown. */
+  /** CRC-32 of the entry's payload, if known. */
   readonly entryChecksum?: number | null;
 }
 
-/** The reader may lower `until` while it reads. */
+/** Where a read ends. The caller may lower `until` while reading. */
 export interface ReadLimit {
   until: LogIndex;
 }
 
-/** Objects that are fetched at the same time, so that the latency of a bucket hardly matters. */
+/** Maximum number of concurrent downloads, enough to hide the latency of a bucket. */
 const PARALLEL_MAX = 64;
-/** The same in compressed bytes, which bounds the memory. */
+/** Maximum compressed bytes in flight, which bounds memory use. */
 const PARALLEL_BYTES = 16 * 1024 * 1024;
 
-/** Returns null for a damaged object, and notes it. @throws an error of the store */
+/** Reads a log object. If it is damaged, records that in `damage` and returns null. @throws a store error */
 export async function readUsableLog(
   archive: Archive,
   damage: KnownDamage,
@@ -54,10 +54,10 @@ export async function readUsableLog(
 }
 
 /**
- * Yields the entries after `after`, up to `limit.until` at least. It ends earlier, before the first entry that no usable object
+ * Yields the entries after `after`, at least up to `limit.until`. Stops early at the first entry that no usable object
  * contains.
  *
- * @throws BalsaError REFUSED if objects contradict each other; an error of the store
+ * @throws BalsaError REFUSED if objects contradict each other; otherwise a store error
  */
 export async function* readLog(
   archive: Archive,
@@ -70,7 +70,7 @@ export async function* readLog(
     const { first, previousTerm, timeMs } = object.header;
     const entries = object.entries();
     const differing = seen.differenceFrom(entries, previousTerm);
-    // Objects may agree up to the limit, and differ after it.
+    // A conflict beyond the limit does not affect this read.
     if (differing !== null && differing > limit.until) return;
     if (differing !== null) throw await conflictAt(archive, differing, object.header.first);
     const fresh = entries.slice(seen.last + 1 - first);
@@ -89,7 +89,7 @@ export async function* readLog(
   }
 }
 
-/** @param first the first entry of the object that has revealed the conflict */
+/** Builds the error for a conflict at `index`. @param first the first entry of the object that revealed the conflict */
 async function conflictAt(archive: Archive, index: LogIndex, first: LogIndex): Promise<BalsaError> {
   const keys: string[] = [];
   for await (const range of listObjects(archive, index - 1, { until: Math.max(index, first) })) {
@@ -97,8 +97,8 @@ async function conflictAt(archive: Archive, index: LogIndex, first: LogIndex): P
   }
   return new BalsaError(
     "REFUSED",
-    `the archive has two different log entries ${index}: two clusters with the id ${archive.cluster} have written to it, ` +
-      `such as one that was started twice from the same disk. --accept-fork cannot choose between them. ` +
+    `the archive has two different versions of log entry ${index}: two clusters with the id ${archive.cluster} have written to it, ` +
+      `for example because a disk image was started twice. --accept-fork cannot choose between them. ` +
       `Restore up to --index ${index - 1}, or copy the archive and remove the wrong cluster's objects from the copy. ` +
       `The entry is in ${keys.join(", ")}, and in any folder of ${archive.cluster}/base/ with that index`,
   );
@@ -122,13 +122,13 @@ async function* listObjects(
   limit: ReadLimit,
 ): AsyncGenerator<StoredLog> {
   for await (const range of archive.logs(after)) {
-    // No object that ends later contains an entry up to the limit.
+    // Objects that end even later cannot contain an entry at or before the limit.
     if (range.last - LOG_OBJECT_ENTRIES_MAX >= limit.until) return;
     if (range.first <= limit.until) yield range;
   }
 }
 
-/** Fetches some objects ahead, and skips damaged ones. */
+/** Downloads log objects with read-ahead, skipping damaged ones. */
 async function* fetchObjects(
   archive: Archive,
   damage: KnownDamage,
@@ -146,7 +146,7 @@ async function* fetchObjects(
   }
   for await (const range of listObjects(archive, after, limit)) {
     const object = readUsableLog(archive, damage, range);
-    // It is awaited later, or not at all.
+    // Avoid an unhandled rejection: the promise is awaited later, if at all.
     object.catch(() => undefined);
     fetching.push({ range, object });
     bytes += range.bytes;
@@ -157,10 +157,10 @@ async function* fetchObjects(
   while (fetching.length > 0) yield* takeFirst();
 }
 
-/** Remembers the last entries, as many as a later object can contain again. */
+/** Remembers the most recent entries, as far back as a later object can overlap. */
 class SeenEntries {
   readonly #after: EntryId;
-  /** The first entry that is remembered. */
+  /** The first entry whose checksum is known. */
   readonly #first: LogIndex;
   readonly #terms = new Float64Array(LOG_OBJECT_ENTRIES_MAX);
   readonly #checksums = new Uint32Array(LOG_OBJECT_ENTRIES_MAX);
@@ -183,7 +183,7 @@ class SeenEntries {
     }
   }
 
-  /** @returns the first entry that was seen with another content; null: none */
+  /** Returns the first entry that differs from what was seen earlier, or null if all match. */
   differenceFrom(entries: readonly Entry[], previousTerm: Term): LogIndex | null {
     const before = (entries[0]?.index ?? 0) - 1;
     const term = before === this.#after.index ? this.#after.term : this.#termOf(before);
@@ -198,7 +198,7 @@ class SeenEntries {
     return null;
   }
 
-  /** Null if the entry is not remembered. */
+  /** Returns an entry's term, or null if the entry is outside the remembered range. */
   #termOf(index: LogIndex): Term | null {
     const first = Math.max(this.#first, this.last - LOG_OBJECT_ENTRIES_MAX + 1);
     if (index < first || index > this.last) return null;

@@ -1,4 +1,4 @@
-/** Opens a moment of an archive as a temporary SQLite file. */
+/** Restores a point in time from an archive into a temporary SQLite file. */
 
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -19,41 +19,43 @@ import { restoreDatabase } from "./restore.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
-  /** Everything that was committed up to this time. Default: everything that was archived. */
+  /** Restores everything committed up to this time. By default, everything in the archive is restored. */
   readonly at?: Date | undefined;
-  /** Instead of `at`: everything up to this log entry. */
+  /** Restores everything up to this log entry. Cannot be combined with `at`. */
   readonly index?: number | undefined;
-  /** Id of the cluster, if the place has several archives. */
+  /** The cluster's id or a unique prefix of it. Required if the location holds several archives. */
   readonly cluster?: string | undefined;
-  /** Extensions of the cluster. Default none. */
+  /** The SQLite extensions that the cluster loads. Defaults to none. */
   readonly extensions?: readonly ExtensionOptions[] | undefined;
-  /** Returns the credentials of a bucket. Default: the AWS SDK's provider chain, which includes IAM roles. */
+  /** Supplies the credentials for a bucket. Defaults to the AWS SDK's provider chain, which includes IAM roles. */
   readonly credentials?: ArchiveCredentials | undefined;
-  /** Replays writes that the cluster executed with another SQLite, platform or extensions; values may differ. Default false. */
+  /**
+   * Replays writes even if the cluster ran a different SQLite version, platform or set of extensions. Values may then differ.
+   * Defaults to false.
+   */
   readonly allowOtherEngine?: boolean | undefined;
-  /** Restores entries that may be those of a second cluster with the same id. Default false. */
+  /** Restores entries even if they may belong to a second cluster with the same id. Defaults to false. */
   readonly acceptFork?: boolean | undefined;
 }
 
 export interface PastDatabase {
-  /** A plain SQLite file. */
+  /** Path of the restored database, a plain SQLite file. */
   readonly path: string;
   /** The last log entry in the file, and when it was committed. */
   readonly index: number;
   readonly writtenAt: Date;
   /**
-   * The last entry as of which all stored values were compared with a digest that a majority of the nodes confirmed in
-   * a daily content check; null: the replayed log had no such check. Of other entries
-   * only the results and row counts were compared.
+   * The last entry at which all stored values matched a digest that a majority of the nodes confirmed in a daily content check.
+   * Null if the replayed log contains no such check. For other entries, only results and row counts are compared.
    */
   readonly verifiedIndex: number | null;
-  /** What `balsa restore` prints as warnings, such as a damaged object that was avoided. Usually empty. */
+  /** The warnings that `balsa restore` would print, for example about a damaged object that was skipped. Usually empty. */
   readonly warnings: readonly string[];
-  /** Removes the file. */
+  /** Deletes the file. */
   close(): Promise<void>;
 }
 
-/** All archives at the URL. @throws BalsaError INVALID_ARGUMENT */
+/** Lists the archives at a URL. @throws BalsaError INVALID_ARGUMENT if the URL is invalid or holds no archive */
 export async function listArchives(
   url: string,
   credentials?: ArchiveCredentials,
@@ -61,20 +63,20 @@ export async function listArchives(
   const store = openStore(url, credentials);
   const clusters = (await store.folders()).filter((name) => /^[0-9a-f]{32}$/.test(name));
   if (clusters.length > 0) return clusters.map((cluster) => new Archive(store, cluster));
-  throw new BalsaError("INVALID_ARGUMENT", `${store.name} has no archive of a cluster`);
+  throw new BalsaError("INVALID_ARGUMENT", `${store.name} contains no cluster archive`);
 }
 
 /**
- * Restores a moment to a temporary file. Checking the file and executing the logged writes again blocks the thread.
+ * Restores the database as of a past time or log entry to a temporary file. Checking and replaying block the calling thread.
  *
  * @example
  * const past = await openArchive("file:///mnt/backup", { at: new Date("2026-12-18T14:05:00Z") });
  * console.log(past.path, past.index, past.warnings);
  * await past.close();
  *
- * @throws BalsaError INVALID_ARGUMENT if the moment is outside the archive; REFUSED if objects that it needs are missing or
- * damaged, after a fork, or for another engine; INTERNAL if the replay has other results than the cluster; UNAVAILABLE if the
- * archive cannot be read at the moment, so that a retry may help
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if required objects are missing or
+ * damaged, the archive has forked, or the engine differs; INTERNAL if the replay diverges from the cluster's results;
+ * UNAVAILABLE if the archive cannot be read right now, in which case a retry may help
  */
 export async function openArchive(
   url: string,
@@ -84,7 +86,7 @@ export async function openArchive(
   const risks = ["allowOtherEngine", "acceptFork"] as const;
   checkNames("openArchive", options, [...names, ...risks]);
   for (const risk of risks) {
-    if (typeof (options[risk] ?? false) !== "boolean") throw wrong(risk, "must be true or false");
+    if (typeof (options[risk] ?? false) !== "boolean") throw invalid(risk, "must be true or false");
   }
   const target = targetOf(options.at, options.index);
   try {
@@ -108,7 +110,7 @@ async function restoreMoment(
     const ids = archives.map((one) => one.cluster).join(", ");
     throw new BalsaError(
       "INVALID_ARGUMENT",
-      `choose one of these clusters with the option cluster: ${ids}`,
+      `use the "cluster" option to choose one of these clusters: ${ids}`,
     );
   }
   const extensions = readExtensions(given).map(learnNames);
@@ -128,16 +130,16 @@ async function restoreMoment(
 }
 
 function targetOf(at: Date | undefined, index: number | undefined): RestoreTarget {
-  if (at !== undefined && index !== undefined) throw wrong("at", "excludes index: give only one");
+  if (at !== undefined && index !== undefined) throw invalid("at", "cannot be combined with index");
   if (index !== undefined) {
     if (Number.isSafeInteger(index) && index > 0) return { kind: "index", index };
-    throw wrong("index", "must be the index of a log entry, an integer from 1");
+    throw invalid("index", "must be the index of a log entry, a positive integer");
   }
   if (at === undefined) return { kind: "latest" };
   if (isDate(at) && !Number.isNaN(at.getTime())) return { kind: "time", timeMs: at.getTime() };
-  throw wrong("at", 'must be a valid Date, as in new Date("2026-12-18T14:05:00Z")');
+  throw invalid("at", 'must be a valid Date, as in new Date("2026-12-18T14:05:00Z")');
 }
 
-function wrong(option: string, why: string): BalsaError {
+function invalid(option: string, why: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", `option "${option}" ${why}`, { facts: { option } });
 }

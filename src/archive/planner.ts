@@ -1,45 +1,45 @@
 /**
- * The restore planner: which moments an archive can restore, and from which copies of the database.
+ * The restore planner, which decides what an archive can restore and from which base copies.
  *
- * It is a pure function of the usable objects. Callers leave out what they know to be damaged, so a plan avoids it.
+ * The planner is a pure function of the usable objects. Callers omit objects known to be damaged, so plans route around them.
  */
 
 import type { LogIndex } from "../raft/entry.ts";
 import type { BaseManifest } from "./base-copy.ts";
 
-/** Log entries from `first` to `last`, both included. */
+/** Log entries from `first` to `last`, inclusive. */
 export interface EntryRange {
   readonly first: LogIndex;
   readonly last: LogIndex;
 }
 
-/** What the planner needs to know of a copy of the database. */
+/** The fields of a base copy that the planner needs. */
 export type PlannedBase = Pick<BaseManifest, "index" | "missing">;
 
-/** A part of the log of which every moment can be restored. */
+/** A range of the log in which every entry can be restored. */
 export interface ArchivePart<Base = BaseManifest> extends EntryRange {
-  /** Copies of the database in it, sorted by index. The first one has the entry `first`. */
+  /** The base copies in this range, sorted by index. The first copy is at entry `first`. */
   readonly bases: readonly Base[];
 }
 
 /** Entries that no restore can replay. */
 export interface ArchiveGap extends EntryRange {
-  /** The reason that the next copy declares. Null: objects were lost or damaged. */
+  /** The reason declared by the next base copy, or null if objects were lost or damaged. */
   readonly reason: string | null;
 }
 
 export interface Coverage<Base = BaseManifest> {
-  /** In the order of the log; empty: there is no usable copy of the database. */
+  /** The restorable ranges in log order. Empty if there is no usable base copy. */
   readonly parts: readonly ArchivePart<Base>[];
-  /** Between the parts and after the last one, in the order of the log. */
+  /** The gaps between the parts and after the last part, in log order. */
   readonly gaps: readonly ArchiveGap[];
 }
 
-/** A set of log entries as sorted ranges. Its memory grows with the number of holes, not with that of objects. */
+/** A set of log entries, stored as sorted ranges. Memory use grows with the number of gaps, not the number of objects. */
 export class EntryRanges implements Iterable<EntryRange> {
   readonly #ranges: EntryRange[] = [];
 
-  /** Ranges may overlap and come in any order. Ascending order is the fast path. */
+  /** Adds a range. Ranges may overlap and arrive in any order; ascending order is the fast path. */
   add({ first, last }: EntryRange): void {
     const ranges = this.#ranges;
     let to = ranges.length;
@@ -61,11 +61,11 @@ export class EntryRanges implements Iterable<EntryRange> {
 }
 
 /**
- * Plans all restores. Copies and log objects may come in any order, and may overlap.
+ * Computes the restorable ranges and the gaps between them. Copies and log objects may be in any order and may overlap.
  *
- * @param bases the complete copies of the database
- * @param log the usable log objects, or an `EntryRanges` of them
- * @param knownLast the last entry that is known to have been archived, also by a damaged object
+ * @param bases the complete base copies
+ * @param log the usable log objects, or their `EntryRanges`
+ * @param knownLast the last entry known to have been archived, even if its object is damaged
  */
 export function planCoverage<Base extends PlannedBase>(
   bases: readonly Base[],
@@ -94,7 +94,7 @@ export function planCoverage<Base extends PlannedBase>(
   return { parts, gaps };
 }
 
-/** A copy explains only the entries that it declares as missing. */
+/** Returns the gaps before a base copy. Only the entries that the copy declares as missing get a reason. */
 function gapsBefore({ index: last, missing }: PlannedBase, first: LogIndex): ArchiveGap[] {
   if (missing === null || missing.first > last) return [{ first, last, reason: null }];
   if (missing.first <= first) return [{ first, last, reason: missing.reason }];

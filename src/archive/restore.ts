@@ -1,8 +1,9 @@
 /**
- * Restores the database of a cluster as of any log entry or time in its archive.
+ * Restores a cluster's database as of any log entry or time in its archive.
  *
- * The planned copy is fetched and checked, and the log entries after it are replayed through the writer's own code. After a
- * damaged object, or a copy that leads to other results than the cluster had, the restore is planned again without it.
+ * The planned base copy is downloaded and checked, and the log after it is replayed through the writer's own code. If an object
+ * is damaged, or the replay from a copy diverges from the cluster's results, the restore is replanned without that object or
+ * copy.
  */
 
 import { EngineFault } from "../engine/engine-fault.ts";
@@ -30,28 +31,28 @@ import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
 /** Risks that the user has accepted. Each defaults to false. */
 export interface AcceptedRisks {
-  /** Replays SQL that the cluster executed with another SQLite, platform or set of extensions. */
+  /** Replays SQL even if the cluster ran a different SQLite version, platform or set of extensions. */
   readonly allowOtherEngine?: boolean;
-  /** Restores entries that may be those of a second cluster with the same id. */
+  /** Restores entries even if they may belong to a second cluster with the same id. */
   readonly acceptFork?: boolean;
-  /** Begins with a copy that has damaged pages if no intact one leads to the target. */
+  /** Starts from a copy with damaged pages if no intact copy can reach the target. */
   readonly keepDamaged?: boolean;
 }
 
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
-  /** A file that is replaced. After a failure it may remain. */
+  /** The output file, which is overwritten if it exists. A failed restore may leave it behind. */
   readonly path: string;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
-    /** Called again after a damaged object. */
+    /** Called with the initial plan, and again whenever damage forces a new plan. */
     planned(plan: RestorePlan): void;
     fetched(bytes: number, total: number): Promise<void>;
     replayed(index: LogIndex): Promise<void>;
   };
 }
 
-/** An entry and its commit time, ms since 1970. */
+/** A log entry and its commit time, in milliseconds since the epoch. */
 export interface Moment {
   readonly index: LogIndex;
   readonly timeMs: number;
@@ -59,27 +60,30 @@ export interface Moment {
 
 export interface Restored extends Moment {
   readonly plan: RestorePlan;
-  /** The first write after a target time; null: there is none, or the target is no time. */
+  /** The first write after the target time. Null if there is none or the target is not a time. */
   readonly next: Moment | null;
-  /** The last entry as of which all stored values were compared with a digest that a majority confirmed; null: none. */
+  /** The last entry at which all stored values matched a majority-confirmed digest, or null if there was no such check. */
   readonly verifiedIndex: LogIndex | null;
-  /** The copy has the digest that the node which made it computed. That shows no fault which the node already had. */
+  /**
+   * Whether the base copy matches the digest computed by the node that made it. This cannot reveal values already wrong on that
+   * node.
+   */
   readonly matchesManifest: boolean;
-  /** Only with `keepDamaged`. */
+  /** Whether the database has damaged pages, which is possible only with `keepDamaged`. */
   readonly isDamaged: boolean;
   readonly warnings: readonly string[];
-  /** Settings of the cluster at that moment. */
+  /** The cluster's settings at the restored entry. */
   readonly settings: ClusterSettings;
 }
 
-/** More than the clocks of two machines should differ. */
+/** Maximum plausible clock skew between two machines. */
 const AHEAD_MS_MAX = 5_000;
 
 /**
- * Writes a node's database as of the target to `path`.
+ * Writes the database as of the target to `path`.
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a risk
- * was not accepted; INTERNAL if the replay has other results than the cluster. Other errors are those of the store or the disk
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a
+ * risk was not accepted; INTERNAL if the replay diverges from the cluster's results. Store and disk errors are passed through.
  */
 export async function restoreDatabase(
   archive: Archive,
@@ -90,7 +94,7 @@ export async function restoreDatabase(
     hasAvoided: false,
     differs: null,
   };
-  // The second round uses a suspect copy, because no other one leads to the target.
+  // The second attempt allows suspect copies, because no other copy can reach the target.
   for (;;) {
     try {
       return await restoreFromAny(archive, options, search);
@@ -100,20 +104,23 @@ export async function restoreDatabase(
       if (avoidsSuspect && hasAvoided)
         Object.assign(search, { avoidsSuspect: false, differs: null });
       else if (differs === null || error instanceof ReplayDiffers) throw error;
-      else throw new ReplayDiffers(`${differs.message}. No older copy helps: ${error.message}`);
+      else
+        throw new ReplayDiffers(
+          `${differs.message}. Restoring from an older copy also failed: ${error.message}`,
+        );
     }
   }
 }
 
-/** The state of the search for a copy with the cluster's values. */
+/** The state of the search for a base copy that has the cluster's values. */
 interface Search {
   avoidsSuspect: boolean;
   hasAvoided: boolean;
-  /** Why the first copy was given up during its replay; null: none was. */
+  /** The first divergence that caused a copy to be abandoned, if any. */
   differs: ReplayDiffers | null;
 }
 
-/** Why the planned copy may have wrong values; null: there is no sign of that. */
+/** Returns the reason the planned copy may contain wrong values, or null if there is none. */
 function suspicionOf({ base, copies: { manifests } }: RestorePlan): string | null {
   const next = manifests.find(({ index }) => index > base.index);
   if (next === undefined || !isReplaced(base, next)) return null;
@@ -129,7 +136,7 @@ async function restoreFromAny(
   const damage: KnownDamage = new Map();
   const withDamagedPages: string[] = [];
   let mayBeDamaged = false;
-  // Each further round knows another damaged object, or is the first that accepts damaged pages.
+  // The loop repeats only after finding more damage, or once to allow damaged pages.
   for (;;) {
     let plan: RestorePlan;
     try {
@@ -138,8 +145,8 @@ async function restoreFromAny(
       if (!(error instanceof BalsaError)) throw error;
       if (withDamagedPages.length === 0) throw search.differs ?? error;
       if (options.keepDamaged !== true) {
-        const way = "balsa restore --keep-damaged writes a file with the damaged pages";
-        throw new BalsaError(error.code, `${error.message}. ${way}`);
+        const advice = "balsa restore --keep-damaged writes a file with the damaged pages";
+        throw new BalsaError(error.code, `${error.message}. ${advice}`);
       }
       for (const folder of withDamagedPages.splice(0)) damage.delete(folder);
       mayBeDamaged = true;
@@ -151,7 +158,7 @@ async function restoreFromAny(
       search.hasAvoided = true;
       continue;
     }
-    demandPermitted(plan, target.kind === "time" ? plan.base.index : plan.lastIndex, options);
+    requirePermitted(plan, target.kind === "time" ? plan.base.index : plan.lastIndex, options);
     events.planned(plan);
     const copy = await fetchCopy(archive, plan.base, { ...options, fetched: events.fetched });
     if (copy.kind === "damagedObjects" || (copy.kind === "damagedPages" && !mayBeDamaged)) {
@@ -163,13 +170,13 @@ async function restoreFromAny(
     const restored = await replayPlan({ archive, damage, plan, options, search }, copy);
     if (restored !== null) return restored;
     if (damage.size === known) {
-      throw new BalsaError("UNAVAILABLE", "objects were removed during the restore: repeat it");
+      throw new BalsaError("UNAVAILABLE", "objects were removed during the restore; try again");
     }
   }
 }
 
-/** @throws BalsaError unless the plan may be followed up to the entry `index` */
-function demandPermitted(
+/** Checks that the options permit a replay up to `index`. @throws BalsaError if extensions are missing or a fork is not accepted */
+function requirePermitted(
   { base, copies }: RestorePlan,
   index: LogIndex,
   { extensions, acceptFork = false, allowOtherEngine = false }: RestoreOptions,
@@ -177,13 +184,13 @@ function demandPermitted(
   const missing = missingExtensions(base, { extensions });
   if (missing.length > 0 && !allowOtherEngine) {
     const names = missing.join(", ");
-    const message = `the cluster loads SQLite extensions that the restore needs too: name ${names} with --extension`;
+    const message = `the cluster loads SQLite extensions that the restore also needs: pass ${names} with --extension`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
   const [fork] = copies.forks;
   if (fork === undefined || index < fork.index || acceptFork) return;
-  const way = `Restore up to --index ${fork.index - 1}, or give --accept-fork (openArchive: acceptFork) and check the data`;
-  throw new BalsaError("REFUSED", `${forkText(fork)}. ${way}`);
+  const advice = `Restore up to --index ${fork.index - 1}, or pass --accept-fork (openArchive: acceptFork) and check the data`;
+  throw new BalsaError("REFUSED", `${forkText(fork)}. ${advice}`);
 }
 
 interface Attempt {
@@ -194,7 +201,7 @@ interface Attempt {
   readonly search: Search;
 }
 
-/** @returns null if planned entries could not be read, or the copy may be the cause of other results */
+/** Replays a plan. @returns null if planned entries are unreadable, or if the base copy may have caused a divergence */
 async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored | null> {
   const { damage, plan, options } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
@@ -219,11 +226,11 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
     const isDamaged = copy.kind === "damagedPages";
     return { index: at.index, timeMs, ...end, plan, ...checks, isDamaged, warnings, settings };
   } catch (error) {
-    // After a content check has confirmed the copy's values, an older copy would fail in the same way.
+    // Try an older copy, unless a content check has confirmed this one: then an older copy would fail in the same way.
     if (error instanceof ReplayDiffers && replay?.checkedIndex === null) {
       const { index, node } = plan.base;
       attempt.search.differs ??= error;
-      const problem = `node ${node}'s copy of entry ${index} leads to other results than the cluster had`;
+      const problem = `node ${node}'s copy of entry ${index} produces results that differ from the cluster's`;
       damage.set(baseFolder(plan.base), problem);
       return null;
     }
@@ -235,7 +242,7 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
   }
 }
 
-/** @returns null if the usable log ends before the target */
+/** Replays the log up to the target. @returns null if the usable log ends before the target */
 async function replayLog(
   attempt: Attempt,
   replay: LogReplay,
@@ -251,12 +258,12 @@ async function replayLog(
   const limit: ReadLimit = { until: plan.lastIndex };
   let next: Moment | null = null;
   for await (const { entries, timeMs } of readLog(archive, damage, base, limit)) {
-    // Commit times never decrease, so most objects need no closer look.
+    // Commit times never decrease, so most objects do not need to be searched.
     if (target.kind === "time" && timeMs > target.timeMs)
       next ??= firstAfter(entries, target.timeMs);
     if (next !== null) limit.until = Math.min(limit.until, next.index - 1);
     const wanted = entries.filter(({ index }) => index <= limit.until);
-    demandPermitted(plan, wanted.at(-1)?.index ?? 0, options);
+    requirePermitted(plan, wanted.at(-1)?.index ?? 0, options);
     guard.admit(wanted);
     await applyAll(attempt, replay, wanted);
     await events.replayed(replay.at.index);
@@ -272,19 +279,19 @@ function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
   return null;
 }
 
-/** If an entry has other effects than on its leader, the majority's verdict about it counts. */
+/** Applies entries. If an entry's effects differ from the leader's, the majority's logged verdict decides. */
 async function applyAll(
   attempt: Attempt,
   replay: LogReplay,
   entries: readonly Entry[],
 ): Promise<void> {
-  let judged = 0;
+  let resolvedIndex = 0;
   for (let rest = entries; rest.length > 0; ) {
     const mismatch = replay.apply(rest);
     if (mismatch === null) return;
     const verdict = await findVerdict(attempt, replay.at, mismatch.index);
-    if (verdict === null || judged === mismatch.index) throw differs(mismatch);
-    judged = mismatch.index;
+    if (verdict === null || resolvedIndex === mismatch.index) throw divergenceError(mismatch);
+    resolvedIndex = mismatch.index;
     replay.settle(verdict);
     rest = rest.filter(({ index }) => index > replay.at.index);
   }
@@ -304,22 +311,25 @@ async function findVerdict(
   return null;
 }
 
-function differs({ index, detail }: DigestMismatch): BalsaError {
-  const message = `entry ${index} has other effects here than on its leader (${detail}). The last moment is index ${index - 1}`;
+function divergenceError({ index, detail }: DigestMismatch): BalsaError {
+  const message = `entry ${index} has different effects here than it had on the leader (${detail}). The last restorable index is ${index - 1}`;
   return new ReplayDiffers(message);
 }
 
-/** After a clock was ahead, log time stands still until the clock has caught up. `latestMs`: the latest time read. */
+/**
+ * Warns if log time is ahead of a clock. After a forward clock jump, log time stalls until the clocks catch up.
+ * @param latestMs the latest commit time that the restore has read
+ */
 function clockWarnings({ base, copies: { manifests } }: RestorePlan, latestMs: number): string[] {
   const following = manifests.find(({ index }) => index > base.index) ?? base;
   const seen = [
-    { timeMs: latestMs, clockMs: Date.now(), whose: "this machine" },
-    { timeMs: following.timeMs, clockMs: following.madeAtMs, whose: `node ${following.node}` },
+    { timeMs: latestMs, clockMs: Date.now(), owner: "this machine" },
+    { timeMs: following.timeMs, clockMs: following.madeAtMs, owner: `node ${following.node}` },
   ];
   const ahead = seen.find(({ timeMs, clockMs }) => timeMs - clockMs > AHEAD_MS_MAX);
   if (ahead === undefined) return [];
   return [
-    `log time was ahead of the clock: it had reached ${formatTime(ahead.timeMs)} when the clock of ${ahead.whose} showed ` +
-      `${formatTime(ahead.clockMs)}. --at may leave out writes since the jump, whose times are too late: use --index`,
+    `log time was ahead of the clock: it had reached ${formatTime(ahead.timeMs)} when the clock of ${ahead.owner} showed ` +
+      `${formatTime(ahead.clockMs)}. --at may omit writes made since the jump, because their timestamps are too late; use --index instead`,
   ];
 }

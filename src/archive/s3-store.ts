@@ -1,4 +1,4 @@
-/** Keeps an archive in an S3 bucket, or in another store with the same interface, through the AWS SDK. */
+/** Stores an archive in an S3 bucket or an S3-compatible store, using the AWS SDK. */
 
 import { createHash } from "node:crypto";
 import type { Readable } from "node:stream";
@@ -7,19 +7,19 @@ import { BalsaError } from "../model/errors.ts";
 import { isError, messageOf } from "../std/error-message.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
-/** Time limit of a request with its credentials and its retries. Objects are at most some MiB. */
+/** Timeout for a request, including fetching credentials and all retries. Objects are at most a few MiB. */
 const REQUEST_MS_MAX = 120_000;
 const ATTEMPTS_MAX = 4;
 /** A restore fetches 64 objects at once. */
 const AGENT = { keepAlive: true, maxSockets: 128 };
-/** An attempt fails after this time without a connection, or without any data. */
+/** Timeouts for connecting and for an idle socket, per attempt. */
 const HTTP = {
   connectionTimeout: 10_000,
   socketTimeout: 30_000,
   httpAgent: AGENT,
   httpsAgent: AGENT,
 };
-/** Without a logger the SDK prints to the console, into the node's JSON log. */
+/** Without a logger, the SDK prints to the console and corrupts the node's JSON log. */
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
 const NO_VERSION_WARNING = "AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED";
 
@@ -27,22 +27,22 @@ const NO_CREDENTIALS =
   "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, give this machine an IAM role, " +
   "or check the profile (AWS_PROFILE) in ~/.aws/credentials";
 
-/** What to do about an error code of S3. */
+/** Advice for the operator, by S3 error code. */
 const ADVICE: { readonly [code: string]: string } = {
   AccessDenied:
     "allow s3:PutObject, s3:GetObject, s3:ListBucket and s3:DeleteObject for these credentials",
-  BadDigest: "the upload was damaged on its way; check the network",
+  BadDigest: "the upload was corrupted in transit; check the network",
   ExpiredToken: "renew the credentials",
   InvalidAccessKeyId: "check the access key, and the endpoint in the URL",
   InvalidObjectState: "the object is in cold storage: restore it there first",
   NoSuchBucket: "create the bucket, or correct the URL",
-  RequestTimeTooSkewed: "correct the clock of this machine",
+  RequestTimeTooSkewed: "correct this machine's clock",
   SignatureDoesNotMatch: "the secret key is wrong",
 };
 
 /**
- * A function that returns credentials, such as a provider of the AWS SDK. It is called again five minutes before `expiration`,
- * and after a request has failed.
+ * A function that returns credentials, such as an AWS SDK credential provider. It is called again five minutes before
+ * `expiration` and after any failed request.
  */
 export type ArchiveCredentials = () => Promise<ProvidedCredentials>;
 
@@ -55,38 +55,38 @@ export interface ProvidedCredentials {
 
 export interface S3StoreOptions {
   readonly bucket: string;
-  /** Begins all keys: empty, or ends with a slash. */
+  /** Prefix of all keys. Ends with a slash unless it is empty. */
   readonly prefix: string;
   readonly region: string;
-  /** Null: Amazon's for the region. */
+  /** A custom endpoint, or null to use Amazon's endpoint for the region. */
   readonly endpoint: string | null;
 }
 
-/** `s3://BUCKET/PREFIX?region=…&endpoint=…`. @throws BalsaError INVALID_ARGUMENT, without secrets */
+/** Parses `s3://BUCKET/PREFIX?region=…&endpoint=…`. @throws BalsaError INVALID_ARGUMENT, whose message never contains secrets */
 export function parseS3Url(text: string): S3StoreOptions {
-  if (!URL.canParse(text)) throw wrong("it is not a URL");
+  if (!URL.canParse(text)) throw invalid("it is not a URL");
   const url = new URL(text);
   const endpoint = url.searchParams.get("endpoint");
   const hasSecret = (one: URL) => one.username !== "" || one.password !== "";
   if (endpoint !== null && !/^https?:\/\//.test(endpoint)) {
-    throw wrong("the endpoint must begin with https:// or http://");
+    throw invalid("the endpoint must begin with https:// or http://");
   }
-  if (endpoint !== null && !URL.canParse(endpoint)) throw wrong("the endpoint is not a URL");
+  if (endpoint !== null && !URL.canParse(endpoint)) throw invalid("the endpoint is not a URL");
   if (hasSecret(url) || (endpoint !== null && hasSecret(new URL(endpoint)))) {
-    throw wrong(
+    throw invalid(
       "a URL must not contain credentials, because other users of the machine can see it",
     );
   }
   const unknown = [...url.searchParams.keys()].find((name) => !/^(region|endpoint)$/.test(name));
-  if (unknown !== undefined) throw wrong(`it has the unknown parameter ${unknown}`);
-  if (url.hostname === "") throw wrong("the bucket is missing");
+  if (unknown !== undefined) throw invalid(`it has an unknown parameter ${unknown}`);
+  if (url.hostname === "") throw invalid("the bucket is missing");
   const path = decodeURIComponent(url.pathname).replace(/^\/+|\/+$/g, "");
   const region = url.searchParams.get("region") ?? process.env["AWS_REGION"] ?? "us-east-1";
   const prefix = path === "" ? "" : `${path}/`;
   return { bucket: url.hostname, prefix, region, endpoint: endpoint?.replace(/\/+$/, "") ?? null };
 }
 
-function wrong(why: string): BalsaError {
+function invalid(why: string): BalsaError {
   const example = "s3://BUCKET/PREFIX?region=eu-central-1";
   return new BalsaError("INVALID_ARGUMENT", `the archive must be given as ${example}: ${why}`);
 }
@@ -101,23 +101,23 @@ export class S3Store implements ObjectStore {
   readonly name: string;
   readonly #options: S3StoreOptions;
   readonly #credentials: ArchiveCredentials | undefined;
-  /** Loading blocks the thread, so it begins before the node does. Programs without a bucket never load it. */
+  /** Loading the SDK blocks the thread, so it starts before the node does. Programs that use no bucket never load it. */
   readonly #sdk = import("@aws-sdk/client-s3");
   #client: Sdk.S3Client | null = null;
-  /** Of the first client. Later ones keep its connections. */
+  /** The first client's request handler. Later clients reuse it to keep its connections. */
   #http: Sdk.S3Client["config"]["requestHandler"] | null = null;
 
-  /** @param credentials default: the SDK's provider chain */
+  /** @param credentials defaults to the SDK's provider chain */
   constructor(options: S3StoreOptions, credentials?: ArchiveCredentials) {
     this.#options = options;
     this.#credentials = credentials;
     this.name = `s3://${options.bucket}/${options.prefix}`.replace(/\/$/, "");
-    // Each request reports it.
+    // If the import fails, every request reports the error.
     this.#sdk.catch(() => {});
   }
 
   async put(key: string, content: Uint8Array): Promise<string> {
-    // Unlike the SDK's default checksum, all stores know this one.
+    // Every S3-compatible store supports MD5, unlike the SDK's default checksum.
     const md5 = createHash("md5").update(content).digest("base64");
     const input = { ...this.#objectOf(key), Body: content, ContentMD5: md5 };
     const { ETag = "" } = await this.#request((sdk, client, options) =>
@@ -130,7 +130,7 @@ export class S3Store implements ObjectStore {
     const content = await this.#request(async (sdk, client, options) => {
       const command = new sdk.GetObjectCommand(this.#objectOf(key));
       let bytes: Uint8Array = new Uint8Array(0);
-      // Inside the SDK's retries, which would not cover a download that breaks off.
+      // Read the body inside the SDK's retry loop, so that an interrupted download is retried too.
       command.middlewareStack.add(
         (next) => async (input) => {
           const result = await next(input);
@@ -158,7 +158,7 @@ export class S3Store implements ObjectStore {
     );
   }
 
-  /** A request that was broken off leaves nothing, because no object is uploaded in parts. */
+  /** Does nothing: there are no multipart uploads, so an interrupted request leaves nothing behind. */
   async removeLeftovers(): Promise<void> {}
 
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
@@ -167,7 +167,7 @@ export class S3Store implements ObjectStore {
     for await (const page of this.#pages({ Prefix: root + prefix, ...from })) {
       for (const { Key = "", Size = 0, ETag = "" } of page.Contents ?? []) {
         const key = Key.slice(root.length);
-        // Not every store begins after `after`.
+        // Some stores ignore StartAfter.
         if (key > after) yield { key, bytes: Size, version: ETag.replaceAll('"', "") };
       }
     }
@@ -192,7 +192,7 @@ export class S3Store implements ObjectStore {
       const next = page.NextContinuationToken;
       if (page.IsTruncated === true && (!next || next === token)) {
         throw new Error(
-          `${this.name} returns an incomplete listing: the store must support ListObjectsV2`,
+          `${this.name} returned an incomplete listing: the store must support ListObjectsV2`,
         );
       }
       yield page;
@@ -208,23 +208,21 @@ export class S3Store implements ObjectStore {
   async #request<T>(send: Send<T>): Promise<T> {
     const sdk = await this.#sdk;
     const client = this.#client ?? this.#connect(sdk);
-    const late = new AbortController();
+    const controller = new AbortController();
     let timer: NodeJS.Timeout | undefined;
-    // The signal alone would not end the wait for credentials.
+    // The abort signal alone would not interrupt the wait for credentials.
     const timeout = new Promise<never>((_resolve, reject) => {
       timer = setTimeout(() => {
-        reject(
-          new Error(`no answer from it, or no credentials, within ${REQUEST_MS_MAX / 1_000} s`),
-        );
-        late.abort();
+        reject(new Error(`no response or no credentials within ${REQUEST_MS_MAX / 1_000} s`));
+        controller.abort();
       }, REQUEST_MS_MAX);
     });
     try {
-      return await Promise.race([timeout, send(sdk, client, { abortSignal: late.signal })]);
+      return await Promise.race([timeout, send(sdk, client, { abortSignal: controller.signal })]);
     } catch (error) {
-      // A client keeps its credentials. The next one reads them again, so that keys can be replaced without a restart.
+      // A client caches its credentials. Discard it so that rotated keys take effect without a restart.
       if (this.#client === client) this.#client = null;
-      // Callers tell an object in cold storage by S3's code.
+      // Callers use the S3 error code to recognize an object in cold storage.
       throw Object.assign(new Error(this.#explain(error)), { code: (error as SdkError).name });
     } finally {
       clearTimeout(timer);
@@ -242,7 +240,7 @@ export class S3Store implements ObjectStore {
       maxAttempts: ATTEMPTS_MAX,
       requestHandler: this.#http ?? HTTP,
       requestChecksumCalculation: "WHEN_REQUIRED",
-      // The archive checks its objects itself, and must tell a damaged one from a failed request.
+      // The archive validates objects itself, because it must distinguish damage from a failed request.
       responseChecksumValidation: "WHEN_REQUIRED",
       logger: SILENT,
     } as const;
@@ -259,7 +257,7 @@ export class S3Store implements ObjectStore {
     return this.#client;
   }
 
-  /** Quotes neither a server's message nor a provider's: they may contain parts of the credentials. */
+  /** Describes a failed request. Never quotes a server's or a provider's message, which may contain parts of the credentials. */
   #explain(error: unknown): string {
     if (error instanceof ExplainedError) return error.message;
     const { name = "", code, $response: response } = error as SdkError;
@@ -275,16 +273,16 @@ export class S3Store implements ObjectStore {
       status === 301 || name === "AuthorizationHeaderMalformed"
         ? `add ?region=${headers["x-amz-bucket-region"] ?? "…"} to the URL`
         : status >= 500 || status === 429
-          ? "the store is busy or has a fault; try again later"
-          : (ADVICE[name] ?? "check the URL, and the store's log");
-    return `${this.name} refuses the request: ${reason}; ${advice}`;
+          ? "the store is overloaded or failing; try again later"
+          : (ADVICE[name] ?? "check the URL and the store's log");
+    return `${this.name} rejected the request: ${reason}; ${advice}`;
   }
 }
 
 interface SdkError {
   readonly name?: string;
   readonly code?: string;
-  /** Absent if no server has answered. */
+  /** Absent if no response was received. */
   readonly $response?: HttpResponse;
 }
 
@@ -293,10 +291,13 @@ interface HttpResponse {
   readonly headers: Record<string, string>;
 }
 
-/** Its message needs no explanation. */
+/** An error whose message is already suitable for the user. */
 class ExplainedError extends Error {}
 
-/** The SDK would take a web page, such as a store's console, for an empty listing or for an object. */
+/**
+ * Middleware that rejects HTML responses, such as a store's web console. The SDK would treat them as an object or an empty
+ * listing.
+ */
 const refuseWebPages =
   <I, R extends { response: unknown }>(next: (input: I) => Promise<R>) =>
   async (input: I) => {
@@ -305,7 +306,7 @@ const refuseWebPages =
     if (statusCode >= 300 || !headers["content-type"]?.startsWith("text/html")) return result;
     body.destroy();
     throw new ExplainedError(
-      "the archive's endpoint answers with a web page: give the address of its S3 API",
+      "the archive's endpoint returned a web page; use the address of its S3 API",
     );
   };
 
@@ -314,13 +315,11 @@ async function callProvider(provider: ArchiveCredentials): Promise<ProvidedCrede
     return checkCredentials(await provider());
   } catch (error) {
     const name = isError(error) ? error.name : typeof error;
-    throw new ExplainedError(
-      `the function that returns the credentials of the archive failed with ${name}`,
-    );
+    throw new ExplainedError(`the archive's credentials function failed with ${name}`);
   }
 }
 
-/** Copies only the known fields, which can be sent to another thread. @throws TypeError without the two keys */
+/** Copies only the known fields, so that the result can be sent to another thread. @throws TypeError if either key is missing */
 export function checkCredentials(given: ProvidedCredentials): ProvidedCredentials {
   const { accessKeyId, secretAccessKey, sessionToken, expiration } = given;
   const hasKeys = [accessKeyId, secretAccessKey].every((key) => typeof key === "string" && key);

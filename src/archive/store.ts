@@ -1,6 +1,6 @@
-/** Interface of the place where an archive is kept: a directory or a bucket. */
+/** The interface to the storage behind an archive: a directory or a bucket. */
 
-/** An object that a listing has found. */
+/** An object returned by a listing. */
 export interface StoredObject {
   readonly key: string;
   readonly bytes: number;
@@ -8,31 +8,31 @@ export interface StoredObject {
   readonly version: string;
 }
 
-/** Keys have the form of relative paths: `a/b.gz`. */
+/** A flat store of objects whose keys look like relative paths, such as `a/b.gz`. */
 export interface ObjectStore {
-  /** For messages: the address without credentials. */
+  /** The store's address without credentials, for use in messages. */
   readonly name: string;
   /**
-   * Stores the whole object durably, or nothing. The same key is only ever stored again with the same content.
-   * @param mayBegin the object may be the first one in its top folder. Otherwise a directory that lacks the folder refuses it
-   * @returns the version that listings show
+   * Stores an object atomically and durably. A key is only ever rewritten with the same content.
+   * @param mayCreateRoot allow creating the key's top folder. Otherwise a directory store fails if that folder is missing.
+   * @returns the version that listings will report
    */
-  put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string>;
-  /** @throws ObjectMissing */
+  put(key: string, content: Uint8Array, mayCreateRoot?: boolean): Promise<string>;
+  /** Downloads an object. @throws ObjectMissing */
   get(key: string): Promise<Buffer>;
-  /** Objects in the folder `prefix`, such as `a/`, whose keys sort after `after`, sorted by key. */
+  /** Lists, in key order, the objects in the folder `prefix` (such as `a/`) whose keys sort after `after`. */
   list(prefix: string, after?: string): AsyncIterable<StoredObject>;
-  /** Names of the folders at the top, sorted. */
+  /** Returns the sorted names of the top-level folders. */
   folders(): Promise<string[]>;
-  /** Succeeds also if there is no such object. */
+  /** Removes an object. Succeeds even if the object does not exist. */
   remove(key: string): Promise<void>;
-  /** Removes what killed uploads have left in the folder `prefix`. */
+  /** Removes temporary files that interrupted uploads left in the folder `prefix`. */
   removeLeftovers(prefix: string): Promise<void>;
-  /** Identifies what is behind the address, if that can change, as a mount point does when its disk is unmounted. */
+  /** Identifies the storage behind the address, for stores where it can change, such as a mount point. */
   volume?(): Promise<string>;
 }
 
-/** The store works, but has no object with this key. */
+/** Thrown when the store is reachable but has no object with the given key. */
 export class ObjectMissing extends Error {
   override readonly name = "ObjectMissing";
 

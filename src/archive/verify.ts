@@ -1,30 +1,30 @@
-/** Reads all objects of an archive, and plans with what it has found. It does not replay the log. */
+/** Verifies an archive by reading every object and planning around any damage. The log is not replayed. */
 
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder } from "./base-copy.ts";
-import { type ArchiveCoverage, demandReadable, listCopies, readCoverage } from "./coverage.ts";
+import { type ArchiveCoverage, listCopies, readCoverage, requireReadable } from "./coverage.ts";
 import { EngineChange } from "./engine-guard.ts";
 import { type CopyTarget, fetchCopy } from "./fetch-copy.ts";
 import { type KnownDamage, readLog } from "./log-reader.ts";
 import type { EntryRange } from "./planner.ts";
 
 export interface VerifyOptions extends Omit<CopyTarget, "fetched"> {
-  /** The log is read up to `index`, of the entries from `first` to `last`. */
+  /** Reports that the log has been read up to `index`, out of the given range. */
   progress(index: LogIndex, range: EntryRange): Promise<void>;
 }
 
 export interface Verification extends ArchiveCoverage {
   /** Copies whose stored values match the digest in their manifest. */
   readonly verified: readonly LogIndex[];
-  /** Copies of which only the checksums could be compared, because they need another engine. */
+  /** Copies that need a different engine, so only their checksums could be compared. */
   readonly unverified: readonly LogIndex[];
-  /** Moments between a change of the engine and the next copy. No single engine restores them. */
+  /** Ranges between an engine change and the next base copy, which no single engine can restore. */
   readonly mixed: readonly EntryRange[];
 }
 
-/** Whether something is wrong with the archive. A declared gap, or an engine change before a copy, is only a limit. */
+/** Whether the archive has a problem. A declared gap, or an engine change followed by a base copy, does not count as one. */
 export function hasProblems(
   found: ArchiveCoverage & Partial<Pick<Verification, "mixed">>,
 ): boolean {
@@ -34,16 +34,16 @@ export function hasProblems(
   return parts.length === 0 || isLost || isEndMixed || damaged.length > 0 || forks.length > 0;
 }
 
-/** `options.path` is a scratch file for each copy in turn; the caller removes it. @throws an error of the store */
+/** Verifies every object. `options.path` is a scratch file, which the caller removes. @throws a store error */
 export async function verifyArchive(
   archive: Archive,
   options: VerifyOptions,
 ): Promise<Verification> {
   const damage: KnownDamage = new Map();
   const copies = await listCopies(archive);
-  demandReadable(copies);
+  requireReadable(copies);
   const { manifests, usable, indexes } = copies;
-  // The result leaves out what is uploaded from now on.
+  // Ignore anything that is uploaded while the verification runs.
   let until = indexes.at(-1) ?? 0;
   for await (const { last } of archive.logs(until)) until = last;
   const [verified, unverified, conflicts]: [LogIndex[], LogIndex[], string[]] = [[], [], []];
@@ -59,7 +59,7 @@ export async function verifyArchive(
       else if (copy.kind === "unverified") unverified.push(base.index);
       else damage.set(baseFolder(base), copy.problem);
     }
-    // A restore avoids a damaged copy, and replays the log from the one before.
+    // A restore skips a damaged copy and replays the log from the previous one.
     if (change === undefined || (usable.includes(base) && !damage.has(baseFolder(base)))) {
       change = new EngineChange(base);
       changes.set(base.index, change);
@@ -73,7 +73,7 @@ export async function verifyArchive(
   return { ...coverage, damaged, verified, unverified, mixed: mixedRanges(coverage, changes) };
 }
 
-/** @param changes by the index of the copy before them */
+/** Returns the ranges that span an engine change. `changes` is keyed by the index of the preceding base copy. */
 function mixedRanges(
   { parts }: ArchiveCoverage,
   changes: ReadonlyMap<LogIndex, EngineChange>,
@@ -87,7 +87,7 @@ function mixedRanges(
   );
 }
 
-/** @returns how objects contradict each other or the copy; null: they do not */
+/** Reads the log after a base copy. @returns a description of any conflict among the objects or with the copy, or null */
 async function checkLog(
   archive: Archive,
   damage: KnownDamage,

@@ -1,4 +1,4 @@
-/** What is archived, by which node, and what happens after failures. */
+/** Tests what is archived, which node uploads it, and how archivers recover from failures. */
 
 import { mkdir, readdir, rename } from "node:fs/promises";
 import { join } from "node:path";
@@ -17,7 +17,7 @@ async function begin(nodes = 1): Promise<void> {
   await cluster.pass(2_000);
 }
 
-/** Archives three rows, and starts a cluster with another log that uses the same archive. */
+/** Archives three rows, then starts a cluster with a different log that uses the same archive. */
 async function withOtherHistory(run: (other: ArchivingCluster) => Promise<void>): Promise<void> {
   await begin();
   insert(3);
@@ -44,7 +44,7 @@ async function logs(): Promise<StoredLog[]> {
 const ranges = async () => (await logs()).map(({ first, last }) => [first, last]);
 
 describe("one node", () => {
-  test("an archive begins with a copy of the database, and continues with the log", async () => {
+  test("an archive starts with a base copy and continues with the log", async () => {
     await begin();
     expect(await cluster.bases()).toMatchObject([{ index: 1, missing: { first: 1 } }]);
     insert(3);
@@ -79,7 +79,7 @@ describe("one node", () => {
     ]);
   });
 
-  test("an outage of the store leaves no gap, and its age is reported", async () => {
+  test("a store outage leaves no gap, and the lag is reported", async () => {
     await begin();
     const { store } = cluster.node(1);
     store.fault = () => {
@@ -100,7 +100,7 @@ describe("one node", () => {
     expect(logged.filter((line) => line.startsWith("archiving failed"))).toHaveLength(1);
   });
 
-  test("an upload whose answer is lost is repeated without harm", async () => {
+  test("an upload is safely retried when its response is lost", async () => {
     await begin();
     const { store } = cluster.node(1);
     let lost = 0;
@@ -136,11 +136,11 @@ describe("one node", () => {
     expect(cluster.node(1).archiver.state.gaps).toBe(1);
     expect((await cluster.restore({ kind: "latest" })).digest).toBe(cluster.digests.get(7));
     await expect(cluster.restore({ kind: "index", index: 3 })).rejects.toThrow(
-      /lacks the log entries 2 to 5: index 1 is the last moment before them, and index 5/,
+      /lacks the log entries 2 to 5: index 1 is the last restorable point before them, and index 5/,
     );
   });
 
-  test("a copy that was uploaded in part does not count", async () => {
+  test("a partially uploaded base copy is ignored", async () => {
     cluster = await ArchivingCluster.open();
     cluster.write("CREATE TABLE t (a)");
     const node = cluster.node(1);
@@ -158,7 +158,7 @@ describe("one node", () => {
     expect(await cluster.bases()).toMatchObject([{ index: 1 }]);
   });
 
-  test("a copy that fails leaves nothing behind, and the log is archived meanwhile", async () => {
+  test("a failed base copy leaves nothing behind and does not stop log uploads", async () => {
     await begin();
     const { store, archiver } = cluster.node(1);
     store.fault = (operation, stage) => {
@@ -183,7 +183,7 @@ describe("one node", () => {
     expect(archiver.problems()).toEqual([]);
   });
 
-  test("an archive whose directory was replaced is not begun again, because its disk may not be mounted", async () => {
+  test("no new archive is started in a replaced directory, because its disk may not be mounted", async () => {
     const mount = () => join(cluster.dir, "mount");
     cluster = await ArchivingCluster.open(1, (dir) => new DirectoryStore(join(dir, "mount")));
     await mkdir(mount());
@@ -206,7 +206,7 @@ describe("one node", () => {
     expect(node.problems).toBe("");
   });
 
-  test("a new copy follows every day in which something was written, also if the clock jumps", async () => {
+  test("a new base copy is made after each day with writes, even if the clock jumps", async () => {
     await begin();
     const indexes = async () => (await cluster.bases()).map(({ index }) => index);
     insert();
@@ -224,7 +224,7 @@ describe("one node", () => {
     expect(await indexes()).toEqual([1, 2, 3]);
   });
 
-  test("a cluster that was started from an old copy of its disk does not continue the archive", async () => {
+  test("a cluster started from an old disk image does not append to the archive", async () => {
     await withOtherHistory(async (other) => {
       other.write("INSERT INTO t (a) VALUES ('other')");
       await other.pass(2_000);
@@ -240,8 +240,8 @@ describe("one node", () => {
   });
 });
 
-describe("calls that wait for an entry", () => {
-  test("a call that waits for an entry uploads without waiting for the interval, and later calls share an upload", async () => {
+describe("archived()", () => {
+  test("archived() uploads without waiting for the interval, and concurrent calls share an upload", async () => {
     await begin();
     insert(3);
     const { archiver } = cluster.node(1);
@@ -259,7 +259,7 @@ describe("calls that wait for an entry", () => {
     ]);
   });
 
-  test("any node serves a call that waits for an entry, also one that leaves uploads to others", async () => {
+  test("any node serves archived(), even one that normally leaves uploads to others", async () => {
     await begin(3);
     insert();
     await cluster.node(3).archiver.archived(2, 1_000);
@@ -271,7 +271,7 @@ describe("calls that wait for an entry", () => {
     ]);
   });
 
-  test("a call that waits for an entry fails with the reason if the store fails, and adds no requests to it", async () => {
+  test("archived() reports the cause when the store fails, without sending more requests", async () => {
     await begin();
     const { store, archiver } = cluster.node(1);
     store.fault = () => {
@@ -285,7 +285,7 @@ describe("calls that wait for an entry", () => {
     expect(store.operations).toBe(operations);
   });
 
-  test("a call that waits for an entry fails on a node whose log begins too late, and makes no new copy", async () => {
+  test("archived() fails on a node whose log starts too late, without triggering a base copy", async () => {
     await begin(3);
     insert(3);
     const node = cluster.node(3);
@@ -297,10 +297,10 @@ describe("calls that wait for an entry", () => {
     expect(await cluster.bases()).toHaveLength(1);
   });
 
-  test("a call that waits for an entry is refused if the archive belongs to another history", async () => {
+  test("archived() is refused if the archive holds a different history", async () => {
     await withOtherHistory(async (other) => {
       for (let at = 0; at < 5; at += 1) other.write("INSERT INTO t (a) VALUES ('other')");
-      const refused = { code: "REFUSED", message: expect.stringMatching(/another history/) };
+      const refused = { code: "REFUSED", message: expect.stringMatching(/history differs/) };
       const { archiver } = other.node(1);
       await expect(archiver.archived(2, 1_000)).rejects.toMatchObject(refused);
       await expect(archiver.archived(2, 1_000)).rejects.toMatchObject(refused);
@@ -309,7 +309,7 @@ describe("calls that wait for an entry", () => {
 });
 
 describe("three nodes", () => {
-  test("the first follower uploads alone, and another one takes over when it fails", async () => {
+  test("only the first follower uploads, and another follower takes over when it fails", async () => {
     await begin(3);
     const puts: string[] = [];
     for (const { id, store } of cluster.nodes) {
@@ -329,12 +329,12 @@ describe("three nodes", () => {
     await cluster.pass(15_000);
     insert();
     await cluster.pass(3_000);
-    // It does not wait again for the node that has failed.
+    // After the takeover, node 3 no longer waits for the failed node.
     expect(puts).toEqual(["2", "2", "3", "3"]);
     expect(await ranges()).toEqual([2, 3, 4, 5].map((index) => [index, index]));
   });
 
-  test("a node whose log begins too late leaves the archive to others", async () => {
+  test("a node whose log starts too late leaves uploads to the other nodes", async () => {
     await begin(3);
     insert(3);
     cluster.node(2).firstIndex = 4;

@@ -1,4 +1,4 @@
-/** When an archiver makes a copy of the database, and what it checks and records. */
+/** Tests when an archiver makes a base copy, and what it checks and records. */
 
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
@@ -17,7 +17,7 @@ async function begin(nodes = 1): Promise<void> {
   await cluster.pass(1_000);
 }
 
-test("a manifest has the digest of the stored values and the engine, and each change of the engine starts a copy", async () => {
+test("a manifest records the content digest and the engine, and every engine change triggers a base copy", async () => {
   await begin();
   const extension = { name: "vec", sha256: "ab", entry: null, deterministic: true };
   const changes = [
@@ -46,7 +46,7 @@ test("a manifest has the digest of the stored values and the engine, and each ch
   }
 });
 
-test("writes do not count as archived after a change of the engine without a copy, also if it is undone", async () => {
+test("writes after an engine change are not archived until there is a new base copy, even if the change is reverted", async () => {
   await begin();
   const node = cluster.node(1);
   node.store.fault = (operation) => {
@@ -66,7 +66,7 @@ test("writes do not count as archived after a change of the engine without a cop
   }
 });
 
-test("a node makes no copy before it has applied an entry of the current leader", async () => {
+test("a node makes no base copy until it has applied an entry from the current leader", async () => {
   await begin();
   cluster.write("INSERT INTO t VALUES (1, 2)");
   cluster.engine = { ...cluster.engine, platform: "arm64 musl" };

@@ -1,4 +1,4 @@
-/** The requests of archivers: few listings, and none of old objects. */
+/** Tests that archivers make few listings and never list old objects. */
 
 import { afterEach, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
@@ -31,7 +31,7 @@ test("three nodes under steady writes make at most five listings a minute", asyn
   expect(count("put") / minutes).toBeLessThanOrEqual(6);
 });
 
-test("a restart, a check, a call and a new copy list no log object before the newest copy", async () => {
+test("restarts, checks, archived() calls and new base copies never list log objects before the newest copy", async () => {
   const store = new MemoryStore();
   cluster = await ArchivingCluster.open(1, () => store);
   cluster.write("CREATE TABLE t (a)");
@@ -49,7 +49,7 @@ test("a restart, a check, a call and a new copy list no log object before the ne
   expect(store.listed).toBeLessThan(100);
 });
 
-/** Has one log object for each entry up to `last`, and makes their names only when a listing reaches them. */
+/** Simulates one log object per entry up to `last`, generating names only as a listing reaches them. */
 class AgedStore extends MemoryStore {
   last = 0;
 
@@ -68,7 +68,7 @@ class AgedStore extends MemoryStore {
   }
 }
 
-test("of 1.5 million objects, a node lists the copies at its start, and then only the last day", async () => {
+test("with 1.5 million objects, a node lists all base copies at startup and only the last day after that", async () => {
   cluster = await ArchivingCluster.open(1, () => new MemoryStore());
   cluster.write("CREATE TABLE t (a)");
   await cluster.pass(1_000);

@@ -1,4 +1,4 @@
-/** Whatever happens to the objects of an archive, `verify` lists exactly the moments that restore, and names the rest. */
+/** Tests that, whatever happens to an archive's objects, `verify` lists exactly the restorable entries and reports the rest. */
 
 import { expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
@@ -15,14 +15,14 @@ const ENTRIES = 12;
 const RETRIES_MAX = 1_000;
 const OUTAGE = "503 outage";
 
-/** An object, and the entries that it holds. A copy holds the result of one entry. */
+/** An object and the entries it holds. A base copy holds the state after a single entry. */
 interface Stored {
   readonly key: string;
   readonly first: number;
   readonly last: number;
 }
 
-/** Archives some copies, and log objects that overlap as those of several nodes do. */
+/** Archives some base copies, plus log objects that overlap as if several nodes had uploaded them. */
 async function fill(cluster: ArchivingCluster, below: (count: number) => number) {
   const { archive, writer } = cluster;
   const [copies, logs]: [Stored[][], Stored[]] = [[], []];
@@ -64,20 +64,24 @@ async function fill(cluster: ArchivingCluster, below: (count: number) => number)
   return { copies, logs, times };
 }
 
-/** @returns whether the object still exists */
-async function spoil({ store }: ArchivingCluster, key: string, below: (count: number) => number) {
+/** Deletes, truncates or corrupts an object. @returns whether the object still exists */
+async function damageObject(
+  { store }: ArchivingCluster,
+  key: string,
+  below: (count: number) => number,
+) {
   const content = await store.get(key);
   await store.remove(key);
   const kind = below(3);
   if (kind === 0) return false;
-  // The header of a gzip file has ten bytes that mean nothing, and a manifest ends with a line feed.
+  // Avoid the ten-byte gzip header and a manifest's trailing newline, where a change may be harmless.
   const at = 10 + below(content.length - 20);
   if (kind === 2) content[at] = (content[at] ?? 0) ^ 0xff;
   await store.put(key, kind === 1 ? content.subarray(0, below(2) * at) : content, true);
   return true;
 }
 
-/** An outage must be reported as itself: it is neither damage nor success. */
+/** Retries until no outage interferes. An outage must surface as an error, never as damage or success. */
 async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
   for (let attempt = 0; attempt < RETRIES_MAX; attempt += 1) {
     try {
@@ -90,7 +94,7 @@ async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
 }
 
 test.each(Array.from({ length: cases(80) }, (_, at) => seed + at))(
-  "after objects were deleted, truncated and corrupted, verify and restore agree with what is left (seed %i)",
+  "verify and restore agree on what survives when objects are deleted, truncated and corrupted (seed %i)",
   async (one) => {
     const random = randomOf(one);
     const below = (count: number) => Math.floor(random() * count);
@@ -102,7 +106,7 @@ test.each(Array.from({ length: cases(80) }, (_, at) => seed + at))(
       for (let count = below(7); count > 0; count -= 1) {
         const object = [...intact][below(intact.size)] as Stored;
         intact.delete(object);
-        if (await spoil(cluster, object.key, below)) damaged.push(object);
+        if (await damageObject(cluster, object.key, below)) damaged.push(object);
       }
       const store = new FaultyStore(cluster.store);
       const outages = randomOf(one);
@@ -114,7 +118,7 @@ test.each(Array.from({ length: cases(80) }, (_, at) => seed + at))(
       const restore = (target: RestoreTarget) =>
         despiteOutages(() => cluster.restore(target, {}, archive));
 
-      // The manifest stands for its copy: without it, the pieces are those of an unfinished upload.
+      // The manifest represents its copy: without it, the pieces look like an unfinished upload.
       const manifests = copies.map(([, manifest]) => manifest as Stored);
       const exists = (object: Stored) => intact.has(object) || damaged.includes(object);
       const oldest = manifests.find(exists)?.first ?? Number.POSITIVE_INFINITY;

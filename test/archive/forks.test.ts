@@ -1,4 +1,4 @@
-/** A copy of a data directory that uses the archive of its original leaves an alarm in the archive. */
+/** Tests that a cloned data directory that writes to the original's archive raises an alarm. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ArchivingCluster } from "./harness.ts";
@@ -32,7 +32,7 @@ async function check(cluster: ArchivingCluster): Promise<string> {
 }
 
 test.each([0, 1, 2, 3])(
-  "a cluster with %i new entries marks the archive after its copy has uploaded two, and both report it",
+  "a cluster with %i new entries stores a fork marker after its clone uploads two, and both report the fork",
   async (count) => {
     await write(staging, 2);
     await write(production, count);
@@ -47,7 +47,7 @@ test.each([0, 1, 2, 3])(
 );
 
 test.each([false, true])(
-  "a cluster notices the objects of its copy between its own (checked before: %s)",
+  "a cluster detects its clone's objects among its own (checked before: %s)",
   async (isChecked) => {
     await write(staging, 1);
     const foreign = [...store.objects].filter(([key]) => key.includes("/log/"));
@@ -62,7 +62,7 @@ test.each([false, true])(
   },
 );
 
-test("a copy that cannot compare its log does not take over an archive with a mark", async () => {
+test("a clone that cannot compare its log does not take over an archive with a fork marker", async () => {
   await write(production, 1);
   await write(staging, 3);
   staging.node(1).firstIndex = 5;
@@ -71,7 +71,7 @@ test("a copy that cannot compare its log does not take over an archive with a ma
   expect(await production.bases()).toHaveLength(1);
 });
 
-test("the alarm ends when the copy is stopped and its mark is removed, and returns while the copy runs", async () => {
+test("removing the fork marker clears the alarm only once the clone has stopped", async () => {
   await write(production, 1);
   await write(staging, 1);
   const removeMarks = () => {

@@ -1,4 +1,4 @@
-/** A cluster's archive without processes: one state machine writes the log, and several nodes with that log archive it. */
+/** An in-process archiving cluster: one state machine writes the log, and several simulated nodes archive it. */
 
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -25,11 +25,11 @@ export const CLUSTER = "0123456789abcdef0123456789abcdef";
 const START_MS = Date.UTC(2026, 0, 1);
 const SETTLE_TURNS_MAX = 20_000;
 
-/** Passes operations on to another store. The test may make them fail. */
+/** A store wrapper for fault injection. */
 export class FaultyStore implements ObjectStore {
   readonly name = "test";
   readonly #inner: ObjectStore;
-  /** Called before an operation and after it; may throw. */
+  /** Called before and after each operation; may throw. */
   fault: (operation: string, stage: "before" | "after") => void = () => {};
   operations = 0;
 
@@ -45,8 +45,8 @@ export class FaultyStore implements ObjectStore {
     return answer;
   }
 
-  put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string> {
-    return this.#pass(`put ${key}`, () => this.#inner.put(key, content, mayBegin));
+  put(key: string, content: Uint8Array, mayCreateRoot?: boolean): Promise<string> {
+    return this.#pass(`put ${key}`, () => this.#inner.put(key, content, mayCreateRoot));
   }
 
   get(key: string): Promise<Buffer> {
@@ -79,19 +79,19 @@ export class FaultyStore implements ObjectStore {
   }
 }
 
-/** One node: it has applied the log from `firstIndex` to `applied`. */
+/** A simulated node that holds the log from `firstIndex` to `applied`. */
 export class ArchivingNode {
   readonly id: number;
   readonly #cluster: ArchivingCluster;
   store: FaultyStore;
   firstIndex = 1;
   applied = 0;
-  /** The entry as of which it last fetched the database of another node. */
+  /** The log index at which the node last fetched another node's database. */
   originIndex = 0;
-  /** It does not apply new entries for now. */
+  /** While true, the node applies no new entries. */
   isBehind = false;
   archiver: Archiver;
-  /** Changes each copy of the database that the node makes, before its check. */
+  /** Modifies each base copy that the node makes, before the copy is checked. */
   damage: (path: string) => void = () => {};
   readonly logged: string[] = [];
 
@@ -102,7 +102,7 @@ export class ArchivingNode {
     this.archiver = this.#open();
   }
 
-  /** The process is killed: nothing of it reaches the store any more, and a new one knows nothing. */
+  /** Simulates a crash: the old archiver can no longer reach the store, and a new one starts with empty memory. */
   restart(): void {
     const { fault } = this.store;
     this.archiver.stop();
@@ -114,7 +114,7 @@ export class ArchivingNode {
     this.archiver = this.#open();
   }
 
-  /** One line for each: its code and its message. */
+  /** The node's problems, one per line, each with its code and message. */
   get problems(): string {
     return this.archiver
       .problems()
@@ -122,7 +122,7 @@ export class ArchivingNode {
       .join("\n");
   }
 
-  /** Drops the start of the log as far as the archiver allows. */
+  /** Compacts the log as far as the archiver allows. */
   compact(): void {
     const from = this.archiver.hold().from;
     this.firstIndex = Math.max(this.firstIndex, Math.min(from, this.applied + 1));
@@ -204,19 +204,19 @@ export class ArchivingCluster {
   readonly nodes: ArchivingNode[] = [];
   /** Id of the leader. */
   leader = 1;
-  /** The current term. All entries have the term 1. */
+  /** The current term. All entries have term 1. */
   term = 1;
   nowMs = START_MS;
-  /** Error of the wall clock. */
+  /** Offset of the wall clock from the true time. */
   wallOffsetMs = 0;
-  /** These three apply to a node from its next restart. */
+  /** These three settings take effect when a node next restarts. */
   intervalMs = 1_000;
   keepMs = 0;
   engine = ownEngine([]);
   #copies = 0;
-  /** Changes each copy before its checksums are computed, as a fault in the database of its node would. */
+  /** Modifies each base copy before its checksums are computed, to simulate a fault in the node's database. */
   alterCopy: (path: string) => void = () => {};
-  /** Files of the copies of the database, by their id. */
+  /** Paths of the database copies, by id. */
   readonly copyPaths = new Map<string, string>();
   /** SHA-256 of the content after each entry, by index. */
   readonly digests = new Map<number, string>();
@@ -228,7 +228,7 @@ export class ArchivingCluster {
     for (let id = 1; id <= count; id += 1) this.nodes.push(new ArchivingNode(id, this, store));
   }
 
-  /** `storeAt`: default a directory. */
+  /** Creates a cluster of `count` nodes. The store defaults to a directory. */
   static async open(
     count = 1,
     storeAt: (dir: string) => ObjectStore = (dir) => new DirectoryStore(dir),
@@ -284,7 +284,7 @@ export class ArchivingCluster {
     };
   }
 
-  /** The requests of all nodes from now on, such as `put KEY`. It replaces their faults. */
+  /** Starts recording the requests of all nodes, such as `put KEY`. This replaces any injected faults. */
   record(): string[] {
     const requests: string[] = [];
     for (const { store } of this.nodes) {
@@ -293,7 +293,7 @@ export class ArchivingCluster {
     return requests;
   }
 
-  /** Lets time pass, in which the archivers of these nodes work. */
+  /** Advances the clock while running the archivers of the given nodes. */
   async pass(ms: number, nodes: readonly ArchivingNode[] = this.nodes): Promise<void> {
     const endMs = this.nowMs + ms;
     while (this.nowMs < endMs) {
@@ -308,7 +308,7 @@ export class ArchivingCluster {
     }
   }
 
-  /** @returns the SHA-256 of the restored content, and what the restore reports */
+  /** Restores a target. @returns the restore's result and the SHA-256 of the restored content */
   async restore(target: RestoreTarget, risks: AcceptedRisks = {}, archive = this.archive) {
     this.#copies += 1;
     const path = `${this.writer.path}-restored${this.#copies}`;

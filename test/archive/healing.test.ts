@@ -1,4 +1,4 @@
-/** An archiver repairs what disappears from the archive, and recovers from any request that fails. */
+/** Tests that an archiver replaces lost or damaged objects and recovers from any failed request. */
 
 import {
   readdirSync,
@@ -18,7 +18,7 @@ let cluster: ArchivingCluster;
 
 afterEach(() => cluster.close());
 
-/** A copy of entry 1, and an object for each of the entries 2 to 4. */
+/** Archives a base copy at entry 1, and one log object for each of entries 2 to 4. */
 async function begin(nodes = 1): Promise<void> {
   cluster = await ArchivingCluster.open(nodes);
   cluster.write("CREATE TABLE t (a)");
@@ -40,7 +40,7 @@ async function expectLatestRestores(): Promise<void> {
   expect(cluster.nodes.map(({ problems }) => problems).join("")).toBe("");
 }
 
-/** Sets the modification time too, because the file system's clock may not have advanced since the upload. */
+/** Overwrites a file and sets its modification time, because the file system's clock may not have advanced since the upload. */
 function rewrite(path: string, change: (content: Buffer) => void): void {
   const content = readFileSync(path);
   change(content);
@@ -68,7 +68,7 @@ const LOSSES = {
 };
 
 test.each(Object.entries(LOSSES))(
-  "after the loss of %s, a call for an old write resolves only when that can be restored",
+  "after the loss of %s, archived() for an old write resolves only once the write can be restored",
   async (_name, lose) => {
     await begin();
     cluster.node(1).compact();
@@ -168,7 +168,7 @@ test.each(["a byte of a piece", "the end of a log object"] as const)(
   },
 );
 
-test("a damaged copy is not trusted again when the copy that has replaced it is lost", async () => {
+test("a damaged base copy is not trusted again when its replacement is lost", async () => {
   await begin();
   const { archiver } = cluster.node(1);
   LOSSES["a byte of a piece"]();
@@ -183,7 +183,7 @@ test("a damaged copy is not trusted again when the copy that has replaced it is 
   await restored;
 });
 
-test("objects that were written again with the same content are read once, and not replaced", async () => {
+test("objects rewritten with the same content are verified once and not replaced", async () => {
   await begin();
   for (const pattern of [/00001\.gz/, /0003-0+3-/]) rewrite(pathOf(pattern), () => {});
   const requests = cluster.record();
@@ -206,12 +206,15 @@ test("an idle cluster notices an emptied archive, reports it, and uploads one ne
     problems.add(cluster.node(2).problems);
     cluster.nowMs += 1_500;
   }
-  expect([...problems]).toEqual(["", expect.stringMatching(/^ARCHIVE_GAP .*lost its copies/)]);
+  expect([...problems]).toEqual([
+    "",
+    expect.stringMatching(/^ARCHIVE_GAP .*lost all its base copies/),
+  ]);
   expect(requests.filter((request) => /^put.*manifest/.test(request))).toHaveLength(1);
   await expectLatestRestores();
 });
 
-test("a lost log object is uploaded again from the log, or else declared as a gap by a new copy", async () => {
+test("a lost log object is uploaded again from the log, or a new base copy declares it as a gap", async () => {
   await begin();
   const { archiver } = cluster.node(1);
   LOSSES["a log object in the middle"]();
@@ -231,7 +234,7 @@ test("a lost log object is uploaded again from the log, or else declared as a ga
 });
 
 test.each(["before", "after"])(
-  "an archiver recovers if any one request fails %s it takes effect, from its start to its restart",
+  "an archiver recovers when any single request fails %s it takes effect, including during startup",
   async (failedStage) => {
     for (let failed = 1, count = 1; failed <= count; failed += 1) {
       if (failed > 1) await cluster.close();
@@ -259,7 +262,7 @@ test.each(["before", "after"])(
   },
 );
 
-test("the error of a node's copy ends when another node has made the copy", async () => {
+test("a node's base copy error clears once another node has made the copy", async () => {
   cluster = await ArchivingCluster.open(3);
   cluster.node(2).store.fault = (operation) => {
     if (operation.startsWith("put")) throw new Error("read-only");
@@ -272,7 +275,7 @@ test("the error of a node's copy ends when another node has made the copy", asyn
   await expectLatestRestores();
 });
 
-test("an archiver that is closed uploads what is pending", async () => {
+test("closing an archiver uploads the pending entries", async () => {
   await begin(3);
   cluster.write("INSERT INTO t VALUES (2)");
   await cluster.node(1).archiver.close();
@@ -280,7 +283,7 @@ test("an archiver that is closed uploads what is pending", async () => {
   expect(cluster.node(1).logged).toEqual([]);
 });
 
-test("an archiver that is closed warns if the store fails, and waits only for its time limit if that hangs", async () => {
+test("closing an archiver logs a warning if the store fails, and times out if the store hangs", async () => {
   await begin(3);
   cluster.write("INSERT INTO t VALUES (2)");
   const [failing, hanging] = [cluster.node(1), cluster.node(3)];

@@ -1,4 +1,4 @@
-/** A store in memory, for tests with many requests. */
+/** An in-memory store for tests that make many requests. */
 
 import { createHash } from "node:crypto";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "../../src/archive/store.ts";
@@ -8,7 +8,7 @@ const versionOf = (content: Uint8Array) => createHash("md5").update(content).dig
 export class MemoryStore implements ObjectStore {
   readonly name = "memory";
   readonly objects = new Map<string, Buffer>();
-  /** Keys that listings have returned. */
+  /** Number of keys that listings have returned. */
   listed = 0;
 
   async put(key: string, content: Uint8Array): Promise<string> {

@@ -5,7 +5,7 @@ import { randomOf } from "../support/random.ts";
 const copy = (index: number, missing: PlannedBase["missing"] = null) => ({ index, missing });
 const range = (first: number, last: number) => ({ first, last });
 
-test("log objects after a hole are a gap, also if no copy follows", () => {
+test("missing log objects are reported as a gap even if no base copy follows", () => {
   expect(planCoverage([copy(2)], [range(3, 4), range(7, 9)])).toEqual({
     parts: [{ first: 2, last: 4, bases: [copy(2)] }],
     gaps: [{ first: 5, last: 9, reason: null }],
@@ -23,7 +23,7 @@ test("a declared gap does not explain entries that were lost before it", () => {
   ]);
 });
 
-test("a moment is planned if and only if a copy and all entries after it exist", () => {
+test("an entry is restorable if and only if a base copy and all entries since that copy exist", () => {
   const random = randomOf(1);
   const below = (count: number) => Math.floor(random() * count);
   for (let round = 0; round < 500; round += 1) {
@@ -40,7 +40,7 @@ test("a moment is planned if and only if a copy and all entries after it exist",
   }
 });
 
-test("the objects of six months take the memory of one range", () => {
+test("six months of log objects are stored as a single range", () => {
   const ranges = new EntryRanges();
   for (let index = 1; index <= 1_500_000; index += 1) ranges.add(range(index, index));
   expect([...ranges]).toEqual([range(1, 1_500_000)]);

@@ -1,4 +1,4 @@
-/** No failure of the store or of the nodes that archive leaves a gap, or makes a restore wrong. */
+/** Tests that failures of the store or the archiving nodes never leave a gap or corrupt a restore. */
 
 import { test } from "vitest";
 import { cases, seed } from "../support/cases.ts";
@@ -7,7 +7,7 @@ import { expectRandomRun } from "./random-run.ts";
 const seeds = Array.from({ length: cases(30) }, (_, at) => seed + at);
 
 test.each(seeds)(
-  "after random failures, random moments are restored as they were (seed %i)",
+  "random entries restore exactly after random failures (seed %i)",
   {
     timeout: 300_000,
   },

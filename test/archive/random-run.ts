@@ -1,4 +1,4 @@
-/** Random writes while the nodes that archive them fail in every way, and then restores of random moments. */
+/** Makes random writes while injecting faults into the archiving nodes, then restores random entries. */
 
 import { expect } from "vitest";
 import { readCoverage } from "../../src/archive/coverage.ts";
@@ -10,7 +10,7 @@ const STEPS = 60;
 
 export interface RandomRun {
   readonly seed: number;
-  /** Moments to restore. */
+  /** Number of random entries to restore. */
   readonly restores: number;
   readonly store?: (dir: string) => ObjectStore;
 }
@@ -31,7 +31,7 @@ export async function expectRandomRun({ seed, restores, store }: RandomRun): Pro
       if (random() < 0.3) node.compact();
       if (random() < 0.2) calls.push(expectArchived(cluster, node));
       cluster.nowMs += below(4_000);
-      // Several at once, so that their requests alternate.
+      // Run the archivers concurrently, so that their requests interleave.
       await Promise.all(cluster.nodes.map(({ archiver }) => archiver.tick()));
     }
     for (const node of cluster.nodes) {
@@ -42,7 +42,7 @@ export async function expectRandomRun({ seed, restores, store }: RandomRun): Pro
     await cluster.pass(300_000);
     await Promise.all(calls);
     const coverage = await cluster.verify();
-    // Two nodes may begin the archive at the same time, and one be killed before it can close the gap.
+    // Two nodes may start the archive at the same time, and one may be killed before it closes the gap.
     for (const { reason } of coverage.gaps) expect(reason).toMatch(/archive begins/);
     expect(coverage.parts.at(-1)).toMatchObject({ last });
     expect(coverage.damaged).toEqual([]);
@@ -59,7 +59,7 @@ export async function expectRandomRun({ seed, restores, store }: RandomRun): Pro
   }
 }
 
-/** Waits for the newest entry. If the call does not fail, the archive must contain it. */
+/** Calls `archived` for the newest entry. If the call succeeds, the archive must contain the entry. */
 async function expectArchived(cluster: ArchivingCluster, { archiver }: ArchivingNode) {
   const index = cluster.writer.log.length;
   const isArchived = await archiver.archived(index, 1_000).then(
@@ -80,7 +80,7 @@ function anyWrite(below: (count: number) => number): string {
   return kinds[below(kinds.length)] ?? "";
 }
 
-/** The store refuses requests, its answers are lost, and the node is killed between any two requests. */
+/** Randomly fails requests, drops responses, and kills the node between requests. */
 function failAtRandom(node: ArchivingNode, random: () => number): void {
   node.store.fault = (operation, stage) => {
     const chance = random();

@@ -1,4 +1,4 @@
-/** A restore returns exactly the content of the moment that was asked for, or an error. */
+/** Tests that a restore either produces exactly the requested state or fails. */
 
 import { createHash } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -35,13 +35,13 @@ beforeEach(async () => {
 
 afterEach(() => cluster.close());
 
-/** One entry, one second later than the one before. */
+/** Writes one entry, a second after the previous one. */
 function insert(text: string): number {
   cluster.nowMs += 1_000;
   return cluster.write(`INSERT INTO t (a) VALUES ('${text}')`);
 }
 
-/** Adds an entry that a node proposes by itself. */
+/** Appends an entry that a node proposes on its own. */
 function propose(payload: Uint8Array): number {
   const index = cluster.writer.log.length + 1;
   cluster.writer.log.push({ index, term: 1, kind: "command", payload });
@@ -58,8 +58,8 @@ async function logFiles(): Promise<string[]> {
     .map((name) => join(folder, name));
 }
 
-describe("a moment", () => {
-  test("every archived entry can be restored, with the content that it left", async () => {
+describe("restore targets", () => {
+  test("every archived entry restores to the exact content at that entry", async () => {
     for (const text of ["a", "b", "c", "d", "e"]) {
       insert(text);
       if (text !== "c") await cluster.pass(2_000);
@@ -70,7 +70,7 @@ describe("a moment", () => {
     }
   });
 
-  test("a time restores everything written up to then, and nothing later", async () => {
+  test("a restore to a time includes everything written up to then and nothing later", async () => {
     const first = insert("a");
     const firstMs = cluster.nowMs;
     insert("b");
@@ -86,18 +86,18 @@ describe("a moment", () => {
     );
   });
 
-  test("a moment after the end of the archive is refused", async () => {
+  test("a target after the end of the archive is refused", async () => {
     insert("a");
     await cluster.pass(2_000);
     insert("b");
     await expect(cluster.restore({ kind: "index", index: 3 })).rejects.toThrow(
-      /later writes would/,
+      /later writes could/,
     );
     expect(await cluster.restore({ kind: "latest" })).toMatchObject({ index: 2 });
   });
 });
 
-test("an app opens a moment as a temporary file, which says how old it is", async () => {
+test("openArchive restores to a temporary file and reports the time of its last write", async () => {
   const index = insert("a");
   const writtenAt = new Date(cluster.nowMs);
   insert("b");
@@ -108,11 +108,11 @@ test("an app opens a moment as a temporary file, which says how old it is", asyn
   expect(readFileContent(past.path).digest).toBe(cluster.digests.get(index));
   await past.close();
   expect(existsSync(past.path)).toBe(false);
-  await expect(openArchive(url, { index: 99 })).rejects.toThrow(/later writes would be missing/);
+  await expect(openArchive(url, { index: 99 })).rejects.toThrow(/later writes could be missing/);
   await expect(openArchive(url, { cluster: "f" })).rejects.toThrow(new RegExp(CLUSTER));
 });
 
-test("openArchive refuses unknown and wrong options, and names the right ones", async () => {
+test("openArchive rejects unknown and invalid options, and lists the valid ones", async () => {
   const open = (options: object) => openArchive(`file://${cluster.dir}`, options);
   const code = "INVALID_ARGUMENT";
   const at = new Date(cluster.nowMs);
@@ -120,7 +120,7 @@ test("openArchive refuses unknown and wrong options, and names the right ones", 
     ["time", { time: at }, /unknown option "time": the options are at, index, cluster/],
     ["at", { at: at.toISOString() }, /"at" must be a valid Date, as in new Date\("2026/],
     ["at", { at: new Date("soon") }, /"at" must be a valid Date/],
-    ["at", { at, index: 1 }, /"at" excludes index/],
+    ["at", { at, index: 1 }, /"at" cannot be combined with index/],
     ["index", { index: "1" }, /"index" must be the index of a log entry/],
   ];
   for (const [option, options, message] of wrong) {
@@ -137,7 +137,7 @@ test("openArchive fails with UNAVAILABLE and the reason if the directory is miss
   });
 });
 
-test("openArchive reports lasting damage as REFUSED, and does not call the values of one node verified", async () => {
+test("openArchive reports permanent damage as REFUSED, and does not report one node's values as verified", async () => {
   insert("a");
   await cluster.pass(2_000);
   const past = await openArchive(`file://${cluster.dir}`);
@@ -148,7 +148,7 @@ test("openArchive reports lasting damage as REFUSED, and does not call the value
 });
 
 describe("commit time", () => {
-  test("a time within a transaction restores the state before it", async () => {
+  test("a restore to a time during a transaction yields the state before the transaction", async () => {
     const before = insert("a");
     const { writer } = cluster;
     writer.transact("begin");
@@ -164,7 +164,7 @@ describe("commit time", () => {
     });
   });
 
-  test("the time of the last write is known although entries without a time follow", async () => {
+  test("the time of the last write is found even when untimed entries follow it", async () => {
     insert("a");
     const timeMs = cluster.nowMs;
     await cluster.pass(2_000);
@@ -188,7 +188,7 @@ describe("engines", () => {
   const latest = { kind: "latest" } as const;
 
   test.each([{ engineVersion: "better-sqlite3 1.0.0, machine 1" }, { platform: "mips uclibc" }])(
-    "writes of a cluster with %o are replayed only on request",
+    "writes from a cluster with %o are replayed only on request",
     async (other) => {
       const [base] = await cluster.bases();
       await cluster.archive.putManifest({ ...(base as BaseManifest), ...other });
@@ -203,7 +203,7 @@ describe("engines", () => {
     },
   );
 
-  /** Inserts a row, as the first SQL of a leader with this engine. */
+  /** Inserts a row as the first SQL entry of a leader with the given engine. */
   function insertWith(change: Partial<EngineIdentity>): number {
     const index = insert("a");
     const entry = cluster.writer.log[index - 1] as Entry;
@@ -216,13 +216,15 @@ describe("engines", () => {
   const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
 
   test.each([{ engineVersion: "better-sqlite3 99" }, { platform: "mips uclibc" }, { extensions }])(
-    "a replay stops at the first write of a leader with %o, and verify fails until a copy follows",
+    "a replay stops at the first write from a leader with %o, and verify fails until a base copy follows",
     async (change) => {
       insertWith({});
       const first = insertWith(change);
       const last = insert("b");
       await cluster.pass(2_000);
-      await expect(cluster.restore(latest)).rejects.toThrow(`executed entry ${first} with another`);
+      await expect(cluster.restore(latest)).rejects.toThrow(
+        `executed entry ${first} with a different`,
+      );
       expect(await cluster.restore({ kind: "index", index: 2 })).toMatchObject({ index: 2 });
       expect(hasProblems(await cluster.verify())).toBe(true);
       cluster.nowMs += 86_400_000;
@@ -234,13 +236,13 @@ describe("engines", () => {
     },
   );
 
-  test("an engine that only the uploaded entries name starts a new copy", async () => {
+  test("an engine change that appears only in uploaded entries triggers a base copy", async () => {
     const index = insertWith({ platform: "mips uclibc" });
     await cluster.pass(8_000);
     expect((await cluster.bases()).at(-1)?.index).toBe(index);
   });
 
-  test("an engine in entries that were uploaded before a restart starts a new copy", async () => {
+  test("an engine change in entries uploaded before a restart triggers a base copy", async () => {
     const index = insertWith({ platform: "mips uclibc" });
     const entries = new LogObjectWriter(CLUSTER, 1);
     entries.add(cluster.writer.log.slice(index - 1));
@@ -250,7 +252,7 @@ describe("engines", () => {
     expect((await cluster.bases()).at(-1)?.index).toBe(index);
   });
 
-  test("the engine in the log counts, not those of the copies before and after the entry", async () => {
+  test("the engine recorded in the log takes precedence over those of the surrounding base copies", async () => {
     const index = insertWith({});
     cluster.nowMs += 86_400_000;
     insert("b");
@@ -262,7 +264,7 @@ describe("engines", () => {
     expect((await cluster.verify()).mixed).toEqual([]);
   });
 
-  test("a writer logs its engine with its first SQL, and again after it has applied entries", () => {
+  test("a writer logs its engine with its first SQL entry, and again after applying another writer's entries", () => {
     const leader = new TestLeader({ engine: "own" });
     leader.openSession();
     leader.exec("CREATE TABLE a (v)");
@@ -279,7 +281,7 @@ describe("engines", () => {
 });
 
 describe("a copy with a damaged page", () => {
-  /** Uploads the current database with the root page of its index zeroed, under matching checksums. */
+  /** Uploads the current database with its index's root page zeroed, but with valid checksums. */
   async function putDamagedCopy(): Promise<void> {
     const copy = await cluster.copy();
     const path = cluster.copyPaths.get(copy.manifest.id) ?? "";
@@ -296,7 +298,7 @@ describe("a copy with a damaged page", () => {
     await cluster.archive.putManifest(await writePieces({ ...copy, manifest, read }, all, put));
   }
 
-  test("verify names the copy, and a restore avoids it, or keeps it on request if it is the only one", async () => {
+  test("verify reports the damaged copy, and a restore uses it only on request and as a last resort", async () => {
     const index = cluster.write("CREATE INDEX by_a ON t (a)");
     await cluster.pass(2_000);
     const [good] = await cluster.bases();
@@ -341,7 +343,7 @@ describe("checks", () => {
     },
   );
 
-  test("a manifest that the store refuses stops only verify and the restores that need it", async () => {
+  test("an unreadable manifest fails only verify and the restores that need it", async () => {
     cluster.nowMs += 86_400_000;
     insert("a");
     await cluster.pass(4_000);
@@ -365,7 +367,7 @@ describe("checks", () => {
     expect(await restore(index)).toMatchObject({ digest: cluster.digests.get(index), warnings });
   });
 
-  test("a longer object that sorts later replaces one that was lost", async () => {
+  test("a longer object that sorts later substitutes for a lost one", async () => {
     for (const text of ["a", "b", "c"]) insert(text);
     for (const entries of [cluster.writer.log.slice(2, 3), cluster.writer.log.slice(1)]) {
       const object = new LogObjectWriter(CLUSTER, 1);
@@ -375,7 +377,7 @@ describe("checks", () => {
     expect((await cluster.restore({ kind: "latest" })).digest).toBe(cluster.digests.get(4));
   });
 
-  test("a changed digit in a manifest is damage", async () => {
+  test("a changed digit in a manifest is detected as damage", async () => {
     const [base] = await cluster.bases();
     const path = join(
       cluster.dir,
@@ -388,7 +390,7 @@ describe("checks", () => {
     expect((await cluster.verify()).damaged).toEqual([expect.stringContaining("is damaged")]);
   });
 
-  test("entries after a fork are restored only on request, and every restore shows the fork", async () => {
+  test("entries after a fork are restored only on request, and every restore warns about the fork", async () => {
     insert("a");
     const timeMs = cluster.nowMs;
     await cluster.pass(2_000);
@@ -403,7 +405,7 @@ describe("checks", () => {
     }
   });
 
-  test("an entry with other effects than on its leader stops the restore, unless a verdict follows", async () => {
+  test("an entry whose effects differ from the leader's stops the restore unless a verdict follows", async () => {
     const index = insert("a");
     const entry = cluster.writer.log[index - 1] as Entry;
     const command = decodeCommand(entry.payload);
@@ -412,7 +414,9 @@ describe("checks", () => {
     insert("b");
     await cluster.pass(2_000);
     const latest = () => cluster.restore({ kind: "latest" });
-    await expect(latest()).rejects.toThrow(/entry 2 has other effects here .* moment is index 1$/);
+    await expect(latest()).rejects.toThrow(
+      /entry 2 has different effects here .* restorable index is 1$/,
+    );
     expect(await cluster.restore({ kind: "index", index: 1 })).toMatchObject({ index: 1 });
 
     propose(verdictCodec.encode({ index, digest: command.digest, detail: "" }));
@@ -424,7 +428,7 @@ describe("checks", () => {
     expect(before.digest).toBe(cluster.digests.get(3));
   });
 
-  test("the logged digest of the whole content is compared", async () => {
+  test("a restore checks the content digest recorded in the log", async () => {
     insert("a");
     const begun = propose(contentCodec.encode({ index: 0, digest: "" }));
     insert("b");
@@ -445,7 +449,7 @@ describe("checks", () => {
     );
   });
 
-  test("a truncated, changed or missing object is an error that names it", async () => {
+  test("a truncated, modified or missing object causes an error that names it", async () => {
     insert("a");
     await cluster.pass(2_000);
     insert("b");
@@ -469,7 +473,7 @@ describe("checks", () => {
     await expect(latest()).rejects.toThrow(/base\/.*cannot be used/);
   });
 
-  test("a copy of the database of another history is detected by the log around it", async () => {
+  test("a base copy from a different history is detected by comparing it with the log", async () => {
     insert("a");
     insert("b");
     await cluster.pass(2_000);
@@ -485,7 +489,7 @@ describe("checks", () => {
         await cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
       });
       await cluster.archive.putManifest({ ...copy, missing: null });
-      const message = /two different log entries 3:/;
+      const message = /two different versions of log entry 3:/;
       await expect(cluster.restore({ kind: "latest" })).rejects.toThrow(message);
       await expect(cluster.restore({ kind: "index", index: 3 })).rejects.toThrow(message);
     } finally {
@@ -506,7 +510,7 @@ describe("checks", () => {
     expect(digest).toBe(cluster.digests.get(2));
   });
 
-  test("two histories in one archive are detected, also if their objects begin together", async () => {
+  test("two histories in one archive are detected even if their objects start at the same entry", async () => {
     insert("a");
     insert("b");
     await cluster.pass(2_000);
@@ -522,7 +526,9 @@ describe("checks", () => {
         const index = range.last;
         for (const target of [{ kind: "latest" }, { kind: "index", index: 3 }] as const) {
           const restoring = cluster.restore(target);
-          await expect(restoring, `${index}`).rejects.toThrow(/two different log entries [23]:/);
+          await expect(restoring, `${index}`).rejects.toThrow(
+            /two different versions of log entry [23]:/,
+          );
         }
         const accepted = cluster.restore({ kind: "latest" }, { acceptFork: true });
         await expect(accepted).rejects.toThrow(cluster.archive.logKey(range));
@@ -537,7 +543,7 @@ describe("checks", () => {
   });
 });
 
-describe("a copy with a value that only its node had", () => {
+describe("a base copy from a diverged node", () => {
   const latest = { kind: "latest" } as const;
   let copied: number;
 
@@ -560,7 +566,7 @@ describe("a copy with a value that only its node had", () => {
     );
   }
 
-  test("the restore does not call it verified, and uses an older copy once a content check contradicts it", async () => {
+  test("a restore does not report the copy as verified, and uses an older copy once a content check contradicts it", async () => {
     expect(await cluster.restore(latest)).toMatchObject({
       plan: { base: { index: copied } },
       verifiedIndex: null,
@@ -573,7 +579,7 @@ describe("a copy with a value that only its node had", () => {
       }),
     );
     await cluster.pass(2_000);
-    const warnings = [expect.stringContaining("leads to other results")];
+    const warnings = [expect.stringContaining("produces results that differ")];
     expect(await cluster.restore(latest)).toMatchObject({
       digest,
       verifiedIndex: copied,
@@ -583,7 +589,7 @@ describe("a copy with a value that only its node had", () => {
     await expect(cluster.restore(latest)).rejects.toThrow(/differs from that of the cluster/);
   });
 
-  test("the restore uses an older copy if a write has other effects on it", async () => {
+  test("a restore uses an older copy if a write has different effects on the newer one", async () => {
     const index = cluster.write("DELETE FROM t WHERE a = 'balance=1'");
     await cluster.pass(2_000);
     expect(await cluster.restore(latest)).toMatchObject({
@@ -592,7 +598,7 @@ describe("a copy with a value that only its node had", () => {
     });
   });
 
-  test("the repaired node makes a new copy, and a restore avoids the old one or warns", async () => {
+  test("the repaired node makes a new base copy, and a restore avoids the old copy or warns about it", async () => {
     const index = insert("b");
     cluster.node(1).originIndex = index;
     cluster.node(1).restart();

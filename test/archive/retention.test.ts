@@ -1,4 +1,4 @@
-/** Old parts of an archive are removed, but nothing that a restore within the period needs. */
+/** Tests that retention removes old objects but keeps everything needed to restore within the retention period. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
@@ -17,7 +17,7 @@ beforeEach(async () => {
 
 afterEach(() => cluster.close());
 
-/** Two writes a day, which make one copy. */
+/** Simulates days with two writes and one base copy each. */
 async function days(count: number): Promise<void> {
   for (let day = 0; day < count; day += 1) {
     for (let half = 0; half < 2; half += 1) {
@@ -37,7 +37,7 @@ async function firstLog(): Promise<number> {
   return 0;
 }
 
-test("every moment of the period can be restored, and older parts are gone", async () => {
+test("every point in the retention period can be restored, and older objects are removed", async () => {
   cluster.keepMs = 3 * DAY_MS;
   cluster.node(1).restart();
   await days(12);
@@ -56,7 +56,7 @@ test("every moment of the period can be restored, and older parts are gone", asy
   expect((await cluster.restore({ kind: "time", timeMs })).timeMs).toBeLessThanOrEqual(timeMs);
 });
 
-test("a clock that jumps ahead removes two copies at most, and never the last two", async () => {
+test("a forward clock jump removes at most two base copies, and never the last two", async () => {
   await days(6);
   const before = await indexes();
   cluster.keepMs = DAY_MS;
@@ -69,7 +69,7 @@ test("a clock that jumps ahead removes two copies at most, and never the last tw
   expect(await indexes()).toHaveLength(2);
 });
 
-test("a removal that was interrupted leaves a whole archive, and is completed later", async () => {
+test("an interrupted removal leaves a consistent archive and is completed later", async () => {
   await days(6);
   const { store } = cluster.node(1);
   cluster.keepMs = DAY_MS;
@@ -115,7 +115,7 @@ test("nothing is removed from an archive that two clusters have used", async () 
 });
 
 test.each([new Error("EIO"), null])(
-  "an oldest copy within the period stays if its manifest fails with %s, or is empty",
+  "the oldest copy within the retention period is kept if its manifest fails with %s or is empty",
   async (error) => {
     await days(3);
     const [key = ""] = (await keys()).filter((one) => one.endsWith("manifest.json"));

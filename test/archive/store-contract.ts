@@ -1,4 +1,4 @@
-/** What an archive needs of any store. */
+/** The contract that every object store must satisfy. */
 
 import { expect } from "vitest";
 import { ObjectMissing, type ObjectStore } from "../../src/archive/store.ts";
@@ -9,7 +9,7 @@ async function keys(store: ObjectStore, prefix: string, after?: string): Promise
   return found;
 }
 
-/** The store must be empty. */
+/** Runs the contract checks on a store, which must be empty. */
 export async function expectStore(store: ObjectStore): Promise<void> {
   expect(await keys(store, "a/")).toEqual([]);
   expect(await store.folders()).toEqual([]);

@@ -1,4 +1,4 @@
-/** Directories and buckets as places for an archive, and their URLs. */
+/** Tests the directory store and the parsing of archive URLs. */
 
 import { mkdir, mkdtemp, readdir, rm, utimes, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -17,11 +17,11 @@ beforeEach(async () => {
 
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
-test("a directory keeps, lists and removes objects", async () => {
+test("a directory store writes, lists and removes objects", async () => {
   await expectStore(new DirectoryStore(dir));
 });
 
-test("a directory that does not exist is not created: its disk may not be mounted", async () => {
+test("a missing directory is not created, because its disk may not be mounted", async () => {
   const store = openStore(`file://${dir}/missing`);
   const message = /missing does not exist: create it, or mount its disk/;
   await expect(store.put("a/1", Buffer.from("x"), true)).rejects.toThrow(message);
@@ -30,14 +30,14 @@ test("a directory that does not exist is not created: its disk may not be mounte
   expect(await readdir(dir)).toEqual([]);
 });
 
-test("an object that could not be written whole is not listed, and leaves no file", async () => {
+test("a failed write leaves no object and no temporary file", async () => {
   const store = new DirectoryStore(dir);
   await mkdir(join(dir, "a", "taken"), { recursive: true });
   await expect(store.put("a/taken", Buffer.from("x"))).rejects.toThrow();
   expect(await readdir(join(dir, "a"))).toEqual(["taken"]);
 });
 
-test("a directory removes what killed uploads have left, but not what is being written", async () => {
+test("a directory store removes leftovers of killed uploads but keeps uploads in progress", async () => {
   const store = new DirectoryStore(dir);
   await store.put("a/1/x", Buffer.from("x"), true);
   const [old, fresh] = [join(dir, "a", ".part-1"), join(dir, "a", ".part-2")];
@@ -51,7 +51,7 @@ test("a directory removes what killed uploads have left, but not what is being w
   expect(await readdir(dir, { recursive: true })).toEqual(["a", "a/.part-2"]);
 });
 
-test("the URL of a bucket has its region, endpoint and prefix, and never credentials", () => {
+test("an S3 URL specifies the region, endpoint and prefix, and must not contain credentials", () => {
   expect(parseS3Url("s3://b/app/db?region=eu-central-1")).toEqual({
     bucket: "b",
     prefix: "app/db/",

@@ -1,41 +1,47 @@
 /**
- * What a node knows about the newest part of its archive: the newest complete copy of the database, and the log after it.
+ * A node's view of the newest part of its archive: the newest complete base copy and the log after it.
  *
- * Each read replaces the knowledge about what it lists, so objects that have disappeared are noticed. New objects are compared
- * with the node's log, which reveals a second cluster with the same id.
+ * Each read replaces what was known about the listed range, so deleted objects are detected. New objects are compared with the
+ * node's log to detect a second cluster with the same id.
  */
 
 import type { LogIndex } from "../../raft/entry.ts";
 import type { Archive, ForkMark } from "../archive.ts";
 import { type BaseManifest, baseFolder } from "../base-copy.ts";
-import { demandReadable, listCopies } from "../coverage.ts";
+import { listCopies, requireReadable } from "../coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogRange } from "../log-object.ts";
 import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
 import { entryChecksum, hasSameEntries, type ReadableLog } from "./node-log.ts";
 
-/** `tail`: the log since the last read. `copies`: also the newest copy and fork marks. `all`: also the log since that copy. */
+/**
+ * How much a read lists. `tail`: the log since the last read. `copies`: the tail, the newest base copy and fork markers. `all`:
+ * the same, but with the whole log after that copy.
+ */
 export type ReadDepth = "tail" | "copies" | "all";
 
-/** `differs`: the archive has other entries than the node's log, after `agreed`. `extended`: another node has added to it. */
+/**
+ * The outcome of a read. `differs`: the archive conflicts with the node's log after `agreed`. `extended`: another node has
+ * uploaded something.
+ */
 export type ReadResult = "same" | "extended" | "differs";
 
 export interface ArchiveViewParts {
   readonly log: ReadableLog;
-  /** The last entry that is committed and in the node's log. */
+  /** Returns the last committed entry in the node's log. */
   applied(): LogIndex;
-  /** Lets the node do something else. */
+  /** Yields to the event loop. */
   turn(): Promise<void>;
 }
 
 interface Copies {
-  /** The newest complete copy; null: there is none. */
+  /** The newest complete base copy, if any. */
   readonly base: BaseManifest | null;
-  /** A copy after it is damaged. */
+  /** Whether a newer base copy exists but is damaged. */
   readonly isDamaged: boolean;
-  /** As in `ListedCopies`: it grows while a copy is being uploaded. */
+  /** See `ListedCopies.lastKey`, which advances while a copy is being uploaded. */
   readonly lastKey: string | null;
   readonly forks: readonly ForkMark[];
-  /** Gaps that the copies declare. */
+  /** Number of gaps that the base copies declare. */
   readonly gaps: number;
 }
 
@@ -44,17 +50,20 @@ export class ArchiveView {
   readonly #parts: ArchiveViewParts;
   copies: Copies = { base: null, isDamaged: false, lastKey: null, forks: [], gaps: 0 };
   #ranges = new EntryRanges();
-  /** Log objects after the copy, as of the last read of all of them. */
+  /** Number of log objects after the base copy, as of the last full listing. */
   objects = 0;
-  /** The archive has the same history as the node's log up to this entry; 0: unknown. */
+  /** The archive matches the node's log up to this entry; 0 if unknown. */
   agreed: LogIndex = 0;
-  /** The last listed object that was compared with the log, or is older than the log. */
+  /** The last listed object that was compared with the log or predates it. */
   #compared: LogRange | null = null;
-  /** Digests of the node's own uploads since the last read, which need no comparison. */
+  /** Digests of this node's uploads since the last read. They need no comparison. */
   readonly #own = new Set<string>();
   /** Digests of overlapping objects that were compared out of order. */
   readonly #overlapping = new Set<string>();
-  /** First entry of the object that ends at `agreed`. A restarted node needs the log from there to compare it. */
+  /**
+   * First entry of the object that ends at `agreed`. The log is kept from here so that a restarted node can compare that
+   * object.
+   */
   agreedFrom: LogIndex = 1;
 
   constructor(archive: Archive, parts: ArchiveViewParts) {
@@ -62,20 +71,20 @@ export class ArchiveView {
     this.#parts = parts;
   }
 
-  /** The last entry that can be restored from the newest copy (0: none), and the holes in the log after it. */
+  /** The last entry that can be restored from the newest base copy (0 if there is none), and the gaps in the log after the copy. */
   get coverage(): { readonly end: LogIndex; readonly gaps: readonly ArchiveGap[] } {
     const { base } = this.copies;
     const { parts, gaps } = planCoverage(base === null ? [] : [base], this.#ranges);
     return { end: parts[0]?.last ?? 0, gaps };
   }
 
-  /** The last entry in any object, also after a hole. */
+  /** The last entry in any object, even if a gap precedes it. */
   get last(): LogIndex {
     return Math.max(this.copies.base?.index ?? 0, [...this.#ranges].at(-1)?.last ?? 0);
   }
 
-  /** The last entry of the hole after `end`; infinity if no object follows. */
-  holeAfter(end: LogIndex): LogIndex {
+  /** Returns the last entry of the gap after `end`, or infinity if no object follows. */
+  gapEndAfter(end: LogIndex): LogIndex {
     const next = [...this.#ranges].find(({ first }) => first > end);
     return (next?.first ?? Number.POSITIVE_INFINITY) - 1;
   }
@@ -87,8 +96,8 @@ export class ArchiveView {
   }
 
   /**
-   * Goes deeper than `depth` if something has changed unexpectedly.
-   * @throws an error of the store; a later read still gives the right result
+   * Lists the archive, falling back to a full listing after an unexpected change.
+   * @throws a store error; the view remains valid for later reads
    */
   async read(depth: ReadDepth): Promise<ReadResult> {
     const before = this.coverage.end;
@@ -117,7 +126,7 @@ export class ArchiveView {
       return;
     }
     this.copies = known.base === null ? found : await this.#listCopies(null);
-    // The new copy may be that of another cluster, so everything after it is compared again.
+    // The new copy may come from another cluster, so compare everything after it again.
     this.#ranges = new EntryRanges();
     this.#compared = null;
     this.#overlapping.clear();
@@ -129,14 +138,14 @@ export class ArchiveView {
     const copies = await listCopies(this.archive, new Map(), from);
     const { usable, indexes, forks, lastKey } = copies;
     const base = usable.at(-1) ?? null;
-    demandReadable(copies, base?.index);
+    requireReadable(copies, base?.index);
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
-    // The first copy declares everything before it as missing, which is no gap.
+    // The first copy declares all earlier entries as missing, but that is not a gap.
     const gaps = usable.slice(1).filter(({ missing }) => missing !== null).length;
     return { base, isDamaged, lastKey, forks, gaps };
   }
 
-  /** False if the log has another entry than the one that the copy ends with. */
+  /** Returns false if the copy's last entry differs from the same entry in the node's log. */
   #compareBase({ index, term, entryChecksum: archived }: BaseManifest): boolean {
     const { log, applied } = this.#parts;
     if (index > applied() || index + 1 < log.firstIndex()) return true;
@@ -146,7 +155,7 @@ export class ArchiveView {
     return true;
   }
 
-  /** Lists the objects with entries after `after`. @returns false if one differs from the log */
+  /** Lists the log objects with entries after `after`. @returns false if any of them differs from the node's log */
   async #readLog(base: BaseManifest, after: LogIndex): Promise<boolean> {
     const { log, applied, turn } = this.#parts;
     const ranges = new EntryRanges();
@@ -172,7 +181,7 @@ export class ArchiveView {
       if (this.#own.has(object.digest)) this.#agree(object);
       else if (object.first >= log.firstIndex()) {
         isSame = await hasSameEntries(log, this.archive.cluster, object, turn);
-        // The node's own later objects prove nothing about this one.
+        // This node's own later uploads say nothing about whether this object matches.
         if (!isSame) this.agreed = Math.min(this.agreed, object.first - 1);
         else this.#agree(object);
       }
@@ -180,14 +189,14 @@ export class ArchiveView {
     }
     this.#ranges = ranges;
     this.#own.clear();
-    // After a loss, other objects can take the place of those that were compared.
+    // After a loss, the objects that were compared may be replaced by different ones.
     const isListed = compared !== null && compared.last <= this.coverage.end;
     this.#compared = isListed ? compared : null;
     if (after === base.index) this.objects = objects;
     return isSame;
   }
 
-  /** An object can arrive after later ones were compared. It then overlaps another. @returns false if one differs */
+  /** Compares overlapping objects, which may have arrived after later objects were compared. @returns false if any differs */
   async #compareLate(objects: readonly LogRange[], comparedTo: LogIndex): Promise<boolean> {
     const { log, turn } = this.#parts;
     for (const object of objects) {

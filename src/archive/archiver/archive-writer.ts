@@ -97,7 +97,7 @@ export class ArchiveWriter {
       await turn();
       // This node cannot continue from here, so a full read must decide what happens next.
       if (view.agreed < end || log.firstIndex() > end + 1) return this.refresh("all");
-      const range = { first: end + 1, last: Math.min(applied, view.holeAfter(end)) };
+      const range = { first: end + 1, last: Math.min(applied, view.gapEndAfter(end)) };
       const writer = await collectEntries(log, view.archive.cluster, range, turn);
       const object = writer.seal();
       await view.archive.putLog(object, await writer.compress());

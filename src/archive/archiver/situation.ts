@@ -1,54 +1,54 @@
-/** Derives from a read of the archive whether a node can continue it. */
+/** Determines, after each read of the archive, whether a node can append to it. */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import type { MissingEntries } from "../base-copy.ts";
 import type { ArchiveView, ReadResult } from "./archive-view.ts";
 
-/** How a node's log relates to the archive, as of the last read. Times are monotonic. */
+/** The state of a node's log relative to the archive, as of the last read. Times are monotonic. */
 export type Situation =
   | { readonly kind: "unread" }
-  /** The node's log can continue the archive, or has nothing to add. */
+  /** The node can append to the archive, or has nothing to add. */
   | { readonly kind: "continuing" }
   /** The archive has no complete copy, or the node's log begins after its end. */
   | {
       readonly kind: "needsCopy";
-      /** What a new copy declares. */
+      /** The entries that a new copy must declare as missing. */
       readonly missing: MissingEntries;
-      /** What is lost; empty: the archive is new, or another node may still continue it. */
+      /** Describes the loss. Null if the archive is new or another node may still fill the gap. */
       readonly loss: string | null;
-      /** Since then no other node has added anything. */
+      /** When another node last added anything, or when this state began. */
       readonly sinceMs: number;
-      /** The time that other nodes have to continue the log. */
+      /** How long to wait for other nodes to fill the gap. */
       readonly waitMs: number;
     }
-  /** The node leads, but the archive has later entries. A leader that was replaced may not know it yet. */
+  /** The node is the leader, but the archive has later entries. The node may have been deposed without knowing it yet. */
   | { readonly kind: "ahead"; readonly sinceMs: number }
-  /** The archive has another history from about `index` on, so the node adds nothing. */
+  /** The archive holds a different history from about `index` onward, so the node uploads nothing. */
   | { readonly kind: "forked"; readonly index: LogIndex };
 
 export interface Observation {
   readonly view: ArchiveView;
   readonly found: ReadResult;
-  /** Newer than the read, or the archive could seem to be ahead of the node. */
+  /** Must be taken after the read; otherwise the archive could appear to be ahead of the node. */
   readonly status: LocalStatus;
   /** The first entry in the node's log. */
   readonly firstIndex: LogIndex;
-  /** The node has seen a copy in this archive before. */
+  /** Whether the node has seen a base copy in this archive before. */
   readonly wasArchived: boolean;
   readonly nowMs: number;
 }
 
-/** A leader whose log lacks archived entries for this time has not merely been replaced: it has another history. */
+/** A leader whose log lacks archived entries for this long has a different history; it has not merely been deposed. */
 const AHEAD_MS_MAX = 30_000;
-/** Entries are missing on this node, and no other node has continued for this time: they are given up. */
+/** Entries that this node lacks are considered lost if no other node uploads anything for this long. */
 const GAP_MS = 120_000;
 
 export function nextSituation(before: Situation, observation: Observation): Situation {
   const { view, found, status, firstIndex, wasArchived, nowMs } = observation;
   const sinceMs = before.kind === "needsCopy" && found === "same" ? before.sinceMs : nowMs;
   if (view.copies.base === null) {
-    const loss = wasArchived ? "the archive has lost its copies of the database" : null;
+    const loss = wasArchived ? "the archive has lost all its base copies" : null;
     const missing = { first: 1, reason: "the archive begins with this copy" };
     return { kind: "needsCopy", missing, loss, sinceMs, waitMs: 0 };
   }
@@ -67,8 +67,8 @@ export function nextSituation(before: Situation, observation: Observation): Situ
   const isLost = gaps.length > 0;
   const reason = isLost
     ? "log objects disappeared from the archive, and no node still had their entries"
-    : "no node still had them when the archive could be written again";
-  // After a fork, a node that cannot compare its log may be of the wrong cluster.
+    : "no node still had these entries when the archive became writable again";
+  // After a fork, a node that cannot compare its log with the archive may belong to the wrong cluster.
   const isSuspect = !isConfirmed && view.copies.forks.length > 0;
   const waitMs = isSuspect ? Number.POSITIVE_INFINITY : isLost || isAlone ? 0 : GAP_MS;
   const loss =

@@ -1,4 +1,4 @@
-/** Calls that wait until the archive contains an entry. */
+/** Tracks pending `archived` calls, each waiting for the archive to contain an entry. */
 
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
@@ -9,7 +9,7 @@ const CALLS_MAX = 10_000;
 
 interface WaitingCall {
   readonly index: LogIndex;
-  /** Null: the archive contains the entry. */
+  /** Rejects the call with `error`, or resolves it if `error` is null. */
   end(error: BalsaError | null): void;
 }
 
@@ -25,13 +25,13 @@ export class WaitingCalls {
     return this.#calls.size === 0;
   }
 
-  /** Whether a call waits for one of the entries up to `index`. */
+  /** Whether any call is waiting for an entry at or before `index`. */
   hasUpTo(index: LogIndex): boolean {
     for (const call of this.#calls) if (call.index <= index) return true;
     return false;
   }
 
-  /** @param explain returns why the entry is not archived yet, at the timeout. @throws BalsaError */
+  /** Adds a pending call. On a timeout, `explain` supplies the reason for the error message. @throws BalsaError */
   wait(index: LogIndex, timeoutMs: number, explain: () => string): Promise<void> {
     if (this.#calls.size >= CALLS_MAX) {
       return Promise.reject(toError(overloaded("archiveWaits", CALLS_MAX)));
@@ -53,7 +53,7 @@ export class WaitingCalls {
     });
   }
 
-  /** Returns a function that resolves the calls which wait now, if the archive contains their entry. Later calls keep waiting. */
+  /** Captures the current calls. The returned function resolves those whose entry is archived; later calls keep waiting. */
   select(): (archived: LogIndex) => void {
     const selected = [...this.#calls];
     return (archived) => {

@@ -53,8 +53,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     return false;
   }
 
-  async put(key: string, content: Uint8Array, mayBegin?: boolean): Promise<string> {
-    const version = await this.#parts.store.put(key, content, mayBegin);
+  async put(key: string, content: Uint8Array, mayCreateRoot?: boolean): Promise<string> {
+    const version = await this.#parts.store.put(key, content, mayCreateRoot);
     this.#forget(key);
     if (this.#isWatched(key)) this.#versions.set(key, version);
     return version;
@@ -63,7 +63,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
     const { store, known } = this.#parts;
     const checkpoint = known.checkpoint();
-    const isWholeLog = after.endsWith(`/${indexText(this.#from)}~`);
+    const ignoreLimitLog = after.endsWith(`/${indexText(this.#from)}~`);
     const keys: string[] = [];
     let digest = "0";
     // The longest run of intact objects at the start of the listing.
@@ -84,7 +84,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
       yield this.#damaged.has(key) ? { ...object, bytes: 0 } : object;
     }
     const isOutdated = Math.abs(intact.count - (checkpoint?.count ?? 0)) >= CHECKPOINT_OBJECTS;
-    if (isWholeLog && isOutdated) known.saveCheckpoint(intact);
+    if (ignoreLimitLog && isOutdated) known.saveCheckpoint(intact);
   }
 
   /**

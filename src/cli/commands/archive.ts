@@ -7,11 +7,11 @@ import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import {
   type ArchiveCoverage,
-  demandReadable,
   forkText,
   formatTime,
   listCopies,
   readCoverage,
+  requireReadable,
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
@@ -127,7 +127,7 @@ function indented(lines: readonly string[]): string {
 async function list(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
   const copies = await Promise.all(archives.map((archive) => listCopies(archive)));
-  for (const listed of copies) demandReadable(listed);
+  for (const listed of copies) requireReadable(listed);
   for (const problem of copies.flatMap(({ damaged }) => damaged)) {
     output.err(`warning: ${problem}\n`);
   }

@@ -1,4 +1,4 @@
-/** `db.archived`: a write survives the loss of all nodes as soon as the call has resolved. */
+/** Tests that a write survives the loss of all nodes once `db.archived` has resolved. */
 
 import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,7 +18,7 @@ beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), "balsa-archived-"));
   mkdirSync(join(home, "backup"));
   url = `file://${home}/backup`;
-  // Without a call, nothing would be uploaded while the tests run.
+  // The interval is so long that only a call triggers an upload during the tests.
   const args = ["--archive", url, "--archive-interval-ms", "86400000"];
   cluster = await TestCluster.start({ args });
   await cluster.ready();
@@ -33,7 +33,7 @@ afterAll(async () => {
   rmSync(home, { recursive: true, force: true });
 });
 
-test("a call with a wrong or future index, or without an archive, fails with the reason", async () => {
+test("archived() fails with the reason for an invalid or future index, or when there is no archive", async () => {
   await expect(db.archived(-1)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(db.archived(1e9, { deadlineMs: 600 })).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
@@ -53,7 +53,7 @@ test("a call with a wrong or future index, or without an archive, fails with the
   }
 });
 
-test("while the archive is out of reach, a call fails at its deadline with the reason, and writes work", async () => {
+test("while the archive is unreachable, archived() fails at its deadline with the reason, and writes succeed", async () => {
   const backup = join(home, "backup");
   renameSync(backup, `${backup}-aside`);
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('during the outage')").run();
@@ -66,7 +66,7 @@ test("while the archive is out of reach, a call fails at its deadline with the r
   await db.archived(index, { deadlineMs: 60_000 });
 });
 
-test("nodes that are stopped upload their last writes, or warn that this takes too long", async () => {
+test("stopping nodes upload their last writes, or warn that the upload timed out", async () => {
   const { index } = await db.exec("CREATE TABLE before_the_stop (a)");
   await cluster.stopNodes();
   const { out } = await balsa("archive", "status", url, "--json");
@@ -81,7 +81,7 @@ test("nodes that are stopped upload their last writes, or warn that this takes t
   expect(found?.restorable.at(-1)?.to.index).toBeGreaterThanOrEqual(index);
 });
 
-test("a write is restored although all nodes were destroyed right after the call", async () => {
+test("a write can be restored even if all nodes are destroyed right after archived() resolves", async () => {
   let last = 0;
   for (let at = 0; at < 5; at += 1) {
     const { index } = await db.prepare("INSERT INTO t (a) VALUES (?)").run(`order ${at}`);

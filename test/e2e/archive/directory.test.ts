@@ -1,4 +1,4 @@
-/** A real cluster that archives into a directory, and the commands that read the archive. */
+/** Tests a real cluster that archives to a directory, and the commands that read the archive. */
 
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -46,7 +46,7 @@ async function archived(index: number): Promise<void> {
   });
 }
 
-test("a wrong DELETE is undone by restoring the entry before it", async () => {
+test("an accidental DELETE is undone by restoring the entry before it", async () => {
   const { index } = await db.prepare("INSERT INTO t (a) VALUES (random())").run();
   const path = join(home, "expected.db");
   expect(await balsa("export", path, "--endpoints", cluster.endpoints.join(","))).toMatchObject({
@@ -69,7 +69,7 @@ test("a wrong DELETE is undone by restoring the entry before it", async () => {
   expect(existsSync(`${out}-wal`)).toBe(false);
 });
 
-test("the archive goes on after the leader was killed, and is whole", async () => {
+test("archiving continues without a gap after the leader is killed", async () => {
   const dead = await cluster.killLeader();
   await cluster.ready();
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('after the election')").run();
@@ -89,7 +89,7 @@ test("the archive goes on after the leader was killed, and is whole", async () =
   expect(readFileContent(out)).toEqual(readFileContent(path));
 });
 
-test("a restore compares the whole content with what the cluster has logged of it", async () => {
+test("a restore checks the whole content against the digest that the cluster logged", async () => {
   await cluster.until("no content was compared", 60_000, async () => {
     const { out } = await balsa(
       "restore",
@@ -104,7 +104,7 @@ test("a restore compares the whole content with what the cluster has logged of i
   });
 });
 
-test("a restore without a moment, or with one that is not in the archive, says what to do", async () => {
+test("a restore explains what to do when the target is missing or outside the archive", async () => {
   const run = (...options: string[]) => balsa("restore", url, join(home, "no.db"), ...options);
   expect(await run()).toMatchObject({ code: 2, err: expect.stringContaining("--at TIME") });
   expect(await run("--at", "2026-12-18 14:05")).toMatchObject({
@@ -126,9 +126,9 @@ test("a restore without a moment, or with one that is not in the archive, says w
   });
 });
 
-test("a new cluster begins with a moment of the archive, and leaves the old archive alone", async () => {
+test("a new cluster starts from a restored point and leaves the old archive untouched", async () => {
   await db.exec("DELETE FROM t");
-  // A cluster accepts this view, and balsa import does not.
+  // A cluster accepts this view, but balsa import does not.
   await db.exec('CREATE VIEW forgotten AS SELECT * FROM t WHERE a = "text"');
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('to keep')").run();
   const mistake = await db.prepare("DELETE FROM t").run();
@@ -154,7 +154,7 @@ test("a new cluster begins with a moment of the archive, and leaves the old arch
     const client = other.connect();
     expect(await client.prepare("SELECT a FROM t").all()).toEqual([{ a: "to keep" }]);
     const written = await client.prepare("INSERT INTO t (a) VALUES ('new')").run();
-    // Old clients may ask for this index.
+    // Clients of the old cluster may ask for this index.
     expect(written.index).toBeGreaterThan(mistake.index);
     await other.until("the new cluster has no archive", 30_000, async () => {
       const { out } = await balsa("archive", "list", url, "--json");

@@ -1,4 +1,4 @@
-/** Full disks of the archive and of a node that copies its database: no gap, no delayed write, and the reason is shown. */
+/** Tests that a full archive disk or node disk causes no gap, delays no write, and is reported. */
 
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -41,7 +41,7 @@ async function start(archive: string, dir: string, args: readonly string[] = [])
   return { db: started.connect(), untilProblem };
 }
 
-test("after its disk was full, an archive continues without a gap", {
+test("archiving resumes without a gap after the archive's disk was full", {
   tags: ["root"],
 }, async () => {
   const archive = join(home, "archive");
@@ -66,7 +66,7 @@ test("after its disk was full, an archive continues without a gap", {
   expect(files.filter((name) => name.includes(".part-"))).toEqual([]);
 });
 
-test("a node without space for a copy of its database takes writes, and archives when there is space", {
+test("a node with no space for a base copy accepts writes, and archives once space is freed", {
   tags: ["root"],
 }, async () => {
   const data = join(home, "data");

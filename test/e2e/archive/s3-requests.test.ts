@@ -1,4 +1,4 @@
-/** What Balsa sends to a bucket, with which credentials, and what it makes of errors. The server is scripted. */
+/** Tests S3 requests, credentials and error handling against a scripted server. */
 
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -58,7 +58,7 @@ function refuse(response: ServerResponse, status: number, code: string): void {
   response.writeHead(status, { "x-amz-bucket-region": "eu-west-1" }).end(body);
 }
 
-test("an upload has a checksum, and is repeated after status 503 and after a broken connection", async () => {
+test("an upload carries a checksum, and is retried after status 503 and after a dropped connection", async () => {
   answer = (request, response) => {
     if (received.length === 1) refuse(response, 503, "SlowDown");
     else if (received.length === 2) request.socket.destroy();
@@ -69,7 +69,7 @@ test("an upload has a checksum, and is repeated after status 503 and after a bro
   expect(received.map(({ headers }) => headers["content-md5"])).toEqual([md5, md5, md5]);
 });
 
-test("a download that breaks off is repeated", async () => {
+test("an interrupted download is retried", async () => {
   answer = (request, response) => {
     response.writeHead(200, { "content-length": CONTENT.length });
     if (received.length === 1) response.write("con", () => request.socket.destroy());
@@ -90,17 +90,17 @@ test("only NoSuchKey means that an object is missing; other errors say what to d
     [404, "NoSuchBucket", "create the bucket"],
     [403, "AccessDenied", "allow s3:PutObject"],
     [301, "PermanentRedirect", "add ?region=eu-west-1"],
-    [500, "InternalError", "the store is busy"],
+    [500, "InternalError", "the store is overloaded"],
   ] as const) {
     const message = String(await errorOf(status, code));
-    expect(message).toContain(`s3://b/app refuses the request: ${code}; ${advice}`);
+    expect(message).toContain(`s3://b/app rejected the request: ${code}; ${advice}`);
     expect(message).not.toContain("SECRET");
   }
   const closed = openStore("s3://b?endpoint=http://127.0.0.1:1", async () => KEYS);
   await expect(closed.folders()).rejects.toThrow(/cannot be reached: .*ECONNREFUSED/);
 });
 
-test("a cut listing and a web page are errors, and not an empty bucket", async () => {
+test("a truncated listing or a web page is an error, not an empty bucket", async () => {
   answer = (_request, response) =>
     response.end("<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>");
   await expect(withKeys().folders()).rejects.toThrow(/incomplete listing/);
@@ -109,21 +109,21 @@ test("a cut listing and a web page are errors, and not an empty bucket", async (
   await expect(withKeys().folders()).rejects.toThrow(/web page/);
 });
 
-test("a request ends although the function for credentials never returns", async () => {
+test("a request times out if the credentials function never returns", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const store = openStore(url, () => {
     void vi.advanceTimersByTimeAsync(120_000);
     return new Promise(() => {});
   });
-  await expect(store.get("a")).rejects.toThrow(/no credentials, within 120 s/);
+  await expect(store.get("a")).rejects.toThrow(/no credentials within 120 s/);
 });
 
-test("the error of a function for credentials is not quoted", async () => {
+test("an error from the credentials function is not quoted", async () => {
   const store = openStore(url, () => Promise.reject(new SyntaxError("SECRET")));
-  await expect(store.get("a")).rejects.toThrow(/archive failed with SyntaxError$/);
+  await expect(store.get("a")).rejects.toThrow(/credentials function failed with SyntaxError$/);
 });
 
-test("keys that are added to the file or replaced in it are used without a restart", async () => {
+test("keys added to or replaced in the credentials file take effect without a restart", async () => {
   const store = openStore(url);
   const write = (id: string) =>
     writeFileSync(
@@ -141,7 +141,7 @@ test("keys that are added to the file or replaced in it are used without a resta
   await store.remove("a");
 });
 
-test("the IAM role of a machine is used if there are no keys", async () => {
+test("the machine's IAM role is used if there are no keys", async () => {
   vi.stubEnv("AWS_EC2_METADATA_DISABLED", "false");
   vi.stubEnv("AWS_EC2_METADATA_SERVICE_ENDPOINT", endpoint);
   const role = {
@@ -154,7 +154,7 @@ test("the IAM role of a machine is used if there are no keys", async () => {
     response.end(
       path.endsWith("/backup") ? JSON.stringify(role) : path.startsWith("/latest") ? "backup" : "",
     );
-  // The SDK gives the metadata service only a second.
+  // The SDK waits only one second for the metadata service.
   const store = openStore(url);
   await vi.waitFor(() => store.put("a", CONTENT), { timeout: 60_000 });
   expect(received.at(-1)?.headers).toMatchObject({
@@ -177,7 +177,7 @@ test("the SDK is loaded only for a bucket, and prints nothing", async () => {
     await openStore(${JSON.stringify(url)}).remove("a");
     console.log(isLoaded());`;
   writeFileSync(join(dir, "credentials"), "[p]\naws_access_key_id=id\naws_secret_access_key=s\n");
-  // The SDK warns of two sources of credentials, and of Node 20.
+  // By default, the SDK warns about conflicting credential sources and about Node 20.
   const env = {
     ...process.env,
     AWS_PROFILE: "p",

@@ -1,5 +1,5 @@
 /**
- * An archive in an S3 bucket.
+ * Tests archiving to an S3 bucket.
  *
  * @module-tag micromamba
  */
@@ -40,7 +40,7 @@ afterAll(async () => {
   rmSync(home, { recursive: true, force: true });
 });
 
-/** @returns the URL of a new bucket */
+/** Creates a bucket. @returns its URL */
 async function createBucket(name: string): Promise<string> {
   const client = new S3Client({
     endpoint: server.endpoint,
@@ -52,7 +52,7 @@ async function createBucket(name: string): Promise<string> {
   return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
 }
 
-test("a bucket keeps, lists and removes objects, also more than a page of them", async () => {
+test("an S3 store writes, lists and removes objects, including more than one page of them", async () => {
   const url = await createBucket("objects");
   const store = openStore(url);
   await expectStore(store);
@@ -70,7 +70,7 @@ test("an error names the bucket and the reason, but no credentials", async () =>
   const withKeys = (secretAccessKey: string, accessKeyId = S3_KEY) =>
     new S3Store(parseS3Url(url), async () => ({ accessKeyId, secretAccessKey })).get("a");
   await expect(withKeys("hidden")).rejects.toThrow(
-    /^s3:\/\/refusing\/app refuses the request: SignatureDoesNotMatch; the secret key is wrong$/,
+    /^s3:\/\/refusing\/app rejected the request: SignatureDoesNotMatch; the secret key is wrong$/,
   );
   await expect(withKeys("hidden", "unknown")).rejects.toThrow(
     /InvalidAccessKeyId; check the access key/,
@@ -79,7 +79,7 @@ test("an error names the bucket and the reason, but no credentials", async () =>
   await expect(missing.folders()).rejects.toThrow(/s3:\/\/missing\/app .*NoSuchBucket/);
 });
 
-test("an embedded node and openArchive take credentials from a function of the app", async () => {
+test("an embedded node and openArchive accept a credentials function from the application", async () => {
   const url = await createBucket("function");
   // The node's thread needs the built files.
   const built = new URL("../../../dist/embedded/index.js", import.meta.url).href;
@@ -111,7 +111,7 @@ test("an embedded node and openArchive take credentials from a function of the a
   }
 });
 
-test("a cluster archives into a bucket, and its processes show no credentials", async () => {
+test("a cluster archives to a bucket without exposing credentials in its processes", async () => {
   const url = await createBucket("cluster");
   const args = ["--archive", url, "--archive-interval-ms", "500"];
   const cluster = await TestCluster.start({ args, env: ENVIRONMENT });
@@ -134,7 +134,7 @@ test("a cluster archives into a bucket, and its processes show no credentials", 
   }
 });
 
-test("after random failures of the archiving nodes, 50 random moments are restored from a bucket as they were", {
+test("50 random entries restore exactly from a bucket after random failures of the archiving nodes", {
   timeout: 1_200_000,
 }, async () => {
   const url = await createBucket("random");
