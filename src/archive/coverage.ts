@@ -33,7 +33,10 @@ export interface ListedCopies {
 }
 
 export interface ArchiveCoverage {
-  /** The restorable ranges. `lastTimeMs` is the commit time of the last entry in milliseconds since the epoch, or 0 if unknown. */
+  /**
+   * The restorable ranges.
+   * `lastTimeMs` is the commit time of the last entry in milliseconds since the epoch, or 0 if unknown.
+   */
   readonly parts: readonly (ArchivePart & { readonly lastTimeMs: number })[];
   readonly gaps: readonly ArchiveGap[];
   /** One message per object that is known to be damaged. */
@@ -217,8 +220,8 @@ export function formatTime(timeMs: number): string {
 
 export function forkText({ index, node, address }: ForkMark): string {
   return (
-    `two clusters with the same id have used this archive, such as production and a copy of its data directory: node ${node} found ` +
-    `that entry ${index} and later ones may belong to the wrong cluster (${address})`
+    "two clusters with the same id have used this archive, such as production and a copy of its data directory: " +
+    `node ${node} found that entry ${index} and later ones may belong to the wrong cluster (${address})`
   );
 }
 

@@ -4,7 +4,10 @@ import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
 import type { Extension } from "../model/extension.ts";
 import { processorAndLibrary } from "../std/processor.ts";
 
-/** The engine that all nodes of a cluster share. Settings such as `foreign_keys` are stored in the database and the log instead. */
+/**
+ * The engine that all nodes of a cluster share.
+ * Settings such as `foreign_keys` are stored in the database and the log instead.
+ */
 export interface EngineIdentity {
   /** The versions of better-sqlite3 (which determines the SQLite version) and of Balsa's writer. */
   readonly engineVersion: string;

@@ -11,7 +11,10 @@ import { checksum } from "../std/crc.ts";
 import { type Archive, ArchiveDamaged, type StoredLog } from "./archive.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogObject } from "./log-object.ts";
 
-/** Maps the digest of a log object, or the folder of a base copy, to the reason it is unusable. Reads add to it; plans avoid it. */
+/**
+ * Maps the digest of a log object, or the folder of a base copy, to the reason it is unusable.
+ * Reads add to it; plans avoid it.
+ */
 export type KnownDamage = Map<string, string>;
 
 /** Consecutive entries from one log object. */
@@ -97,8 +100,8 @@ async function conflictAt(archive: Archive, index: LogIndex, first: LogIndex): P
   }
   return new BalsaError(
     "REFUSED",
-    `the archive has two different versions of log entry ${index}: two clusters with the id ${archive.cluster} have written to it, ` +
-      `for example because a disk image was started twice. --accept-fork cannot choose between them. ` +
+    `the archive has two different versions of log entry ${index}: two clusters with the id ${archive.cluster} ` +
+      `have written to it, for example because a disk image was started twice. --accept-fork cannot choose between them. ` +
       `Restore up to --index ${index - 1}, or copy the archive and remove the wrong cluster's objects from the copy. ` +
       `The entry is in ${keys.join(", ")}, and in any folder of ${archive.cluster}/base/ with that index`,
   );

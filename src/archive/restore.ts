@@ -175,7 +175,10 @@ async function restoreFromAny(
   }
 }
 
-/** Checks that the options permit a replay up to `index`. @throws BalsaError if extensions are missing or a fork is not accepted */
+/**
+ * Checks that the options permit a replay up to `index`.
+ * @throws BalsaError if extensions are missing or a fork is not accepted
+ */
 function requirePermitted(
   { base, copies }: RestorePlan,
   index: LogIndex,
@@ -184,7 +187,7 @@ function requirePermitted(
   const missing = missingExtensions(base, { extensions });
   if (missing.length > 0 && !allowOtherEngine) {
     const names = missing.join(", ");
-    const message = `the cluster loads SQLite extensions that the restore also needs: pass ${names} with --extension`;
+    const message = `the cluster loads SQLite extensions that the restore needs: pass ${names} with --extension`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
   const [fork] = copies.forks;
@@ -312,8 +315,8 @@ async function findVerdict(
 }
 
 function divergenceError({ index, detail }: DigestMismatch): BalsaError {
-  const message = `entry ${index} has different effects here than it had on the leader (${detail}). The last restorable index is ${index - 1}`;
-  return new ReplayDiffers(message);
+  const message = `entry ${index} has different effects here than it had on the leader (${detail})`;
+  return new ReplayDiffers(`${message}. The last restorable index is ${index - 1}`);
 }
 
 /**
@@ -330,6 +333,6 @@ function clockWarnings({ base, copies: { manifests } }: RestorePlan, latestMs: n
   if (ahead === undefined) return [];
   return [
     `log time was ahead of the clock: it had reached ${formatTime(ahead.timeMs)} when the clock of ${ahead.owner} showed ` +
-      `${formatTime(ahead.clockMs)}. --at may omit writes made since the jump, because their timestamps are too late; use --index instead`,
+      `${formatTime(ahead.clockMs)}. --at may omit writes made since the jump, whose timestamps are too late; use --index`,
   ];
 }

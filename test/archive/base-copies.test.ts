@@ -46,7 +46,7 @@ test("a manifest records the content digest and the engine, and every engine cha
   }
 });
 
-test("writes after an engine change are not archived until there is a new base copy, even if the change is reverted", async () => {
+test("writes after an engine change are not archived without a new base copy, even if the change is reverted", async () => {
   await begin();
   const node = cluster.node(1);
   node.store.fault = (operation) => {

@@ -45,7 +45,10 @@ export class ArchiveMonitor {
     this.view = new ArchiveView(new Archive(this.store, cluster), { log: this.log, applied, turn });
   }
 
-  /** The last entry that a single engine can replay: the end of the archived log, or the newest base copy after an engine change. */
+  /**
+   * The last entry that a single engine can replay: the end of the archived log, or the newest base copy after an engine
+   * change.
+   */
   get replayable(): LogIndex {
     return this.hasNewEngine ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
   }
@@ -139,7 +142,10 @@ export class ArchiveMonitor {
     this.#noted = { engineVersion, term: this.#parts.known.noteEngine(cluster, engine, term) };
   }
 
-  /** Whether the node has applied an entry from the current leader, which proves that both have the same platform and extensions. */
+  /**
+   * Whether the node has applied an entry from the current leader, which proves that both have the same platform and
+   * extensions.
+   */
   followsLeader(status: LocalStatus): boolean {
     const applied = appliedOf(status);
     const hasLeader = status.members.some(({ id }) => id === status.leader);

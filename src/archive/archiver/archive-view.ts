@@ -71,7 +71,9 @@ export class ArchiveView {
     this.#parts = parts;
   }
 
-  /** The last entry that can be restored from the newest base copy (0 if there is none), and the gaps in the log after the copy. */
+  /**
+   * The last entry that can be restored from the newest base copy (0 if there is none), and the gaps in the log after the copy.
+   */
   get coverage(): { readonly end: LogIndex; readonly gaps: readonly ArchiveGap[] } {
     const { base } = this.copies;
     const { parts, gaps } = planCoverage(base === null ? [] : [base], this.#ranges);

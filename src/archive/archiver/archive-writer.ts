@@ -17,7 +17,10 @@ import { BaseUploader } from "./base-uploader.ts";
 import { collectEntries } from "./node-log.ts";
 import { removeExpired } from "./retention.ts";
 
-/** `ranked`: the node waits for the nodes ranked before it. `takeover`: they have failed to upload, so it acts as the first node. */
+/**
+ * `ranked`: the node waits for the nodes ranked before it.
+ * `takeover`: they have failed to upload, so it acts as the first node.
+ */
 type Duty = { readonly kind: "ranked" } | { readonly kind: "takeover"; readonly untilMs: number };
 
 /** Extra time that each node waits, beyond the node ranked before it, before it makes an urgently needed base copy. */

@@ -249,7 +249,10 @@ export class Archiver {
     this.#round = null;
   }
 
-  /** Returns the halves, or null while the node has nothing to archive. A node without a leader still archives what it has applied. */
+  /**
+   * Returns the halves, or null while the node has nothing to archive.
+   * A node without a leader still archives what it has applied.
+   */
   #open(status: LocalStatus): Halves | null {
     const { role, clusterId, appliedIndex } = status;
     const isMember = role === "leader" || role === "follower" || role === "candidate";

@@ -13,7 +13,10 @@ interface Checkpoint {
 interface Contents {
   /** The volume on which each archive was seen, by archive name; null for a bucket. */
   readonly volumes?: Readonly<Record<string, string | null>>;
-  /** The cluster's engine, and the term in which it last changed. No manifest shows a change that was reverted before the next copy. */
+  /**
+   * The cluster's engine, and the term in which it last changed.
+   * No manifest shows a change that was reverted before the next copy.
+   */
   readonly engine?: { readonly cluster: string; readonly identity: string; readonly term: Term };
   readonly checkpoint?: Checkpoint;
 }
@@ -62,7 +65,10 @@ export class KnownArchives {
     }
   }
 
-  /** Reads the file on every call, so that deleting it takes effect without a restart. A missing or corrupt file counts as empty. */
+  /**
+   * Reads the file on every call, so that deleting it takes effect without a restart.
+   * A missing or corrupt file counts as empty.
+   */
   #read(): Contents {
     try {
       return { ...JSON.parse(readFileSync(this.path, "utf8")) };
