@@ -62,7 +62,7 @@ export interface S3StoreOptions {
   readonly endpoint: string | null;
 }
 
-/** Parses `s3://BUCKET/PREFIX?region=…&endpoint=…`. @throws BalsaError INVALID_ARGUMENT, whose message never contains secrets */
+/** Parses `s3://BUCKET/PREFIX?region=…&endpoint=…`. @throws BalsaError INVALID_ARGUMENT, without secrets */
 export function parseS3Url(text: string): S3StoreOptions {
   if (!URL.canParse(text)) throw invalid("it is not a URL");
   const url = new URL(text);
