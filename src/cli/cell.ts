@@ -1,4 +1,4 @@
-/** Formats SQLite values as text for tables and as JSON, without loss of digits. */
+/** Formats SQLite values for tables and JSON without losing precision. */
 
 import type { Value } from "../model/value.ts";
 
@@ -6,7 +6,7 @@ import type { Value } from "../model/value.ts";
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern finds them
 const CONTROL = /[\u0000-\u001f\u007f-\u009f]/g;
 
-/** As an SQL literal, but text without quotes and with escaped control characters. */
+/** Formats a value like an SQL literal, except that text is unquoted and its control characters are escaped. */
 export function cellText(value: Value): string {
   if (value === null) return "NULL";
   if (typeof value === "string") return value.replaceAll(CONTROL, escapeControl);
@@ -21,8 +21,8 @@ function escapeControl(character: string): string {
 }
 
 /**
- * One JSON value: integers with all digits, a blob as `{"base64":"…"}`, an infinite REAL as ±9e999, which JSON parsers read as
- * infinity.
+ * Encodes a value as JSON. Integers keep all their digits, a blob becomes `{"base64":"…"}`, and an infinite REAL becomes
+ * ±9e999, which JSON parsers read as infinity.
  */
 export function jsonText(value: Value): string {
   if (typeof value === "bigint") return value.toString();
@@ -36,13 +36,13 @@ export function jsonText(value: Value): string {
   return JSON.stringify(value);
 }
 
-/** One row as a JSON object on one line. Repeated names are numbered as in SQLite's subqueries: `id`, `id:1`. */
+/** Encodes a row as a single-line JSON object. Duplicate column names are numbered as in SQLite's subqueries: `id`, `id:1`. */
 export function jsonRow(columns: readonly string[], row: readonly Value[]): string {
   const seen = new Set<string>();
   const members = columns.map((column, at) => {
     let name = column;
     for (let number = 1; seen.has(name); number += 1) {
-      // Another column may have this name itself.
+      // Skip a numbered name that another column already uses.
       if (!columns.includes(`${column}:${number}`)) name = `${column}:${number}`;
     }
     seen.add(name);

@@ -1,34 +1,34 @@
-/** The archive that a command reads: its URL, and the cluster if the place has several. */
+/** Selects the archive that a command reads, by URL and, if the location holds several clusters, by cluster id. */
 
 import { Option } from "commander";
 import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
 import { CliError, EXIT, failLocally } from "./result.ts";
 
-/** Options as commander returns them. */
+/** The `--cluster` option as parsed by commander. */
 export interface ClusterOption {
   readonly cluster?: string;
 }
 
 export function clusterOption(): Option {
-  return new Option("--cluster <id>", "cluster to read, if the archive has several");
+  return new Option("--cluster <id>", "cluster to read, if the archive contains several");
 }
 
 export const URL_TEXT = "the archive, such as file:///mnt/backup (env: BALSA_ARCHIVE)";
 
-/** @throws CliError */
+/** Lists the archives at a URL. @throws CliError if the URL is missing or cannot be read */
 export async function readArchives(
   url: string | undefined = process.env["BALSA_ARCHIVE"],
 ): Promise<Archive[]> {
   if (url === undefined) {
     const message =
-      "the archive is missing: give its URL, such as file:///mnt/backup, or set BALSA_ARCHIVE";
+      "no archive specified: pass its URL, such as file:///mnt/backup, or set BALSA_ARCHIVE";
     throw new CliError(EXIT.usage, message);
   }
   return listArchives(url).catch(failLocally);
 }
 
-/** The only archive at the URL, or that of the given cluster. @throws CliError */
+/** Returns the archive of the given cluster, or the only archive at the URL. @throws CliError unless exactly one matches */
 export async function chooseArchive(
   url: string | undefined,
   { cluster }: ClusterOption,

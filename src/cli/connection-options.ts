@@ -1,4 +1,4 @@
-/** What commands share that call a running cluster: options, and connections that are closed at the end. */
+/** Options and connection helpers shared by the commands that talk to a running cluster. */
 
 import { type Command, Option } from "commander";
 import {
@@ -13,7 +13,7 @@ import { toConnectOptions } from "../client/url.ts";
 import {
   DAY_MS,
   parseEndpoints,
-  parseWhole,
+  parseInteger,
   shellWord,
   type TlsFlags,
   tlsOf,
@@ -24,13 +24,13 @@ import { CliError, EXIT } from "./result.ts";
 export interface ConnectionOptions extends TlsFlags {
   readonly endpoints: readonly string[];
   readonly deadlineMs: number;
-  /** The parts of the URL that have no flag. */
+  /** Options from the URL that have no equivalent flag. */
   readonly fromUrl?: ConnectOptions;
 }
 
 const DEFAULT_ENDPOINTS = ["127.0.0.1:4001", "127.0.0.1:4002", "127.0.0.1:4003"];
 
-/** Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits`: what must end within the deadline. */
+/** Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits` describes what the deadline applies to. */
 export function connectionOptions(command: Command, limits: string, deadlineMs: number): Command {
   command.addOption(
     new Option("--url <url>", "cluster to connect to: balsa://HOST:PORT,…?tls.ca=FILE").env(
@@ -49,14 +49,14 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
     .addOption(
       new Option("--deadline-ms <ms>", `time limit ${limits}`)
         .env("BALSA_DEADLINE_MS")
-        .argParser(parseWhole(1, DAY_MS))
+        .argParser(parseInteger(1, DAY_MS))
         .default(deadlineMs),
     );
 }
 
 /**
- * Sets the options that the URL stands for. `--url` counts as flags and `BALSA_URL` as variables: a flag wins over a variable,
- * and two flags or two variables must agree.
+ * Expands the URL into individual options. `--url` has the precedence of a flag and `BALSA_URL` that of an environment
+ * variable. Flags override variables, and two values with the same precedence must agree.
  */
 function applyUrl(command: Command): void {
   const url: string | undefined = command.getOptionValue("url");
@@ -67,7 +67,7 @@ function applyUrl(command: Command): void {
     return new CliError(EXIT.usage, `${name} and ${other} differ: remove one of them`);
   };
   const { tls, token, ...options } = toConnectOptions(url);
-  // Checks the values. The URL's TLS may be incomplete without flags.
+  // Validate the values, except for TLS, which flags may still complete.
   resolveConnectOptions(options);
   const { discover, connectTimeoutMs, silenceMs, limits } = options;
   const parts: { readonly [option: string]: unknown } = {
@@ -90,7 +90,10 @@ function applyUrl(command: Command): void {
   command.setOptionValue("fromUrl", { token, discover, connectTimeoutMs, silenceMs, limits });
 }
 
-/** The connection's flags on the command line, each after a space, to repeat them. A URL with a token becomes `URL`. */
+/**
+ * Reconstructs the connection flags for a suggested command, each with a leading space. A URL that contains a token is replaced
+ * by the placeholder `URL`.
+ */
 export function connectionFlags(command: Command): string {
   const given = command.parent?.args.map((word) => word.split("=")[0]) ?? [];
   const hasToken = command.opts<ConnectionOptions>().fromUrl?.token !== undefined;
@@ -105,13 +108,13 @@ export function connectionFlags(command: Command): string {
     .join("");
 }
 
-/** The options of a client. */
+/** Converts command-line options to client options. */
 export function clientOptions(options: ConnectionOptions): ConnectOptions {
   const { endpoints, deadlineMs, fromUrl } = options;
   return { ...fromUrl, endpoints, deadlineMs, ...securityOf(options) };
 }
 
-/** The token has no flag of its own: other users of the machine can read command lines. */
+/** Returns the TLS options and token. There is no token flag, because other local users can read command lines. */
 export function securityOf(options: ConnectionOptions): SecurityOptions {
   const { tls } = tlsOf(options);
   // A cluster without TLS needs no credentials.

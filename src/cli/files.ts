@@ -1,4 +1,4 @@
-/** Writing large files: free names, and names that appear only when a file is complete. */
+/** Helpers for writing large output files, which are renamed into place only once they are complete. */
 
 import { existsSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
@@ -6,7 +6,7 @@ import { dirname } from "node:path";
 import { syncPath } from "../std/files.ts";
 import { CliError, EXIT } from "./result.ts";
 
-/** Fails if the path cannot be a new file, or exists without `--force`. @throws CliError */
+/** Checks that a file can be created at the path. @throws CliError if it cannot, or if it exists and `--force` is not set */
 export function checkTarget(path: string, mayOverwrite: boolean): void {
   if (!existsSync(dirname(path))) {
     throw new CliError(EXIT.failed, `the directory ${dirname(path)} does not exist; create it`);
@@ -17,24 +17,24 @@ export function checkTarget(path: string, mayOverwrite: boolean): void {
     }
     return;
   }
-  // SQLite would apply another database's journal to the new one.
+  // SQLite would apply a leftover journal to the new database.
   for (const found of [path, `${path}-wal`, `${path}-journal`]) {
     if (!existsSync(found)) continue;
     throw new CliError(
       EXIT.failed,
-      `${found} exists already; choose another name, or replace it with --force`,
+      `${found} already exists; choose another name, or replace it with --force`,
     );
   }
 }
 
-/** Both the file and its new name are durable afterwards. */
+/** Renames a file and syncs both its contents and its new name to disk. */
 export async function renameDurably(from: string, to: string): Promise<void> {
   await syncPath(from);
   await rename(from, to);
   await syncPath(dirname(to));
 }
 
-/** Removes a database with SQLite's files beside it. */
+/** Removes a database along with its WAL, shared-memory and journal files. */
 export async function removeDatabase(path: string): Promise<void> {
   for (const suffix of ["", "-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
 }

@@ -1,10 +1,10 @@
-/** A cluster's health as text and as exit status. */
+/** Converts a cluster's health to text and to an exit status. */
 
 import type { Health } from "../client/admin/health.ts";
 import type { Problem } from "../client/index.ts";
 import { EXIT, type ExitCode } from "./result.ts";
 
-/** Each problem with its fix, and a last line with the verdict. */
+/** Formats each problem with its fix, followed by a summary line. */
 export function healthText({ problems, canLose }: Health): string {
   const critical = problems.filter(({ severity }) => severity === "critical").length;
   const survives =

@@ -1,4 +1,4 @@
-/** Formats log entries, as text with shortened values or as a line of JSON. */
+/** Formats log entries as text with truncated values, or as JSON lines. */
 
 import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
@@ -14,7 +14,7 @@ const TEXT_SHOWN = 200;
 
 type SqliteValue = null | bigint | number | string | Uint8Array;
 
-/** Ends in a newline. */
+/** Formats an entry as text, with a trailing newline. */
 export function entryText(entry: Entry): string {
   const head = `${entry.index} term ${entry.term} ${entry.kind}`;
   try {
@@ -54,7 +54,7 @@ function commandText({ timeMs, session, sequence, user, action }: Command): stri
   }
 }
 
-/** Statements that the transaction's log entry holds: reads are not among them. */
+/** Returns the statements in a transaction's log entry. Reads are not logged. */
 function statementsOf({ steps }: TransactionAction): readonly BoundStatement[] {
   return steps.flatMap((step) => {
     return step.kind === "run" && step.batch.length > 0 ? decodeBatch(step.batch).statements : [];
@@ -83,7 +83,7 @@ function valueText(value: SqliteValue): string {
 }
 
 function changeText(change: ConfigurationChange | null): string {
-  if (change === null) return "a change of members in an unknown format";
+  if (change === null) return "a membership change in an unknown format";
   if (change.steps.length === 0) return "leaves the joint configuration";
   const steps = change.steps.map(({ kind, id, record }) => {
     const detail = record === undefined ? "" : ` at ${record.address}`;
@@ -93,13 +93,13 @@ function changeText(change: ConfigurationChange | null): string {
 }
 
 const STEPS: Record<ConfigurationChange["steps"][number]["kind"], string> = {
-  addVoter: "makes a voter of node",
-  addLearner: "makes a learner of node",
+  addVoter: "adds voter",
+  addLearner: "adds learner",
   remove: "removes node",
   update: "updates the record of node",
 };
 
-/** With complete values; ends in a newline. */
+/** Formats an entry as one line of JSON, without truncating values. */
 export function entryJson(entry: Entry): string {
   const { index, term, kind } = entry;
   const head = `"index":${index},"term":${term},"kind":${JSON.stringify(kind)}`;

@@ -1,16 +1,16 @@
 #!/usr/bin/env node
-/** Entry point of the command `balsa`. */
+/** Entry point of the `balsa` command. */
 
 import { closeSync, fstatSync, writeFileSync } from "node:fs";
 import { isatty } from "node:tty";
 import { runProgram } from "./program.ts";
 import { outputEnd } from "./shutdown.ts";
 
-// Exiting here would cut a command short between two writes.
+// Exiting here could interrupt a command between two writes.
 process.stdout.on("error", (error) => outputEnd.abort(error));
 process.stderr.on("error", () => {});
 
-// Node's own stream ignores a short write to a file, as on a disk that has just become full.
+// Node's stdout stream ignores short writes to a file, which happen when the disk fills up.
 if (fstatSync(1).isFile()) {
   process.stdout._write = (chunk, _encoding, done) => {
     try {
@@ -22,7 +22,7 @@ if (fstatSync(1).isFile()) {
   };
 }
 
-// At its exit, Node crashes if it cannot reset a terminal that has been closed.
+// Node crashes on exit if it tries to reset a terminal that has been closed.
 const terminals = [0, 1, 2].filter((fd) => isatty(fd));
 process.on("exit", () => {
   for (const fd of terminals) if (!isatty(fd)) closeSync(fd);
@@ -33,7 +33,7 @@ const status = await runProgram(
   {
     out: (text) => {
       process.stdout.write(text);
-      // The event would come after the next statement of a script has been sent.
+      // The error event would fire too late, after the script's next statement has been sent.
       if (process.stdout.errored !== null) outputEnd.abort(process.stdout.errored);
     },
     err: (text) => void process.stderr.write(text),
@@ -42,7 +42,7 @@ const status = await runProgram(
 );
 process.stdout.write("", (last) => {
   const error: NodeJS.ErrnoException | null | undefined = outputEnd.signal.reason ?? last;
-  // The end of a pipe (`balsa sql … | head`) is not a failure.
+  // A closed pipe (`balsa sql … | head`) is not a failure.
   if (!error || error.code === "EPIPE") process.exit(status);
   process.stderr.write(`balsa: the output is incomplete: ${error.message}\n`);
   process.exit(status || 1);

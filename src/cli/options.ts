@@ -1,4 +1,4 @@
-/** Options that several commands have, and parsers of option values for commander's `argParser`. */
+/** Options shared by several commands, and value parsers for commander's `argParser`. */
 
 import { InvalidArgumentError, Option } from "commander";
 import type { ExtensionOptions } from "../model/extension.ts";
@@ -12,7 +12,7 @@ import { CliError, EXIT } from "./result.ts";
 export const DAY_MS = 86_400_000;
 export const MIB = 1024 * 1024;
 
-/** Not set by a variable: it must not stay in force after one start. */
+/** Creates `--accept-changed-file`. It has no environment variable, because it must apply to a single start only. */
 export function acceptOption(): Option {
   return new Option(
     "--accept-changed-file",
@@ -33,29 +33,31 @@ export function extensionOption(): Option {
 }
 
 export function logLevelOption(): Option {
-  return new Option("--log-level <level>", "lowest level of log lines to print")
+  return new Option("--log-level <level>", "minimum log level to print")
     .env("BALSA_LOG_LEVEL")
     .choices(LOG_LEVELS)
     .default("info");
 }
 
-/** Options as commander returns them. */
+/** The TLS options as parsed by commander. */
 export interface TlsFlags {
   readonly tlsCa?: string;
   readonly tlsCert?: string;
   readonly tlsKey?: string;
 }
 
-/** The same for nodes and for clients. */
+/** Creates the TLS options, which are the same for nodes and clients. */
 export function tlsOptions(): Option[] {
   return [
-    new Option("--tls-ca <file>", "use TLS; certificate of the CA").env("BALSA_TLS_CA"),
-    new Option("--tls-cert <file>", "own certificate, from balsa cert").env("BALSA_TLS_CERT"),
+    new Option("--tls-ca <file>", "CA certificate; enables TLS").env("BALSA_TLS_CA"),
+    new Option("--tls-cert <file>", "certificate to present, from balsa cert").env(
+      "BALSA_TLS_CERT",
+    ),
     new Option("--tls-key <file>", "private key of the certificate").env("BALSA_TLS_KEY"),
   ];
 }
 
-/** Without `tls` if no flag is given. @throws CliError */
+/** Converts the TLS flags to a `tls` option, omitted if no flag is set. @throws CliError if the flags are incomplete */
 export function tlsOf({ tlsCa: ca, tlsCert: cert, tlsKey: key }: TlsFlags): {
   readonly tls?: TlsOptions;
 } {
@@ -64,22 +66,22 @@ export function tlsOf({ tlsCa: ca, tlsCert: cert, tlsKey: key }: TlsFlags): {
     return { tls: cert === undefined || key === undefined ? { ca } : { ca, cert, key } };
   }
   const message =
-    "--tls-ca is needed for TLS, and --tls-cert and --tls-key go together: see balsa cert --help";
+    "TLS requires --tls-ca, and --tls-cert and --tls-key must be used together: see balsa cert --help";
   throw new CliError(EXIT.usage, message);
 }
 
-/** The same options on a command line, for a certificate of `balsa cert`. */
+/** Returns the TLS flags for a certificate created by `balsa cert`. */
 export function tlsFlags(dir: string, name: string): string[] {
   const { ca, cert, key } = certificateOf(dir, name);
   return ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key];
 }
 
-/** A text as one word of a shell's command line. */
+/** Quotes a string as a single shell word. */
 export function shellWord(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
-/** Accepts `HOST:PORT`. */
+/** Parses `HOST:PORT`. */
 export function parseHostPort(text: string): string {
   const wrong = new InvalidArgumentError(
     `"${text}" is not HOST:PORT, such as 127.0.0.1:4001, or [::1]:4001 for IPv6.`,
@@ -93,13 +95,13 @@ export function parseHostPort(text: string): string {
   }
 }
 
-/** Accepts `a:1,b:2`. */
+/** Parses a list of endpoints such as `a:1,b:2`. */
 export function parseEndpoints(text: string): string[] {
   if (/[/@?]/.test(text)) throw new InvalidArgumentError("For a URL, use --url or BALSA_URL.");
   return text.split(",").map(parseHostPort);
 }
 
-/** Accepts `1=a:1,2=b:2`, with ids from 1 and no duplicates. */
+/** Parses a list of peers such as `1=a:1,2=b:2`. Ids start at 1, and duplicates are rejected. */
 export function parsePeers(text: string): Map<number, string> {
   const peers = new Map<number, string>();
   for (const part of text.split(",")) {
@@ -111,14 +113,14 @@ export function parsePeers(text: string): Map<number, string> {
     if (peers.has(number)) throw new InvalidArgumentError(`Node ${number} is listed twice.`);
     const checked = parseHostPort(address);
     if ([...peers.values()].includes(checked)) {
-      throw new InvalidArgumentError(`${checked} belongs to two nodes.`);
+      throw new InvalidArgumentError(`${checked} is assigned to two nodes.`);
     }
     peers.set(number, checked);
   }
   return peers;
 }
 
-/** Accepts `1=DIR`, repeated for each node, without duplicates. */
+/** Parses one `ID=DIR` value of a repeatable option, rejecting duplicates. */
 export function parseDirectories(
   text: string,
   before: ReadonlyMap<number, string> | undefined,
@@ -131,14 +133,14 @@ export function parseDirectories(
   const [id, dir] = [parseId(text.slice(0, at).trim()), text.slice(at + 1)];
   if (directories.has(id)) throw new InvalidArgumentError(`Node ${id} is listed twice.`);
   if ([...directories.values()].includes(dir)) {
-    throw new InvalidArgumentError(`${dir} belongs to two nodes.`);
+    throw new InvalidArgumentError(`${dir} is assigned to two nodes.`);
   }
   return directories.set(id, dir);
 }
 
 /**
- * Accepts `FILE` or `FILE#deterministic,sha256=HEX,entry=NAME`, repeated for each extension. In one text, as in a variable,
- * they are separated by colons, like the directories in PATH.
+ * Parses `FILE` or `FILE#deterministic,sha256=HEX,entry=NAME`. The option is repeatable, and a single value such as an
+ * environment variable can list several extensions separated by colons, like PATH.
  */
 export function parseExtensions(
   text: string,
@@ -161,14 +163,14 @@ function parseExtension(text: string): ExtensionOptions {
     else if (key === "entry" && /^\w+$/.test(value)) found = { ...found, entry: value };
     else {
       throw new InvalidArgumentError(
-        `"${word}" is not allowed after the # of an extension; allowed are deterministic, sha256=HEX (64 digits) and entry=NAME.`,
+        `"${word}" is not allowed after the # of an extension; use deterministic, sha256=HEX (64 digits) or entry=NAME.`,
       );
     }
   }
   return found;
 }
 
-/** The inverse of `parseExtensions`. */
+/** Formats an extension in the syntax that `parseExtensions` accepts. */
 export function formatExtension(extension: ExtensionOptions): string {
   const { path, sha256, entry, deterministic } = extension;
   const words = deterministic === true ? ["deterministic"] : [];
@@ -178,21 +180,24 @@ export function formatExtension(extension: ExtensionOptions): string {
 }
 
 export function parseId(text: string): number {
-  return wholeNumber(text, 1, 2 ** 32);
+  return integerInRange(text, 1, 2 ** 32);
 }
 
-/** Accepts a whole number within bounds, digits only. */
-export function parseWhole(min: number, max: number): (text: string) => number {
-  return (text) => wholeNumber(text, min, max);
+/** Returns a parser for an integer in the given range, written in decimal digits only. */
+export function parseInteger(min: number, max: number): (text: string) => number {
+  return (text) => integerInRange(text, min, max);
 }
 
-function wholeNumber(text: string, min: number, max: number): number {
+function integerInRange(text: string, min: number, max: number): number {
   const value = Number(text);
   if (/^[0-9]{1,15}$/.test(text) && value >= min && value <= max) return value;
   throw new InvalidArgumentError(`"${text}" is not a whole number from ${min} to ${max}.`);
 }
 
-/** Parses an ISO 8601 time with its zone into ms since 1970. `Date.parse` guesses at other formats, and accepts 30 February. */
+/**
+ * Parses an ISO 8601 time with a time zone into Unix milliseconds. `Date.parse` alone is too lenient: it guesses at other
+ * formats and accepts 30 February.
+ */
 export function parseTime(text: string): number {
   const form = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(Z|[+-]\d\d:?\d\d)$/;
   const [, day, minute, seconds = "", zone = ""] = form.exec(text.toUpperCase()) ?? [];
@@ -201,6 +206,6 @@ export function parseTime(text: string): number {
   const isValid = day !== undefined && Number.isFinite(timeMs);
   if (isValid && new Date(`${local}Z`).toISOString().startsWith(local)) return timeMs;
   throw new InvalidArgumentError(
-    `"${text}" is not a time with its zone, such as 2026-12-18T14:05:00Z or 2026-12-18T15:05:00+01:00.`,
+    `"${text}" is not a time with a time zone, such as 2026-12-18T14:05:00Z or 2026-12-18T15:05:00+01:00.`,
   );
 }

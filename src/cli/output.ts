@@ -1,13 +1,13 @@
-/** Where a command prints: data, messages, errors and progress. With `--json`, messages and errors are JSON too. */
+/** A command's output: data, messages, errors and progress. With `--json`, messages and errors are also printed as JSON. */
 
 import { ProgressBar } from "./progress-bar.ts";
 import { errorJson, errorText, type Output, type Streams } from "./result.ts";
 
 export interface OutputOptions {
   readonly isJson: boolean;
-  /** The error output is a terminal. */
+  /** Whether stderr is a terminal. */
   readonly isTerminal: boolean;
-  /** Called before anything is shown. */
+  /** Called before anything is printed. */
   onShow(): void;
 }
 

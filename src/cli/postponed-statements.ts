@@ -1,6 +1,6 @@
 /**
- * Statements that wait for later rows of an SQL file, in a temporary SQL file: there can be as many as in the original. Users can
- * load that file too if the command ends early.
+ * Statements that have to wait for later rows of an SQL file. They are spooled to a temporary SQL file, because there can be as
+ * many as in the original. If the command stops early, the user can load that file.
  */
 
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
@@ -14,15 +14,15 @@ export class PostponedStatements {
   count = 0;
   #directory: string | null = null;
   #files = 0;
-  /** The most restrictive kind of statement that waits. */
+  /** The most restrictive kind of statement postponed so far. */
   #others: Exclude<StatementEffect, "schema"> = "rows";
 
-  /** The temporary file; exists if `count` > 0. */
+  /** Path of the temporary file, which exists if `count` > 0. */
   get path(): string {
     return join(this.#directory ?? tmpdir(), `postponed-${this.#files}.sql`);
   }
 
-  /** True if a statement must not run before the postponed ones. */
+  /** Returns whether a statement has to run after the postponed ones. */
   blocks({ effect }: FileStatement): boolean {
     if (this.count === 0 || this.#others === "other") return this.count > 0;
     if (effect === "rows") return this.#others === "trigger";
@@ -41,7 +41,7 @@ export class PostponedStatements {
     }
   }
 
-  /** Starts a new file. @returns the old one, which `remove` deletes */
+  /** Starts a new file and returns the path of the previous one, which stays on disk until `remove` is called. */
   take(): string {
     const { path } = this;
     this.#files += 1;
@@ -50,7 +50,7 @@ export class PostponedStatements {
     return path;
   }
 
-  /** Deletes all files, when all statements have been executed. */
+  /** Deletes the temporary files. Call it once all statements have been executed. */
   remove(): void {
     if (this.#directory !== null) rmSync(this.#directory, { recursive: true, force: true });
   }

@@ -1,6 +1,6 @@
 /**
- * The command line `balsa`: its list of commands, and how each ends. A command's options and code are in its file in
- * `commands/`, which is loaded only when the command is called.
+ * The `balsa` command line: the list of commands, error handling and exit statuses. Each command has its own file in
+ * `commands/`, which is loaded only when that command runs.
  */
 
 import { createRequire } from "node:module";
@@ -35,7 +35,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
   "Start nodes:": {
     cluster: ["start a development cluster on this machine", () => import("./commands/cluster.ts")],
     serve: ["start one node", () => import("./commands/serve.ts")],
-    cert: ["make or renew TLS certificates", () => import("./commands/cert.ts")],
+    cert: ["create or renew TLS certificates", () => import("./commands/cert.ts")],
   },
   "Use the database:": {
     shell: ["run SQL interactively", () => import("./commands/shell.ts")],
@@ -43,15 +43,12 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     load: ["run an SQL file of any size, such as a dump", () => import("./commands/load.ts")],
     migrate: ["apply SQL migration files", () => import("./commands/migrate.ts")],
     export: ["copy the database into a plain SQLite file", () => import("./commands/export.ts")],
-    import: [
-      "prepare a new cluster with the content of a SQLite file",
-      () => import("./commands/import.ts"),
-    ],
+    import: ["seed a new cluster from a SQLite file", () => import("./commands/import.ts")],
     blob: ["write, read, list and remove large values", () => import("./commands/blob.ts")],
   },
   "Back up and restore:": {
     archive: ["show and check a continuous backup", () => import("./commands/archive.ts")],
-    restore: ["restore any moment from an archive", () => import("./commands/restore.ts")],
+    restore: ["restore any point in time from an archive", () => import("./commands/restore.ts")],
   },
   "Operate a cluster:": {
     status: ["show role, log position and size of each node", () => import("./commands/status.ts")],
@@ -59,19 +56,19 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
       "list running statements and open transactions",
       () => import("./commands/activity.ts"),
     ],
-    cancel: ["end a statement or a transaction", () => import("./commands/cancel.ts")],
+    cancel: ["cancel a statement or transaction", () => import("./commands/cancel.ts")],
     member: ["list, add, promote or remove nodes", () => import("./commands/member.ts")],
     user: ["add, list and remove users and their tokens", () => import("./commands/user.ts")],
     transfer: ["make another node the leader", () => import("./commands/transfer.ts")],
     setting: ["change an SQLite setting on all nodes", () => import("./commands/setting.ts")],
     upgrade: ["complete a rolling upgrade", () => import("./commands/upgrade.ts")],
-    verify: ["compare the content of all nodes", () => import("./commands/verify.ts")],
-    vacuum: ["return unused space to the disk", () => import("./commands/vacuum.ts")],
+    verify: ["compare the contents of all nodes", () => import("./commands/verify.ts")],
+    vacuum: ["reclaim unused disk space", () => import("./commands/vacuum.ts")],
   },
   "Repair a stopped node:": {
     log: ["show and check the log of a stopped node", () => import("./commands/log.ts")],
     recover: [
-      "make a new cluster from one node when most nodes are lost",
+      "form a new cluster from one node after losing a majority",
       () => import("./commands/recover.ts"),
     ],
   },
@@ -83,7 +80,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
   },
 };
 
-/** Commands that other databases have, and what to use instead. */
+/** Command names familiar from other databases, with a pointer to the Balsa equivalent. */
 const OTHER_NAMES: ReadonlyMap<string, string> = new Map([
   [
     "backup",
@@ -95,14 +92,17 @@ const OTHER_NAMES: ReadonlyMap<string, string> = new Map([
 ]);
 
 const HELP_END = `
-Options can also be set by the variable named in their help (env: BALSA_…); the option wins.
-Exit status: 0 success, 1 failure, 2 wrong usage, 3 no node answers or none leads.`;
+Options can also be set with the environment variable shown in their help (env: BALSA_…); flags take precedence.
+Exit status: 0 success, 1 failure, 2 usage error, 3 no node reachable or no leader.`;
 
-/** Time without output after which a command on a terminal checks whether a node leads. */
+/** How long a command may be silent on a terminal before it checks whether the cluster has a leader. */
 const SILENCE_MS = 1_500;
 
 /**
- * `argv`: without the interpreter and the script. `isTerminal`: a person reads the error output. Never throws.
+ * Runs the command line and returns its exit status. Never throws.
+ *
+ * @param argv the arguments after the interpreter and script
+ * @param isTerminal whether stderr is a terminal
  */
 export async function runProgram(
   argv: readonly string[],
@@ -113,7 +113,7 @@ export async function runProgram(
   let running: Command | undefined;
   let isSilent = true;
   let timer: NodeJS.Timeout | undefined;
-  // Not from the parsed options: a usage error has none.
+  // Read from argv, because there are no parsed options after a usage error.
   const isJson = argv.find((word) => word === "--json" || word === "--") === "--json";
   const onShow = () => {
     isSilent = false;
@@ -136,14 +136,14 @@ export async function runProgram(
     const isCompletion = argv[0] === "__complete";
     const words = isCompletion ? argv.slice(1) : argv;
     // `balsa NAME …` or `balsa help NAME`
-    const called = words[words[0] === "help" ? 1 : 0] ?? "";
+    const called = words[words[0] === "help" ? 1 : 0];
     for (const [heading, commands] of Object.entries(COMMANDS)) {
       for (const [name, [summary, load]] of Object.entries(commands)) {
         const command = program.command(name).helpGroup(heading).description(summary);
         if (name === called) (await load()).define(command, output, finish);
       }
     }
-    const instead = OTHER_NAMES.get(called);
+    const instead = called === undefined ? undefined : OTHER_NAMES.get(called);
     if (isCompletion) {
       output.out((await import("./commands/completion.ts")).completions(program, words));
     } else if (instead !== undefined) {
@@ -153,7 +153,7 @@ export async function runProgram(
   } catch (thrown) {
     const error = bindingFailure(thrown) ?? thrown;
     if (!(error instanceof CommanderError)) {
-      const longer = running?.opts()["deadlineMs"] === undefined ? "" : deadlineHint(error);
+      const longer = running?.opts()["deadlineMs"] === undefined ? undefined : deadlineHint(error);
       output.error(error, isUnreachable(error) ? startHint(running) : longer);
       return exitCodeOf(error);
     }
@@ -166,17 +166,17 @@ export async function runProgram(
   }
 }
 
-/** `isJson`: commander prints no errors. */
+/** Creates the root command. With `isJson`, commander's own error output is suppressed. */
 function newProgram({ out, err }: Streams, isJson: boolean): Command {
   return (
     new Command("balsa")
       .description("Replicated SQLite for Node services")
       .version(packageVersion(), "-v, --version", "print the version")
-      // Else `balsa load -v FILE` would print the version, and succeed.
+      // Otherwise `balsa load -v FILE` would print the version and succeed.
       .enablePositionalOptions()
       .helpOption("-h, --help", "show this help")
       .commandsGroup("Help:")
-      .helpCommand("help [command]", "show the help of a command")
+      .helpCommand("help [command]", "show help for a command")
       .exitOverride()
       .configureHelp({ subcommandTerm: (command) => command.name() })
       .configureOutput({

@@ -1,4 +1,4 @@
-/** The progress bar of long commands: one line on a terminal, which is removed before any other output. */
+/** A single-line terminal progress bar for long-running commands, cleared before any other output. */
 
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
@@ -8,11 +8,11 @@ const require = createRequire(import.meta.url);
 export interface ProgressUpdate {
   /** What the command is doing, such as `copying`. */
   readonly step: string;
-  /** Absent if the step reports no amount. */
+  /** Omitted if the step has no measurable progress. */
   readonly done?: number;
-  /** Absent or null if it is unknown. */
+  /** Omitted or null if the total is unknown. */
   readonly total?: number | null;
-  /** Of `done` and `total`, in the plural. Default `bytes`. */
+  /** Unit of `done` and `total`, in the plural. Defaults to `bytes`. */
   readonly unit?: string;
 }
 
@@ -21,7 +21,7 @@ const WITHOUT_TOTAL = "{duration_formatted} {text}";
 
 export class ProgressBar {
   #shown: { readonly bar: SingleBar; readonly format: string } | null = null;
-  #step = "";
+  #step: string | null = null;
 
   show(progress: ProgressUpdate): void {
     const { step, done = 0, total = null } = progress;
@@ -31,12 +31,12 @@ export class ProgressBar {
       const { bar } = this.#shown;
       bar.setTotal(total ?? 0);
       bar.update(done, payload);
-      // SQLite may block the thread, and so the bar's timer, for all of a step.
+      // Render now, because SQLite may block the thread, and with it the bar's timer, for the entire step.
       if (step !== this.#step) bar.render();
     } else {
       this.hide();
       const library: typeof import("cli-progress") = require("cli-progress");
-      // With `linewrap` it cuts long lines itself, and changes no mode of the terminal.
+      // With `linewrap`, cli-progress truncates long lines itself instead of changing the terminal mode.
       const options = { format, barsize: 20, clearOnComplete: true, linewrap: true };
       this.#shown = { bar: new library.SingleBar(options), format };
       this.#shown.bar.start(total ?? 0, done, payload);
@@ -51,7 +51,7 @@ export class ProgressBar {
 }
 
 function progressText({ step, done, total = null, unit = "bytes" }: ProgressUpdate): string {
-  // A step may name a file or a table.
+  // The step may contain a file or table name with control characters.
   const name = step.replace(/\p{Cc}/gu, " ");
   if (done === undefined) return name;
   const amounts = total === null ? [done] : [Math.min(done, total), total];

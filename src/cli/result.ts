@@ -1,4 +1,4 @@
-/** What a command gives back: text, an exit status, and errors that carry one. */
+/** The results of a command: its output, its exit status, and errors that carry an exit status. */
 
 import type { Command } from "commander";
 import { BalsaError, SqlError } from "../model/errors.ts";
@@ -6,27 +6,27 @@ import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import type { ProgressUpdate } from "./progress-bar.ts";
 
-/** Data go to `out`, everything else to `err`. */
+/** The output streams. Data goes to `out`, and everything else to `err`. */
 export interface Streams {
   out(text: string): void;
   err(text: string): void;
 }
 
 export interface Output extends Streams {
-  /** Prints an error. `hint`: text that follows its message. */
+  /** Prints an error, followed by an optional hint. */
   error(error: unknown, hint?: string): void;
-  /** Shows a progress bar until the next output, if the error output is a terminal. Null removes it. */
+  /** Shows a progress bar until the next output, if stderr is a terminal. Pass null to remove it. */
   progress(progress: ProgressUpdate | null): void;
 }
 
 export const EXIT = {
   ok: 0,
   failed: 1,
-  /** Wrong or missing arguments. */
+  /** Invalid or missing arguments. */
   usage: 2,
-  /** No node answers, or none leads. */
+  /** No node is reachable, or there is no leader. */
   noCluster: 3,
-  /** `balsa status` has found warnings, but no critical problem. */
+  /** `balsa status` found warnings but no critical problems. */
   warnings: 4,
 } as const;
 
@@ -35,7 +35,7 @@ export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 /** Sets the exit status of the process. */
 export type Finish = (status: ExitCode) => void;
 
-/** A failure whose message is all that the user needs to see. */
+/** An error that is reported to the user by its message alone. */
 export class CliError extends Error {
   override readonly name = "CliError";
   readonly exitCode: ExitCode;
@@ -46,21 +46,22 @@ export class CliError extends Error {
   }
 }
 
-/** Ctrl-C or another signal has stopped the command. */
+/** Thrown when Ctrl-C or another signal stops the command. */
 export class Interrupted extends CliError {
-  /** `kept`: what remains of the command's work. */
-  constructor(kept = "") {
-    super(EXIT.failed, kept === "" ? "interrupted" : `interrupted; ${kept}`);
+  /** @param kept describes the state that the interrupted command leaves behind */
+  constructor(kept?: string) {
+    super(EXIT.failed, kept === undefined ? "interrupted" : `interrupted; ${kept}`);
   }
 }
 
-/** How a user calls this program: a project's own installation is not in the shell's PATH. */
+/** The name to use in suggested commands. A project-local installation is not on the PATH and needs npx. */
 export const PROGRAM = process.argv[1]?.includes("/node_modules/") ? "npx balsa" : "balsa";
 
 const NO_CLUSTER: ReadonlySet<string> = new Set(["UNAVAILABLE", "NO_LEADER", "PROTOCOL"]);
 
 /**
- * Rethrows an error about a directory on this machine: an UNAVAILABLE there, such as a lock, does not mean that no node answers.
+ * Rethrows an error from a local operation, so that an UNAVAILABLE such as a locked directory is not reported as an unreachable
+ * cluster.
  */
 export function failLocally(error: unknown): never {
   if (!(error instanceof BalsaError)) throw error;
@@ -68,7 +69,7 @@ export function failLocally(error: unknown): never {
   throw new CliError(status, error.message, error);
 }
 
-/** The text that a user sees for an error of any kind. */
+/** Formats any error for the user. */
 export function errorText(error: unknown): string {
   if (error instanceof BalsaError || error instanceof SqlError) {
     const at = error.statementIndex;
@@ -77,12 +78,12 @@ export function errorText(error: unknown): string {
   return hideSecrets(messageOf(error));
 }
 
-/** The error that a CliError explains, or the error itself. */
+/** Unwraps a CliError to its underlying cause. Other errors are returned unchanged. */
 export function causeOf(error: unknown): unknown {
   return error instanceof CliError && error.cause !== undefined ? causeOf(error.cause) : error;
 }
 
-/** An error as `--json` prints it. Code and outcome are those of the cluster's error, if one is its cause. */
+/** Formats an error for `--json`. If the cluster caused it, the code and outcome are taken from the cluster's error. */
 export function errorJson(error: unknown, hint: string): object {
   const cause = causeOf(error);
   const message = errorText(error) + hint;
@@ -98,30 +99,32 @@ export function errorJson(error: unknown, hint: string): object {
   return { code, message };
 }
 
-/** A line that names the flag for a deadline of the command's own client; empty for other errors. */
-export function deadlineHint(error: unknown): string {
+/** Returns a hint about `--deadline-ms` if the error is a client-side timeout. */
+export function deadlineHint(error: unknown): string | undefined {
   const cause = causeOf(error);
-  const isLate = cause instanceof BalsaError && cause.code === "DEADLINE_EXCEEDED";
-  return isLate && !cause.message.includes("--") ? "\nTo wait longer, raise --deadline-ms" : "";
+  const hasTimedOut = cause instanceof BalsaError && cause.code === "DEADLINE_EXCEEDED";
+  return hasTimedOut && !cause.message.includes("--")
+    ? "\nTo wait longer, raise --deadline-ms"
+    : undefined;
 }
 
-/** Whether no node could be reached until the deadline. */
+/** Returns whether the error means that no node was reachable before the deadline. */
 export function isUnreachable(error: unknown): boolean {
   return error instanceof BalsaError && (error.facts["last"] ?? error.code) === "UNAVAILABLE";
 }
 
-/** A line on how to start a cluster, for a command that found no node at the default addresses; else empty. */
-export function startHint(command: Command | undefined): string {
+/** Returns a hint on starting a cluster if the command used the default endpoints. */
+export function startHint(command: Command | undefined): string | undefined {
   const isDefault = command?.getOptionValueSource("endpoints") === "default";
-  return isDefault ? `\nTo start a cluster on this machine, run: ${PROGRAM} cluster` : "";
+  return isDefault ? `\nTo start a cluster on this machine, run: ${PROGRAM} cluster` : undefined;
 }
 
-/** The exit status for an error of any kind. */
+/** Maps any error to an exit status. */
 export function exitCodeOf(error: unknown): ExitCode {
   if (error instanceof CliError) return error.exitCode;
   if (!(error instanceof BalsaError)) return EXIT.failed;
   if (error.code === "INVALID_ARGUMENT") return EXIT.usage;
-  // `last`: why no node could serve the request until its deadline.
+  // The `last` fact is the error code of the final attempt before the deadline.
   if (NO_CLUSTER.has(error.facts["last"] ?? error.code)) return EXIT.noCluster;
   return EXIT.failed;
 }

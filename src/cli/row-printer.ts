@@ -1,4 +1,4 @@
-/** Prints the rows of a result while they arrive, in one of several formats. */
+/** Prints result rows as they arrive, in one of several formats. */
 
 import { createRequire } from "node:module";
 import type * as Csv from "csv-stringify/sync";
@@ -10,22 +10,22 @@ import { columnWidths, padded } from "./table.ts";
 const require = createRequire(import.meta.url);
 
 interface TableStyle {
-  /** Around each cell. */
-  readonly side: string;
-  /** Lines above the titles, below them, and below the rows: left end, filling, joint, right end. */
-  readonly rules: readonly [top: string, middle: string, bottom: string];
+  /** The character on either side of each cell, or null for no border. */
+  readonly side: string | null;
+  /** Horizontal rules above the header, below it and below the last row. Each is: left end, fill, junction, right end. */
+  readonly rules: readonly [top: string | null, middle: string | null, bottom: string | null];
 }
 
 const TABLES = {
   box: { side: "│", rules: ["┌─┬┐", "├─┼┤", "└─┴┘"] },
-  column: { side: "", rules: ["", "", ""] },
-  markdown: { side: "|", rules: ["", "|-||", ""] },
+  column: { side: null, rules: [null, null, null] },
+  markdown: { side: "|", rules: [null, "|-||", null] },
   table: { side: "|", rules: ["+-++", "+-++", "+-++"] },
 } as const satisfies Record<string, TableStyle>;
 
 const SEPARATORS = { list: "|", tabs: "\t" } as const;
 
-/** Named as in sqlite3; `jsonl` prints an object on each line. */
+/** Output modes, named as in sqlite3. `jsonl` prints one object per line. */
 export const MODES = [
   "box",
   "column",
@@ -40,34 +40,34 @@ export const MODES = [
 ] as const;
 export type Mode = (typeof MODES)[number];
 
-/** Rows that determine the column widths; later ones may be wider. */
+/** Number of rows used to compute column widths. Later rows may overflow them. */
 const MEASURED_ROWS = 500;
 
 export class RowPrinter {
   readonly #mode: Mode;
-  readonly #hasTitles: boolean;
+  readonly #hasHeaders: boolean;
   readonly #output: Pick<Output, "out">;
   readonly #style: (titles: string) => string;
   #isFirst = true;
-  /** Rows of a table whose column widths are not known yet. */
+  /** Table rows that have not been printed yet. */
   #waiting: string[][] = [];
   /** CSV rows are written in batches, because csv-stringify is slow to call once per row. */
   #csvRows: (string | null)[][] = [];
   #widths: readonly number[] | null = null;
 
   /**
-   * @param hasTitles print the names of the columns. Default: tables do, and lines such as CSV do not
-   * @param style highlights these names in a table
+   * @param hasHeaders whether to print column names; by default only the table modes do
+   * @param style highlights the header line of a table
    */
   constructor(
     mode: Mode,
     output: Pick<Output, "out">,
-    hasTitles = mode in TABLES,
+    hasHeaders = mode in TABLES,
     style = (titles: string) => titles,
   ) {
     this.#style = style;
     this.#mode = mode;
-    this.#hasTitles = hasTitles;
+    this.#hasHeaders = hasHeaders;
     this.#output = output;
   }
 
@@ -78,7 +78,7 @@ export class RowPrinter {
       return;
     }
     if (this.#mode === "csv") {
-      if (this.#isFirst && this.#hasTitles) this.#csvRows.push([...columns]);
+      if (this.#isFirst && this.#hasHeaders) this.#csvRows.push([...columns]);
       if (this.#csvRows.push(row.map(plainText)) >= MEASURED_ROWS) this.#printCsv();
     } else this.#output.out(this.#text(this.#mode, columns, row));
     this.#isFirst = false;
@@ -90,7 +90,7 @@ export class RowPrinter {
     this.end(columns);
   }
 
-  /** Without rows a table still shows its columns. */
+  /** Finishes the result. A table without rows still shows its header. */
   end(columns: readonly string[]): void {
     if (isOf(TABLES, this.#mode) && columns.length > 0) {
       const style = TABLES[this.#mode];
@@ -115,7 +115,7 @@ export class RowPrinter {
     switch (mode) {
       case "list":
       case "tabs": {
-        const rows = [...(this.#isFirst && this.#hasTitles ? [columns] : []), row.map(plainText)];
+        const rows = [...(this.#isFirst && this.#hasHeaders ? [columns] : []), row.map(plainText)];
         return rows.map((fields) => `${fields.join(SEPARATORS[mode])}\n`).join("");
       }
       case "line": {
@@ -132,27 +132,28 @@ export class RowPrinter {
     }
   }
 
-  /** Prints the waiting rows. */
+  /** Prints the buffered table rows. */
   #printTable({ side, rules }: TableStyle, titles: readonly string[]): void {
     const line = (cells: readonly string[]) => {
       const fields = cells.map((cell, at) => padded(cell, this.#widths?.[at] ?? 0));
-      if (side === "") return `${fields.join("  ").trimEnd()}\n`;
+      if (side === null) return `${fields.join("  ").trimEnd()}\n`;
       return `${side} ${fields.join(` ${side} `)} ${side}\n`;
     };
     let head = "";
     if (this.#widths === null) {
-      const measured = this.#hasTitles ? [titles, ...this.#waiting] : this.#waiting;
+      const measured = this.#hasHeaders ? [titles, ...this.#waiting] : this.#waiting;
       this.#widths = columnWidths(measured, titles.length);
       head = this.#rule(rules[0]);
-      if (this.#hasTitles)
+      if (this.#hasHeaders)
         head += `${this.#style(line(titles).slice(0, -1))}\n${this.#rule(rules[1])}`;
     }
     this.#output.out(head + this.#waiting.map(line).join(""));
     this.#waiting = [];
   }
 
-  #rule([left = "", filling = "", joint = "", right = ""]: string): string {
-    if (left === "") return "";
+  #rule(characters: string | null): string {
+    if (characters === null) return "";
+    const [left, filling = "-", joint, right] = characters;
     const parts = this.#widths?.map((width) => filling.repeat(width + 2)) ?? [];
     return `${left}${parts.join(joint)}${right}\n`;
   }
@@ -162,7 +163,7 @@ function isOf<T extends object>(modes: T, mode: Mode): mode is Mode & keyof T {
   return mode in modes;
 }
 
-/** Text is unchanged, and NULL is left to the format. */
+/** Converts a value to unescaped text. NULL stays null, because each format represents it differently. */
 function plainText(value: Value): string | null {
   return value === null || typeof value === "string" ? value : cellText(value);
 }

@@ -1,4 +1,4 @@
-/** Fills the empty data directories of a new cluster with the content of a SQLite file: all of them or none. */
+/** Seeds the empty data directories of a new cluster from a SQLite file. On failure, all of them are left empty. */
 
 import { existsSync, readdirSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -14,28 +14,28 @@ import { checkInterrupt, withInterrupt } from "./shutdown.ts";
 import { prepareDirectory } from "./start-checks.ts";
 
 /** Data directories by node id. */
-export type Places = ReadonlyMap<number, string>;
+export type DataDirectories = ReadonlyMap<number, string>;
 
 export interface Seed {
   /** A plain SQLite file. */
   readonly file: string;
-  /** The log entry that stands for the file. */
+  /** The log position assigned to the file's contents. */
   readonly at: EntryId;
-  /** Null: the defaults. */
+  /** Cluster settings, or null for the defaults. */
   readonly settings: ClusterSettings | null;
-  /** Called with one of the copies, before Balsa's tables are added. It throws to refuse the file. */
+  /** Validates one of the copies before Balsa's tables are added. Throws to reject the file. */
   check?(copy: string): void;
 }
 
-/** Returns the seed. It may create files in `scratch`, which is a temporary folder in the first data directory. */
+/** Produces the seed. It may create files in `scratch`, a temporary directory inside the first data directory. */
 export type SeedSource = (scratch: string, signal: AbortSignal) => Promise<Seed>;
 
-/** A file system has it at its top, so a data directory that is a mount point is never quite empty. */
+/** This entry exists at the root of a file system, so a data directory that is a mount point is never entirely empty. */
 const LOST_AND_FOUND = "lost+found";
 
-/** Writes nothing outside the directories. @returns the file's SHA-256, hex */
+/** Seeds the directories without writing anywhere else, and returns the file's SHA-256 in hex. */
 export async function seedDirectories(
-  given: Places,
+  given: DataDirectories,
   source: SeedSource,
   output: Output,
 ): Promise<string> {
@@ -63,7 +63,7 @@ export async function seedDirectories(
 }
 
 async function fill(
-  places: Places,
+  places: DataDirectories,
   source: SeedSource,
   output: Output,
   signal: AbortSignal,
@@ -80,26 +80,26 @@ async function fill(
   for (const copy of copies) finishSeed(copy, at, settings);
   for (const [id, dir] of places) {
     await checkInterrupt(signal);
-    // The log last: without it no node uses this database.
+    // Write the log last, because a node does not use the database without it.
     await renameDurably(join(dir, "import.db"), join(dir, "main.db"));
     await seedLog(dir, id, digest, at);
   }
   return digest;
 }
 
-/** @throws CliError */
-export function demandEmpty(places: Places): void {
+/** Checks that all directories are empty or missing. @throws CliError otherwise */
+export function requireEmpty(places: DataDirectories): void {
   for (const dir of places.values()) {
     const [found] = existsSync(dir) ? namesIn(dir) : [];
     if (found === undefined) continue;
     const message =
-      `${resolve(dir)} is not empty (${found}); a new cluster needs an empty or a new directory for each node. ` +
-      "If a node has run there, stop it, and move the files away";
+      `${resolve(dir)} is not empty (${found}); a new cluster needs an empty or new directory for each node. ` +
+      "If a node has run there, stop it and move the files elsewhere";
     throw new CliError(EXIT.failed, message);
   }
 }
 
-/** Only files of this command can be there: the directory was empty and has been locked since. */
+/** Deletes a directory's contents. This is safe because it was empty when this command locked it. */
 async function empty(dir: string): Promise<void> {
   for (const name of namesIn(dir)) await rm(join(dir, name), { recursive: true, force: true });
 }

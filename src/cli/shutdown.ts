@@ -1,13 +1,13 @@
-/** Ctrl-C and other reasons to stop a command. */
+/** Handles Ctrl-C and the other events that stop a command. */
 
 import { Interrupted } from "./result.ts";
 
-/** npm and make forward the Ctrl-C that the terminal sends too: signals within this time count as one. */
+/** Signals within this interval count as one, because npm and make forward the Ctrl-C that the terminal also sends. */
 const SAME_SIGNAL_MS = 500;
 
 /**
- * Calls `stop` at the first SIGINT, SIGTERM or SIGHUP and `abandon` at the second. Returns a function that stops
- * listening.
+ * Calls `stop` on the first SIGINT, SIGTERM or SIGHUP, and `abandon` on the second. Returns a function that removes the
+ * listeners.
  */
 export function onStopSignals(stop: (why: string) => void, abandon: () => void): () => void {
   let firstAt: number | null = null;
@@ -28,12 +28,12 @@ export function onStopSignals(stop: (why: string) => void, abandon: () => void):
 }
 
 /**
- * Aborted with the error when standard output takes no more, as after `| head`. A command that could print without end stops
- * then; all others finish their work.
+ * Aborted with the write error when stdout is closed, as by `| head`. Commands with unbounded output stop at that point, and
+ * all others finish their work.
  */
 export const outputEnd = new AbortController();
 
-/** Calls `stop` at the end of standard input, which also ends when the parent process does. */
+/** Calls `stop` when stdin closes, which also happens when the parent process exits. */
 export function onInputEnd(stop: (why: string) => void): void {
   const ended = () => stop("end of standard input");
   process.stdin.once("end", ended);
@@ -43,8 +43,8 @@ export function onInputEnd(stop: (why: string) => void): void {
 }
 
 /**
- * Runs a task that Ctrl-C aborts. `kept` tells the user what remains then. `undo` removes partial results after any failure.
- * SQLite's own steps cannot be interrupted: the task ends after the current one.
+ * Runs a task that Ctrl-C can abort. `kept` describes the state left behind by an interruption, and `undo` removes partial
+ * results after any failure. SQLite calls cannot be interrupted, so the task stops after the current one.
  */
 export async function withInterrupt<T>(
   kept: string | (() => string),
@@ -53,7 +53,7 @@ export async function withInterrupt<T>(
 ): Promise<T> {
   const controller = new AbortController();
   const stop = () => controller.abort();
-  const forget = onStopSignals(stop, stop);
+  const unsubscribe = onStopSignals(stop, stop);
   try {
     return await run(controller.signal);
   } catch (error) {
@@ -61,17 +61,17 @@ export async function withInterrupt<T>(
     if (!controller.signal.aborted) throw error;
     throw new Interrupted(typeof kept === "string" ? kept : kept());
   } finally {
-    forget();
+    unsubscribe();
   }
 }
 
-/** Handles signals that arrived while SQLite blocked the thread. @throws CliError */
+/** Processes signals that arrived while SQLite blocked the thread. @throws Interrupted if there was one */
 export async function checkInterrupt(signal: AbortSignal): Promise<void> {
   await new Promise((resolve) => setImmediate(resolve));
   if (signal.aborted) throw new Interrupted();
 }
 
-/** Stops waiting for a task that cannot be cancelled. @throws CliError */
+/** Waits for a task that cannot be cancelled, but stops waiting on an interrupt. @throws Interrupted */
 export function untilInterrupt<T>(signal: AbortSignal, task: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const stop = () => reject(new Interrupted());

@@ -14,24 +14,24 @@ import { CliError, EXIT } from "./result.ts";
 
 export interface FileStatement {
   readonly text: string;
-  /** The same with literals as parameters. */
+  /** The statement with its literals replaced by parameters. */
   readonly input: StatementWithArgs;
   readonly effect: StatementEffect;
-  /** Position in the file, from 1. */
+  /** The statement's number in the file, starting at 1. */
   readonly number: number;
-  /** Line of its first word, from 1. */
+  /** The line on which the statement starts, counted from 1. */
   readonly line: number;
-  /** Position after it in the file. */
+  /** Byte offset of the end of the statement. */
   readonly endByte: number;
   /** Estimated size in a request. */
   readonly bytes: number;
-  /** It follows a `PRAGMA foreign_keys = OFF`. Set by `balsa load`. */
+  /** Whether `PRAGMA foreign_keys = OFF` is in effect. Set by `balsa load`. */
   readonly isKeysOff?: boolean;
 }
 
 /**
- * Decides whether statements can be reordered. `rows` inserts literals; `schema` does not depend on rows;
- * `trigger` affects later rows; `other` may depend on anything before it.
+ * A statement's effect, which determines whether it can be reordered. `rows` inserts literals, `schema` does not depend on
+ * rows, `trigger` affects later rows, and `other` may depend on anything before it.
  */
 export type StatementEffect = "rows" | "schema" | "trigger" | "other";
 
@@ -50,20 +50,20 @@ function effectOf(text: string): StatementEffect {
   return TRIGGER.test(text) ? "trigger" : "other";
 }
 
-/** Amount of text that is split at a time. */
+/** How much text to accumulate before splitting it into statements. */
 const PIECE_CHARACTERS = 256 * 1024;
-/** Longest statement; otherwise an unclosed quote would read the whole file into memory. */
+/** Maximum statement length. Without it, an unclosed quote would pull the whole file into memory. */
 const STATEMENT_CHARACTERS_MAX = 64 * 1024 * 1024;
-/** A statement with more tokens has many rows. */
+/** A statement with more tokens than this is treated as a multi-row insert. */
 const TOKENS_OF_ROW_MAX = 1_000;
 const LITERAL_CHARACTERS_MAX = 4 * 1024;
-/** An integer that a JavaScript number represents exactly. */
+/** Matches integers that a JavaScript number can represent exactly. */
 const INTEGER = /^[0-9]{1,15}$/;
-/** Overhead of a statement and of a parameter in a request. */
+/** Per-statement and per-parameter overhead in a request. */
 const STATEMENT_BYTES = 32;
 const VALUE_BYTES = 12;
 
-/** @throws CliError for text that is not UTF-8, and for a statement without an end */
+/** Yields the statements of an SQL file. @throws CliError for invalid UTF-8 or an unterminated statement */
 export async function* readStatements(
   source: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<FileStatement, void> {
@@ -103,14 +103,15 @@ export async function* readStatements(
     if (text.length < STATEMENT_CHARACTERS_MAX) continue;
     throw new CliError(
       EXIT.failed,
-      `the statement after line ${line} has no end; check for an unclosed quote`,
+      `the statement after line ${line} is not terminated; check for an unclosed quote`,
     );
   }
   text += decode();
-  // An open comment would swallow the semicolon.
+  // An unterminated comment would swallow the semicolon.
   const isInComment = tokenize(`${text}\n;`).at(-1)?.end !== text.length + 2;
   yield* take(!isInComment);
-  if (isInComment) throw new CliError(EXIT.failed, `a comment after line ${line} has no end`);
+  if (isInComment)
+    throw new CliError(EXIT.failed, `a comment after line ${line} is not terminated`);
 }
 
 function countLines(text: string, from: number, to: number): number {
@@ -121,7 +122,7 @@ function countLines(text: string, from: number, to: number): number {
   return count;
 }
 
-/** The tables of `db.blob` may exist already: the first row that refers to a blob creates them. */
+/** The `db.blob` tables may already exist, because the first row that references a blob creates them. */
 const BLOB_TABLE = /^create (table|(unique )?index|trigger|view)(?= "?db_blob)/i;
 
 function toStatement(
@@ -135,7 +136,7 @@ function toStatement(
   return { text, input, effect, number, line, endByte, bytes };
 }
 
-/** Classifies a statement, and replaces the literals of its rows by parameters. */
+/** Classifies a statement and replaces the literals in its rows with parameters. */
 export function toInput({
   text,
   tokens,
@@ -143,7 +144,7 @@ export function toInput({
   const is = (word: string) => (token: Token) =>
     token.end - token.start === word.length && nameOf(text, token) === word;
   let effect = effectOf(text);
-  // A parameter of its own would get the value of a literal.
+  // An existing parameter would be bound to the value of a replaced literal.
   if (effect === "rows" && (tokens.some(is("select")) || tokens.some(isParameter)))
     effect = "other";
   const values = effect === "rows" ? tokens.slice(tokens.findIndex(is("values"))) : [];
@@ -161,8 +162,8 @@ function isParameter({ kind }: Token): boolean {
 }
 
 /**
- * Replaces literals by parameters, so that nodes prepare one text for many rows, and values can be longer than a statement. REAL
- * literals stay, to be parsed by SQLite. In a statement with many rows only long literals are replaced.
+ * Replaces literals with parameters, so that nodes can reuse one prepared statement for many rows and values can exceed the
+ * statement size limit. REAL literals are left for SQLite to parse. In a multi-row insert, only long literals are replaced.
  */
 function bindLiterals(text: string, tokens: readonly Token[]) {
   const shortest = tokens.length > TOKENS_OF_ROW_MAX ? LITERAL_CHARACTERS_MAX : 0;
@@ -177,7 +178,7 @@ function bindLiterals(text: string, tokens: readonly Token[]) {
       if (sign === ")") depth -= 1;
     }
     if (end - start <= shortest) continue;
-    if (!(depth === 1 ? isWholeValue(text, tokens, index) : isCastValue(text, tokens, index)))
+    if (!(depth === 1 ? isColumnValue(text, tokens, index) : isCastValue(text, tokens, index)))
       continue;
     const literal = text.slice(start, end);
     if (kind === "string") args.push(literal.slice(1, -1).replaceAll("''", "'"));
@@ -190,15 +191,15 @@ function bindLiterals(text: string, tokens: readonly Token[]) {
   return { sql: [...parts, text.slice(at)].join("?"), args };
 }
 
-/** Whether a literal is a row's value, perhaps with a sign: SQLite accepts parameters only in some other places. */
-function isWholeValue(text: string, tokens: readonly Token[], at: number): boolean {
+/** Returns whether a literal, optionally signed, is an entire column value. SQLite does not accept parameters everywhere. */
+function isColumnValue(text: string, tokens: readonly Token[], at: number): boolean {
   const is = (index: number, ...signs: readonly string[]) =>
     signs.some((sign) => isOperator(text, tokens[index], sign));
   const before = is(at - 1, "-", "+") ? at - 2 : at - 1;
   return is(before, "(", ",") && is(at + 1, ")", ",");
 }
 
-/** `CAST(literal AS …)`, which is how a dump writes text with unusual bytes. */
+/** Returns whether a literal is inside `CAST(… AS …)`, which dumps use for text with unusual bytes. */
 function isCastValue(text: string, tokens: readonly Token[], at: number): boolean {
   const is = (token: Token | undefined, word: string) =>
     token?.kind === "word" && nameOf(text, token) === word;

@@ -1,4 +1,4 @@
-/** Checks before a node starts: its directory must be writable and its port free. */
+/** Pre-start checks that a node's directory is writable and its port is free. */
 
 import { accessSync, constants, statSync } from "node:fs";
 import { createServer } from "node:net";
@@ -7,7 +7,7 @@ import { type Address, formatAddress } from "../rpc/addresses.ts";
 import { makeDataDirectory } from "../server/open-node.ts";
 import { CliError, EXIT } from "./result.ts";
 
-/** Creates the directory if it is missing. @throws CliError */
+/** Creates the directory if necessary and checks that it is writable. @throws CliError */
 export function prepareDirectory(dir: string): void {
   try {
     makeDataDirectory(resolve(dir));
@@ -19,54 +19,54 @@ export function prepareDirectory(dir: string): void {
 }
 
 function directoryMessage(dir: string, error: unknown): string {
-  const wayOut = "choose another with --dir";
+  const advice = "choose another with --dir";
   switch ((error as NodeJS.ErrnoException).code) {
     case "EACCES":
     case "EPERM":
-      return `cannot write to the data directory ${dir}: permission denied; change its owner, or ${wayOut}`;
+      return `cannot write to the data directory ${dir}: permission denied; change its owner, or ${advice}`;
     case "EROFS":
-      return `cannot write to the data directory ${dir}: its file system is read-only; ${wayOut}`;
+      return `cannot write to the data directory ${dir}: its file system is read-only; ${advice}`;
     case "ENOTDIR":
     case "EEXIST":
-      return `the data directory ${dir} is a file, or is inside one; ${wayOut}`;
+      return `the data directory ${dir} is a file, or is inside one; ${advice}`;
     case "ENOSPC":
       return `cannot create the data directory ${dir}: no space left on the device`;
     default:
-      return `cannot create the data directory ${dir}: ${(error as Error).message}; ${wayOut}`;
+      return `cannot create the data directory ${dir}: ${(error as Error).message}; ${advice}`;
   }
 }
 
-/** Fails if the address cannot be listened on. `wayOut`: what the user can do then. @throws CliError */
-export async function checkFree(address: Address, wayOut: string): Promise<void> {
+/** Checks that the address can be bound. @throws CliError that ends with `advice` */
+export async function checkFree(address: Address, advice: string): Promise<void> {
   const code = await tryListening(address);
-  if (code === "") return;
+  if (code === null) return;
   const what = formatAddress(address);
   switch (code) {
     case "EADDRINUSE":
-      throw new CliError(EXIT.failed, `port ${address.port} is in use (${what}); ${wayOut}`);
+      throw new CliError(EXIT.failed, `port ${address.port} is in use (${what}); ${advice}`);
     case "EACCES":
-      throw new CliError(EXIT.failed, `no permission to listen on ${what}; ${wayOut}`);
+      throw new CliError(EXIT.failed, `no permission to listen on ${what}; ${advice}`);
     case "EADDRNOTAVAIL":
     case "ENOTFOUND":
       throw new CliError(
         EXIT.failed,
-        `${address.host} is not an address of this machine; ${wayOut}`,
+        `${address.host} is not an address of this machine; ${advice}`,
       );
     default:
-      throw new CliError(EXIT.failed, `cannot listen on ${what}: ${code}; ${wayOut}`);
+      throw new CliError(EXIT.failed, `cannot listen on ${what}: ${code}; ${advice}`);
   }
 }
 
-/** Whether a program listens on this address. */
+/** Returns whether another program is listening on the address. */
 export async function isInUse(address: Address): Promise<boolean> {
   return (await tryListening(address)) === "EADDRINUSE";
 }
 
-/** @returns the system's error code, or an empty text */
-function tryListening({ host, port }: Address): Promise<string> {
+/** Tries to bind the address, and returns the system error code or null on success. */
+function tryListening({ host, port }: Address): Promise<string | null> {
   return new Promise((resolve) => {
     const server = createServer();
     server.once("error", (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message));
-    server.listen({ host, port, exclusive: true }, () => server.close(() => resolve("")));
+    server.listen({ host, port, exclusive: true }, () => server.close(() => resolve(null)));
   });
 }

@@ -7,13 +7,13 @@ const require = createRequire(import.meta.url);
 
 export interface Column {
   readonly title: string;
-  /** Default `left`. */
+  /** Defaults to `left`. */
   readonly align?: "left" | "right";
 }
 
 const GAP = "  ";
 
-/** The header and the rows, one line each, without trailing blanks. */
+/** Formats the header and rows, one per line, without trailing spaces. */
 export function formatTable(
   columns: readonly Column[],
   rows: readonly (readonly string[])[],

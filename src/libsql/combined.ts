@@ -1,8 +1,8 @@
-/** Combines what one turn of the event loop sends: each message that wakes another thread costs tens of microseconds. */
+/** Batches the messages sent in one event loop turn, because waking another thread costs tens of microseconds. */
 
 import { setImmediate } from "../std/timers.ts";
 
-/** @param post sends the messages, in their order */
+/** Returns a send function that passes its messages to `post` in order, in batches. */
 export function combined<T>(post: (messages: readonly T[]) => void): (message: T) => void {
   let messages: T[] = [];
   return (message) => {

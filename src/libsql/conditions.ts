@@ -1,4 +1,4 @@
-/** Conditions of a batch's steps, and batches that are one transaction. */
+/** Evaluates the conditions of batch steps, and recognizes batches that form a single transaction. */
 
 import { controlOf } from "../model/control-statement.ts";
 import type { Condition, StatementRequest, Step } from "./protocol.ts";
@@ -27,51 +27,51 @@ export function holds(
   }
 }
 
-/** Steps that are a whole transaction: BEGIN, statements, COMMIT, and ROLLBACK if anything fails. */
-export interface WholeTransaction {
+/** A run of steps that forms a complete transaction: BEGIN, statements, COMMIT, and ROLLBACK on failure. */
+export interface CompleteTransaction {
   readonly isReadOnly: boolean;
   readonly statements: readonly StatementRequest[];
 }
 
 /**
- * Finds the transaction that begins with this step. It can be executed in one request, because each step runs only if the one
- * before it has succeeded. Null: its steps must be executed one by one.
+ * Recognizes a complete transaction starting at step `first`. It can run as one request, because each step depends on the
+ * success of the previous one. Returns null if the steps must run individually.
  */
-export function wholeTransaction(
+export function completeTransaction(
   steps: readonly Step[],
   first: number,
   outcomes: readonly BatchStepOutcome[],
-): WholeTransaction | null {
+): CompleteTransaction | null {
   const begin = controlOf(steps[first]?.statement.sql ?? "");
   if (begin.kind !== "begin") return null;
-  const supposed: BatchStepOutcome[] = [...outcomes, "ok"];
+  const assumed: BatchStepOutcome[] = [...outcomes, "ok"];
   const statements: StatementRequest[] = [];
   for (let at = first + 1; at < steps.length; at += 1) {
     const { statement, condition } = steps[at] as Step;
-    if (!needs(condition, at - 1) || !holds(condition, supposed, false)) return null;
+    if (!needs(condition, at - 1) || !holds(condition, assumed, false)) return null;
     const { kind } = controlOf(statement.sql);
     if (kind === "commit") {
-      return isUndone(steps[at + 1], supposed) && statements.length > 0
+      return isRollbackOnFailure(steps[at + 1], assumed) && statements.length > 0
         ? { isReadOnly: begin.isReadOnly, statements }
         : null;
     }
     if (kind === "begin" || kind === "rollback" || SAVEPOINT.test(statement.sql)) return null;
     statements.push(statement);
-    supposed.push("ok");
+    assumed.push("ok");
   }
   return null;
 }
 
 const SAVEPOINT = /\b(?:savepoint|release|rollback)\b/i;
 
-/** Whether the step is not executed unless that one has succeeded. */
+/** Returns whether the condition requires the given step to have succeeded. */
 function needs(condition: Condition | null, step: number): boolean {
   if (condition?.type === "ok") return condition.step === step;
   return condition?.type === "and" && condition.conds.some((one) => needs(one, step));
 }
 
-/** Whether this step is the ROLLBACK that runs if the COMMIT before it does not succeed, and only then. */
-function isUndone(step: Step | undefined, before: readonly BatchStepOutcome[]): boolean {
+/** Returns whether the step is a ROLLBACK that runs if and only if the preceding COMMIT did not succeed. */
+function isRollbackOnFailure(step: Step | undefined, before: readonly BatchStepOutcome[]): boolean {
   if (step === undefined || controlOf(step.statement.sql).kind !== "rollback") return false;
   const { condition } = step;
   const runsAfter = (commit: BatchStepOutcome) =>

@@ -1,4 +1,4 @@
-/** Describes a statement without executing it: its parameters and columns. */
+/** Describes a statement's parameters and columns without executing it. */
 
 import { routeOf } from "../client/sql-text.ts";
 import { controlOf } from "../model/control-statement.ts";
@@ -6,13 +6,13 @@ import { onlyStatement, wordOf } from "../model/tokenizer.ts";
 import { parameterNames } from "./parameters.ts";
 import type { Result } from "./protocol.ts";
 
-/** @throws BalsaError or SqlError if the statement is not valid */
+/** Returns the result of a `describe` request. @throws BalsaError or SqlError if the statement is invalid */
 export async function describeStatement(
   query: (sql: string) => Promise<Pick<Result, "rows">>,
   sql: string,
 ): Promise<object> {
   const { text, tokens } = onlyStatement(sql);
-  // The stream itself executes statements such as BEGIN, which have no columns.
+  // Control statements such as BEGIN are handled by the stream and have no columns.
   const columns = controlOf(sql).kind === "none" ? (await query(`DESCRIBE ${text}`)).rows : [];
   return {
     params: parameterNames(text).map((name) => ({ name })),

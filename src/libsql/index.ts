@@ -1,25 +1,25 @@
-/** The package's entry "balsa/libsql": a `fetch` that connects clients of libSQL to a whole cluster. */
+/** The "balsa/libsql" entry point: a `fetch` that connects libSQL clients to a whole cluster. */
 
 import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { LibsqlService } from "./libsql-service.ts";
 
-/** The option `fetch` of `createClient`. */
+/** A function to pass as the `fetch` option of libSQL's `createClient`. */
 export interface ClusterFetch {
   (input: string | URL | Request, init?: RequestInit): Promise<Response>;
-  /** Closes all connections. Call it after the client's own `close`. */
+  /** Closes all connections. Call it after closing the libSQL client. */
   close(): Promise<void>;
 }
 
 /**
- * Returns a `fetch` that executes the requests of libSQL clients through Balsa's own client, in this process. So they use all
- * nodes, and a write takes effect once, even if the leader fails. The URL of a request is ignored.
+ * Returns a `fetch` that executes libSQL requests in this process through Balsa's own client. Requests can therefore use any
+ * node, and each write takes effect exactly once even if the leader fails. The host in a request's URL is ignored.
  *
  * @param cluster a URL or options, as for `connect`
- * @throws BalsaError INVALID_ARGUMENT for a bad URL, or naming a bad or misspelt option
+ * @throws BalsaError INVALID_ARGUMENT for an invalid URL, or an invalid or misspelled option
  */
 export function clusterFetch(cluster: ConnectTarget): ClusterFetch {
   const service = new LibsqlService(toConnectOptions(cluster));
-  // The nodes check the credentials of `cluster`.
+  // Authorization is left to the nodes, which check the credentials in `cluster`.
   const caller = { user: "", role: "admin", delegation: null } as const;
   const answer = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
     const request = new Request(input, init);

@@ -1,4 +1,4 @@
-/** Executes HTTP requests of libSQL clients, through a client of the cluster that has the caller's credentials. */
+/** Executes libSQL HTTP requests through a cluster client that carries the caller's credentials. */
 
 import { Client } from "../client/client.ts";
 import { type ConnectOptions, Database } from "../client/index.ts";
@@ -29,13 +29,13 @@ import {
 } from "./protocol.ts";
 import { SqlStream } from "./sql-stream.ts";
 
-/** Rows of one statement. Beyond it a client should read them in parts. */
+/** Maximum result size per statement. Clients should page through larger results. */
 const RESULT_BYTES_MAX = 16 * 1024 * 1024;
 
-/** A client without a request for this long is closed; its token may be gone. Far above the duration of any request. */
+/** Idle clients are closed after this long, since their token may have been revoked. Far longer than any request. */
 const CLIENT_IDLE_MS = 3_600_000;
 
-/** HTTP statuses of errors that end the stream. */
+/** HTTP status codes for errors that end the stream. */
 const STATUS: { readonly [code: string]: number } = {
   INVALID_ARGUMENT: 400,
   LIMIT_EXCEEDED: 400,
@@ -54,7 +54,7 @@ const STATUS: { readonly [code: string]: number } = {
 
 export interface TextAnswer {
   readonly status: number;
-  /** JSON. */
+  /** The response body, as JSON. */
   readonly text: string;
   /** See `HttpAnswer`. */
   readonly node?: number | undefined;
@@ -64,7 +64,7 @@ export class LibsqlService {
   readonly #node: number;
   readonly #streams: OpenStreams;
   readonly #results = new PendingResults();
-  /** By `Caller.delegation`. Each has its own session, and every node checks its credentials. */
+  /** Clients keyed by `Caller.delegation`. Each has its own session, and every node checks its credentials. */
   readonly #clients = new Map<
     string | null,
     { readonly client: Client; readonly idle: NodeJS.Timeout }
@@ -74,7 +74,7 @@ export class LibsqlService {
   #isClosed = false;
   readonly #call: ResolvedCallOptions;
 
-  /** @param node id of the node that it runs in; 0 in an app */
+  /** @param node the id of the node that hosts the service, or 0 inside an application */
   constructor(options: ConnectOptions, node = 0) {
     this.#node = node;
     this.#streams = new OpenStreams(node);
@@ -119,7 +119,7 @@ export class LibsqlService {
     await Promise.all([...this.#clients.values()].map(({ client }) => client.close()));
   }
 
-  /** Executes all requests, also after one has failed. @throws if the stream cannot go on */
+  /** Executes all requests of a pipeline, continuing after failures. @throws if the stream cannot continue */
   async #pipeline(
     stream: SqlStream,
     body: JsonObject,
@@ -138,7 +138,7 @@ export class LibsqlService {
     return `{${await this.#batonFields(stream, caller)},"results":[${results.join()}]}`;
   }
 
-  /** Version 1 of the protocol: executes one request, on a stream that ends with it. */
+  /** Handles protocol version 1, which executes a single request and then closes the stream. */
   async #single(stream: SqlStream, request: JsonObject, keep: Keep): Promise<string> {
     const response = await stream.respond(readRequest(request, stream.storedText), keep);
     if (stream.isInTransaction) {
@@ -151,16 +151,16 @@ export class LibsqlService {
     return response;
   }
 
-  /** Executes a batch. The answer has a line of JSON for each row. */
+  /** Executes a batch, and returns one line of JSON per row. */
   async #cursor(stream: SqlStream, body: JsonObject, caller: Caller, keep: Keep): Promise<string> {
     const steps = readSteps(body["batch"], stream.storedText);
     const entries = await stream.runCursor(steps, keep);
     return `{${await this.#batonFields(stream, caller)}}\n${entries}`;
   }
 
-  /** The fields of an answer with which its client goes on. */
+  /** Returns the response fields that the client needs to continue the stream. */
   async #batonFields(stream: SqlStream, caller: Caller): Promise<string> {
-    await stream.settle();
+    await stream.awaitBegin();
     const baton = stream.isClosed ? null : this.#streams.keep(stream, caller);
     return `"baton":${JSON.stringify(baton)},"base_url":null`;
   }

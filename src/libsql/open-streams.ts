@@ -1,4 +1,4 @@
-/** Streams that wait for their next request, by the baton that their client was given. */
+/** Idle streams awaiting their next request, keyed by the baton issued to the client. */
 
 import { randomBytes } from "node:crypto";
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
@@ -9,14 +9,14 @@ import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
 
 const STREAMS_MAX = 1_000;
-/** Above the idle time of a transaction (5 s), so that its client learns why it has ended. */
+/** Longer than a transaction's idle timeout (5 s), so that the client can learn why its transaction ended. */
 const IDLE_MS_MAX = 10_000;
-/** Prefix of a baton that holds a stream's whole state, so that any node can continue the stream. */
+/** Prefix of a baton that encodes the stream's entire state, so that any node can continue the stream. */
 const FRESH = "new.";
-/** Begins the baton of a stream that has only stored texts. */
+/** Prefix of the baton of a stream whose only server-side state is stored SQL. */
 const TEXTS = "sql.";
 
-/** The state in the baton of a fresh stream; undefined for any other baton. */
+/** Decodes the state from a fresh stream's baton. Returns undefined for any other baton. */
 export function stateOf(baton: string | null): ConnectionState | undefined {
   const [, rowid, changes, name] =
     /^new\.(-?\d{1,19})?\.(\d{1,15})?\.(\w+)\./.exec(baton ?? "") ?? [];
@@ -29,7 +29,7 @@ export function stateOf(baton: string | null): ConnectionState | undefined {
   };
 }
 
-/** Id of the node that has the stream of a baton; 0: none. */
+/** Returns the id of the node that holds a baton's stream, or 0 if no node does. */
 export function nodeOf(baton: string | null): number {
   return Number(/@(\d{1,15})$/.exec(baton ?? "")?.[1] ?? 0);
 }
@@ -45,24 +45,24 @@ export class OpenStreams {
   readonly #shares = new UserLimit(STREAMS_MAX);
   readonly #node: number;
 
-  /** @param node id of this node, which batons name; 0 in an app */
+  /** @param node this node's id, which is embedded in batons, or 0 inside an application */
   constructor(node = 0) {
     this.#node = node;
   }
 
-  /** The stream of a baton, which is valid once. Null: a new stream is to be used. @throws if there is none */
+  /** Redeems a single-use baton. Returns null if the caller should open a new stream. @throws if the stream no longer exists */
   take(baton: string | null, { delegation, role }: Caller): SqlStream | null {
     if (baton === null || baton.startsWith(FRESH)) return null;
     const waiting = this.#waiting.get(baton);
-    // A user whose role has changed begins again.
+    // A user whose role has changed must start a new stream.
     if (
       waiting === undefined ||
       waiting.caller.delegation !== delegation ||
       waiting.caller.role !== role
     ) {
       const message =
-        "the stream was rolled back: it was idle for too long, or its node had too many, was restarted or cannot be reached";
-      // After this code, libSQL's client for Go repeats the request on another stream.
+        "the stream was rolled back: it was idle for too long, or its node had too many streams, restarted or is unreachable";
+      // This code makes libSQL's Go client retry the request on a new stream.
       if (baton.startsWith(TEXTS)) throw new SqlError("STREAM_EXPIRED", message);
       throw new BalsaError("TRANSACTION_ABORTED", message);
     }
@@ -72,7 +72,7 @@ export class OpenStreams {
     return waiting.stream;
   }
 
-  /** Returns the baton for the next request. */
+  /** Stores a stream until its next request, and returns the baton for that request. */
   keep(stream: SqlStream, caller: Caller): string {
     const random = randomBytes(18).toString("base64url");
     if (stream.isFresh) {
@@ -81,7 +81,7 @@ export class OpenStreams {
     }
     const secret = `${stream.hasOnlyTexts ? TEXTS : ""}${random}@${this.#node}`;
     if (this.#shares.isExceeded(caller.user, 1)) {
-      // Only the next request fails: an error now would hide the results of this one, and its writes would be repeated.
+      // Fail the next request instead. An error now would hide this request's results and cause its writes to be retried.
       void stream.close();
       return secret;
     }
@@ -95,7 +95,7 @@ export class OpenStreams {
     return secret;
   }
 
-  /** Rolls back what is open. */
+  /** Closes all streams, rolling back their transactions. */
   async close(): Promise<void> {
     const waiting = [...this.#waiting.values()];
     this.#waiting.clear();

@@ -1,4 +1,4 @@
-/** The parameters of a statement, and their values in the libSQL protocol, which come by position, by name, or both. */
+/** Binds libSQL arguments, which can be positional, named or both, to a statement's parameters. */
 
 import { tokenize } from "../model/tokenizer.ts";
 import type { Args, BindValue } from "../model/value.ts";
@@ -6,7 +6,7 @@ import type { Args, BindValue } from "../model/value.ts";
 const PARAMETERS_MAX = 32_766;
 const PREFIX = /^[:@$?]/;
 
-/** Names with their prefix, by number; null for `?`. */
+/** Returns the parameter names in order, including their prefix. An anonymous `?` is null. */
 export function parameterNames(sql: string): (string | null)[] {
   const names: (string | null)[] = [];
   const named = new Set<string>();
@@ -18,7 +18,7 @@ export function parameterNames(sql: string): (string | null)[] {
       if (!named.has(name)) names.push(name);
       named.add(name);
     } else {
-      // SQLite refuses a larger number.
+      // SQLite rejects larger numbers.
       const number = Math.min(Number(name.slice(1)), PARAMETERS_MAX);
       while (names.length < number) names.push(null);
       if (number > 0) names[number - 1] ??= name;
@@ -27,7 +27,7 @@ export function parameterNames(sql: string): (string | null)[] {
   return names;
 }
 
-/** Gives each parameter the value with its name, or else the one at its position. Names may lack their prefix. */
+/** Binds each parameter by name, falling back to its position. Names may omit their prefix. */
 export function argsOf(
   sql: string,
   positional: readonly BindValue[],
@@ -39,7 +39,7 @@ export function argsOf(
     if (name !== null && named.has(name)) return named.get(name);
     return name !== null && bare.has(name.slice(1)) ? bare.get(name.slice(1)) : positional[at];
   });
-  // By name, the node says which value is missing.
+  // Pass the values by name, so that the node's error identifies the missing one.
   if (!values.every((value) => value !== undefined)) return Object.fromEntries(bare);
   return [...values, ...positional.slice(values.length)];
 }

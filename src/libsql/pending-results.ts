@@ -1,20 +1,23 @@
-/** Limits the results that unanswered requests hold together. The thread's heap limit does not cover large texts and blobs. */
+/**
+ * Limits the total size of the results held by in-flight requests. The thread's heap limit does not cover large strings and
+ * blobs.
+ */
 
 import type { BalsaError } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
 
-/** Characters of JSON. */
+/** Maximum total size, in characters of JSON. */
 const TOTAL_MAX = 128 * 1024 * 1024;
-/** A request whose results are this small is never refused. */
+/** Requests whose results fit in this size are never rejected. */
 const SMALL = 32 * 1024;
 
-/** Counts an encoded result, and returns it. @throws BalsaError LIMIT_EXCEEDED */
+/** Counts an encoded result against the limit and returns it. @throws BalsaError LIMIT_EXCEEDED */
 export type Keep = (result: string) => string;
 
 export class PendingResults {
   #total = 0;
 
-  /** Runs a request. The results that it keeps count until it ends. */
+  /** Runs a request. The results it passes to `keep` count against the limit until it finishes. */
   async during<T>(run: (keep: Keep) => Promise<T>): Promise<T> {
     let own = 0;
     const keep: Keep = (result) => {
@@ -32,7 +35,7 @@ export class PendingResults {
   }
 }
 
-/** Not OVERLOADED, because clients would repeat the request. */
+/** Creates the limit error. It avoids OVERLOADED, which would make clients retry the request. */
 function tooMany(): BalsaError {
   const advice =
     "send fewer large queries at once; if the statement was a write, it has taken effect";

@@ -1,4 +1,4 @@
-/** JSON of the libSQL protocol (Hrana 1 to 3 over HTTP): reads requests, and writes results and errors. */
+/** The JSON encoding of the libSQL protocol (Hrana 1 to 3 over HTTP): parses requests and encodes results and errors. */
 
 import * as v from "valibot";
 import { BalsaError, toFailure } from "../model/errors.ts";
@@ -24,7 +24,7 @@ export type Condition =
 
 export interface Step {
   readonly statement: StatementRequest;
-  /** Null: it always runs. */
+  /** Null if the step runs unconditionally. */
   readonly condition: Condition | null;
 }
 
@@ -36,16 +36,16 @@ export type StreamRequest =
   | { readonly type: "close_sql"; readonly id: number }
   | { readonly type: "get_autocommit" | "close" };
 
-/** Rows as lists of values, integers as bigint. */
+/** A statement result with rows as arrays and integers as bigint. */
 export type Result = StatementResult<Value[]>;
 
-/** Finds a text that `store_sql` has stored. */
+/** Looks up SQL that was saved by `store_sql`. */
 export type StoredText = (id: number) => string | undefined;
 
 const DEPTH_MAX = 100;
-/** Above the largest transaction, with the statements that clients add to it. */
+/** Leaves room for the largest transaction plus the statements that clients wrap around it. */
 const TASKS_MAX = 12_000;
-/** Characters. */
+/** Maximum response length, in characters. */
 export const ANSWER_LENGTH_MAX = 32 * 1024 * 1024;
 
 function invalid(message: string): BalsaError {
@@ -226,13 +226,13 @@ function toValue(json: v.InferOutput<typeof VALUE>): BindValue {
   return json.type === "integer" ? BigInt(json.value) : json.value;
 }
 
-/** JSON text. @throws BalsaError LIMIT_EXCEEDED */
+/** Encodes a statement's result as JSON. @throws BalsaError LIMIT_EXCEEDED */
 export function encodeResult(result: Result, statement: StatementRequest): string {
   const rows = statement.wantsRows ? encodeRows(result).join() : "";
   return `{"cols":${encodeColumns(result)},"rows":[${rows}],${encodeChanges(result, statement)}}`;
 }
 
-/** The same as entries of a cursor, a line each. Null: the step was not executed. */
+/** Encodes a result as cursor entries, one per line. A null result means that the step was skipped. */
 export function encodeEntries(
   step: number,
   result: Result | null,
@@ -262,7 +262,7 @@ function encodeColumns({ columns, types }: Result): string {
 }
 
 function encodeChanges({ changes, lastInsertRowid }: Result, { sql }: StatementRequest): string {
-  // 0 means that there is none, unless the statement has inserted it.
+  // A rowid of 0 means that there is none, unless this statement inserted row 0.
   const hasRowid = Number(lastInsertRowid) !== 0 || (changes > 0 && inserts(sql));
   const rowid = hasRowid ? `"${lastInsertRowid}"` : "null";
   return `"affected_row_count":${changes},"last_insert_rowid":${rowid}`;
@@ -272,7 +272,7 @@ function inserts(sql: string): boolean {
   return /into/i.test(sql) && tokenize(sql).some((token) => wordOf(sql, token) === "into");
 }
 
-/** Also escapes the line breaks of Unicode, at which some clients would split the entries of a cursor. */
+/** Encodes JSON and also escapes Unicode line separators, at which some clients would split cursor entries. */
 function encodeJson(value: unknown): string {
   return JSON.stringify(value).replace(/[\u0085\u2028\u2029]/g, (character) => {
     return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
@@ -299,24 +299,24 @@ function encodeValue(value: Value): string {
   }
 }
 
-/** Without padding, because libSQL's client for Go reads a padded value as NULL. */
+/** Encodes base64 without padding, because libSQL's Go client reads a padded value as NULL. */
 function encodeBlob(value: Uint8Array): string {
   const base64 = Buffer.from(value).toString("base64");
   return base64.slice(0, Math.ceil((value.length * 4) / 3));
 }
 
 function encodeReal(value: number): string {
-  // JSON has no infinity. Its readers take a number that is too large for one, or fail.
+  // JSON has no infinity. Parsers either read an overflowing number as infinity or fail.
   if (!Number.isFinite(value)) return value > 0 ? "9e999" : "-9e999";
-  // Without a fraction, readers in other languages would take it for an integer, which also has no negative zero.
+  // Without a fraction, parsers in other languages would read an integer, and also lose negative zero.
   const text = Object.is(value, -0) ? "-0" : `${value}`;
   return /[.e]/.test(text) ? text : `${text}.0`;
 }
 
-/** SQLite quotes values in some messages, which can make them as large as any value. */
+/** Some SQLite messages quote a value, so they can be arbitrarily long. */
 const MESSAGE_LENGTH_MAX = 1_000;
 
-/** JSON text, with SQLite's extended code, or Balsa's. */
+/** Encodes an error as JSON, with SQLite's extended error code or Balsa's own code. */
 export function encodeError(error: unknown): string {
   const { code, message } = toFailure(error);
   const isLong = message.length > MESSAGE_LENGTH_MAX;

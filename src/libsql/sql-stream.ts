@@ -1,4 +1,4 @@
-/** One stream of the libSQL protocol: behaves like a connection to SQLite, and executes through Balsa's client. */
+/** A libSQL stream, which behaves like a SQLite connection and executes statements through Balsa's client. */
 
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
@@ -14,9 +14,9 @@ import { splitStatements } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
 import {
   type BatchStepOutcome,
+  type CompleteTransaction,
+  completeTransaction,
   holds,
-  type WholeTransaction,
-  wholeTransaction,
 } from "./conditions.ts";
 import { describeStatement } from "./describe.ts";
 import type { Keep } from "./pending-results.ts";
@@ -33,31 +33,31 @@ import {
 } from "./protocol.ts";
 
 /**
- * Characters of all texts that a stream may have stored with `store_sql`. Clients of libSQL store up to 30 shorter than 5,000,
- * and there may be 1,000 streams.
+ * Maximum total characters of SQL that a stream may save with `store_sql`. libSQL clients store up to 30 statements of under
+ * 5,000 characters each, and there can be 1,000 streams.
  */
 const STORED_MAX = 150_000;
-/** Texts of a stream, however short. */
+/** Maximum number of stored statements per stream, regardless of their length. */
 const TEXTS_MAX = 5_000;
 
 const NOTHING: Result = { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
 
-/** Most clients open a stream for each statement, so nothing is known of what their caller has sent before. */
+/** Most clients open a new stream for each statement, so the caller's earlier state is unknown. */
 const NEW_STREAM: ConnectionState = { rowid: null, changes: null, keys: "unknown" };
 const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
 
 export interface SqlStreamParts {
-  /** Its rows are lists, and its integers bigint. */
+  /** Must return rows as arrays and integers as bigint. */
   readonly db: Database;
   readonly user: string;
-  /** False: its transactions only read, because the user has no role to write. */
+  /** False if the user lacks the write role, which makes all transactions read-only. */
   readonly canWrite: boolean;
-  /** Of the stream that it continues. */
+  /** The state of the stream that this one continues. */
   readonly state?: ConnectionState | undefined;
 }
 
 interface StepResult {
-  /** Null: it was not executed, or has failed. */
+  /** Null if the step was skipped or failed. */
   readonly result: Result | null;
   readonly error: unknown;
 }
@@ -71,7 +71,7 @@ export class SqlStream {
   readonly #texts = new Map<number, string>();
   #storedLength = 0;
   isClosed = false;
-  /** The current HTTP request will close it. */
+  /** Whether the current HTTP request closes the stream. */
   isClosing = false;
 
   constructor(parts: SqlStreamParts) {
@@ -84,12 +84,12 @@ export class SqlStream {
     return this.#connection.state;
   }
 
-  /** Whether a new stream with its `state` would do as well for what follows. */
+  /** Whether a new stream created from `state` could replace this one. */
   get isFresh(): boolean {
     return this.hasOnlyTexts && this.#texts.size === 0;
   }
 
-  /** Whether it has nothing besides its `state` and the texts that were stored. */
+  /** Whether the stream holds nothing but its `state` and stored SQL. */
   get hasOnlyTexts(): boolean {
     return !this.#connection.isInTransaction && !this.#connection.defersNext;
   }
@@ -108,7 +108,7 @@ export class SqlStream {
     return `{"type":"${type}"${result}}`;
   }
 
-  /** Returns the fields of the response besides its type. */
+  /** Executes a request, and returns the response's fields other than `type`. */
   async #run(request: StreamRequest, keep: Keep): Promise<string> {
     switch (request.type) {
       case "execute": {
@@ -139,21 +139,21 @@ export class SqlStream {
     }
   }
 
-  /** Call it before each answer. */
-  settle(): Promise<void> {
+  /** Waits until a pending BEGIN has taken effect. Call it before each response. */
+  awaitBegin(): Promise<void> {
     return this.#connection.opened();
   }
 
-  /** Rolls back what is open. */
+  /** Closes the stream, rolling back any open transaction. */
   async close(): Promise<void> {
     this.isClosed = true;
-    // An error has no receiver: the client is gone.
+    // Ignore errors, because there is no client left to report them to.
     await this.#connection.release().catch(() => {});
   }
 
   #store(id: number, sql: string): void {
     this.#forget(id);
-    const advice = "send the text with the statement";
+    const advice = "send the SQL with each statement instead";
     if (this.#texts.size >= TEXTS_MAX)
       throw limitExceeded("storedTexts", TEXTS_MAX, "store_sql", advice);
     if (this.#storedLength + sql.length > STORED_MAX)
@@ -171,13 +171,13 @@ export class SqlStream {
     const texts = splitStatements(script).map(({ text }) => text);
     const needsOneRequest =
       texts.some((text) => CREATE_TEMP.test(text)) && !this.#connection.isInTransaction;
-    // A temporary table exists for one request.
+    // A temporary table only lives for one request.
     if (needsOneRequest) return this.#runAsOneRequest(texts);
-    // Each statement takes effect by itself, unless the text has BEGIN and COMMIT.
+    // Each statement commits on its own, unless the script contains BEGIN and COMMIT.
     for (const sql of texts) await this.#query({ sql, args: [] });
   }
 
-  /** The stream keeps the script's last `PRAGMA foreign_keys`. */
+  /** Runs a script as a single request. Its last `PRAGMA foreign_keys` stays in effect for the stream. */
   async #runAsOneRequest(texts: string[]): Promise<void> {
     const before = controlOf(texts[0] ?? "").kind === "keys" ? texts.splice(0, 1) : [];
     for (const sql of before) await this.#query({ sql, args: [] });
@@ -188,7 +188,7 @@ export class SqlStream {
     await this.#query({ sql: `PRAGMA foreign_keys = ${keys.isOff ? "OFF" : "ON"}`, args: [] });
   }
 
-  /** `isRestored`: a later statement of the same request will set `PRAGMA foreign_keys` again. */
+  /** Executes one statement. `isRestored` means that a later statement in the request resets `PRAGMA foreign_keys`. */
   async #query(
     { sql, args }: Pick<StatementRequest, "sql" | "args">,
     isRestored = false,
@@ -200,7 +200,10 @@ export class SqlStream {
     return this.#withUsersKeys(sql, await this.#connection.queryRaw(sql, args));
   }
 
-  /** A stream that has not set `PRAGMA foreign_keys` shows the user's last value: a caller may save it, and restore it later. */
+  /**
+   * Reports the user's last `PRAGMA foreign_keys` value if this stream has not set one, so that callers can save and restore
+   * it.
+   */
   async #withUsersKeys(sql: string, result: Result): Promise<Result> {
     if (!readsKeys(sql) || this.state.keys !== "unknown") return result;
     const { db, user } = this.#parts;
@@ -210,7 +213,7 @@ export class SqlStream {
     return Number(isOn) === 1 ? result : { ...result, rows: [[0n]] };
   }
 
-  /** The client may continue on another stream, so the cluster remembers the pragma (docs/decisions/connections.md). */
+  /** Records the pragma in the cluster, because the client may continue on another stream (docs/decisions/connections.md). */
   async #announceKeys(pragma: string): Promise<void> {
     const { db, canWrite } = this.#parts;
     if (canWrite)
@@ -234,7 +237,7 @@ export class SqlStream {
     return `{"step_results":[${results.join()}],"step_errors":[${errors.join()}]}`;
   }
 
-  /** Executes a batch, and returns its results as entries of a cursor: a line of JSON each. */
+  /** Executes a batch, and returns its results as cursor entries, one line of JSON each. */
   async runCursor(steps: readonly Step[], keep: Keep): Promise<string> {
     const entries: string[] = [];
     let length = 0;
@@ -274,11 +277,11 @@ export class SqlStream {
     const isAutocommit = !this.#connection.isInTransaction;
     if (!holds(next.condition, outcomes, isAutocommit)) return [SKIPPED];
     const { sql, wantsRows } = next.statement;
-    // Some clients end each batch in this way, to learn whether a transaction is open.
+    // Some clients end every batch with this statement to find out whether a transaction is open.
     if (sql === "SELECT 1" && !wantsRows) return [DONE];
     const mayCombine = isAutocommit && !this.#connection.defersNext;
-    const whole = mayCombine ? wholeTransaction(steps, outcomes.length, outcomes) : null;
-    if (whole?.statements.every((one) => !readsKeys(one.sql))) return this.#runWhole(whole);
+    const whole = mayCombine ? completeTransaction(steps, outcomes.length, outcomes) : null;
+    if (whole?.statements.every((one) => !readsKeys(one.sql))) return this.#runTransaction(whole);
     const last = steps.at(-1) as Step;
     const isRestored =
       last !== next && last.condition === null && controlOf(last.statement.sql).kind === "keys";
@@ -288,8 +291,11 @@ export class SqlStream {
     );
   }
 
-  /** BEGIN, the statements, COMMIT and ROLLBACK as one request: it is atomic, and takes effect once even if the leader fails. */
-  async #runWhole({ isReadOnly, statements }: WholeTransaction): Promise<readonly StepResult[]> {
+  /** Runs a complete transaction as one request, which is atomic and takes effect exactly once even if the leader fails. */
+  async #runTransaction({
+    isReadOnly,
+    statements,
+  }: CompleteTransaction): Promise<readonly StepResult[]> {
     const given = statements.map(({ sql, args }) => ({ sql, args }));
     const reads =
       isReadOnly || !this.#parts.canWrite || given.every(({ sql }) => routeOf(sql) === "read");
@@ -297,10 +303,10 @@ export class SqlStream {
       const results = await (reads ? this.#readAll(given) : this.#connection.batch(given));
       return [DONE, ...results.map((result) => ({ result, error: null })), DONE, SKIPPED];
     } catch (error) {
-      const isOfStatement = error instanceof SqlError || error instanceof BalsaError;
-      const failed = isOfStatement ? Math.min(error.statementIndex, statements.length - 1) : 0;
+      const isStatementError = error instanceof SqlError || error instanceof BalsaError;
+      const failed = isStatementError ? Math.min(error.statementIndex, statements.length - 1) : 0;
       const ran = statements.map((_, at) => {
-        // Those before it were undone: all that is left to say of them is that they have not failed.
+        // Earlier statements were rolled back, so report them as successful but without results.
         if (at < failed) return DONE;
         return at === failed ? { result: null, error } : SKIPPED;
       });
@@ -310,7 +316,7 @@ export class SqlStream {
 
   async #readAll(statements: readonly { sql: string; args: Args }[]): Promise<Result[]> {
     const [only] = statements;
-    // A write must reach the read-only transaction, which refuses it.
+    // A write must go through the read-only transaction, which rejects it.
     const isOneRead = statements.length === 1 && only !== undefined && routeOf(only.sql) === "read";
     if (isOneRead) return [await this.#query(only)];
     const { db } = this.#connection;
@@ -319,7 +325,10 @@ export class SqlStream {
   }
 }
 
-/** Some clients do not know that a SAVEPOINT begins a transaction: their later writes would commit at once, on new streams. */
+/**
+ * Creates the error for a SAVEPOINT on a closing stream. Some clients do not know that it begins a transaction, and their later
+ * writes would autocommit on new streams.
+ */
 function lostSavepoint(): BalsaError {
   const message =
     "SAVEPOINT would begin a transaction, but this request closes its stream, which would end it: send BEGIN first";

@@ -1,4 +1,4 @@
-/** Passes requests of libSQL clients to a thread for each user, which is started at the user's first request. */
+/** Dispatches libSQL requests to per-user worker threads, each started on the user's first request. */
 
 import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
@@ -10,14 +10,14 @@ const POST_PATHS = ["/v1/execute", "/v1/batch", "/v2/pipeline", "/v3/pipeline", 
 const PATHS: ReadonlySet<string> = new Set(["/v1", "/v2", "/v3", ...POST_PATHS]);
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import.meta.url);
-/** Beyond it only the thread ends, and not the node. */
+/** Heap limit per thread. Exceeding it terminates the thread but not the node. */
 const MEMORY_MIB_MAX = 512;
-/** Further users share these threads. */
+/** Any additional users share the existing threads. */
 const THREADS_MAX = 8;
-/** Then the thread is terminated. */
+/** How long a thread gets to shut down before it is terminated. */
 const CLOSE_MS_MAX = 2_000;
 
-/** A user whose results exhaust the memory of its thread does not end the requests and transactions of others. */
+/** Isolates users in separate threads, so that one who exhausts a thread's memory does not fail other users' requests. */
 export class LibsqlThreads implements HttpHandler {
   readonly #data: LibsqlThreadData;
   readonly #threads: LibsqlThread[] = [];
@@ -39,7 +39,7 @@ export class LibsqlThreads implements HttpHandler {
   async answer(request: HttpRequest): Promise<HttpAnswer> {
     if (this.#isClosed) return refusal(503, "UNAVAILABLE", "the node is stopping");
     if (!POST_PATHS.includes(request.path)) {
-      return refusal(405, "REFUSED", `${request.path} answers only GET`);
+      return refusal(405, "REFUSED", `${request.path} supports only GET`);
     }
     return this.#threadOf(request.caller.user).answer(request);
   }

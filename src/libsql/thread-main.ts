@@ -1,4 +1,4 @@
-/** The thread for requests of libSQL clients: large ones must not delay the node's heartbeats. */
+/** Entry point of a libSQL worker thread, which keeps large requests from delaying the node's heartbeats. */
 
 import { parentPort, workerData } from "node:worker_threads";
 import type { ConnectOptions } from "../client/index.ts";
@@ -8,7 +8,7 @@ import { combined } from "./combined.ts";
 import { LibsqlService } from "./libsql-service.ts";
 
 export interface LibsqlThreadData {
-  /** Of the clients that the thread uses. */
+  /** Options for the thread's cluster clients. */
   readonly options: ConnectOptions;
   /** Id of the node. */
   readonly node: number;
@@ -16,7 +16,7 @@ export interface LibsqlThreadData {
 
 export interface ToLibsqlThread {
   readonly id: number;
-  /** Null: the thread is to end. */
+  /** Null requests a shutdown. */
   readonly request: HttpRequest | null;
 }
 
@@ -26,7 +26,7 @@ export interface FromLibsqlThread {
 }
 
 const port = parentPort;
-invariant(port !== null, "it runs in a thread");
+invariant(port !== null, "this module runs in a worker thread");
 const data = workerData as LibsqlThreadData;
 const service = new LibsqlService(data.options, data.node);
 const send = combined<FromLibsqlThread>((messages) => port.postMessage(messages));

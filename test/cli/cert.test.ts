@@ -1,4 +1,4 @@
-/** `balsa cert` never gives a certificate to the wrong node, and never overwrites one silently. */
+/** `balsa cert` never issues a certificate to the wrong node or silently overwrites one. */
 
 import { X509Certificate } from "node:crypto";
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -27,7 +27,7 @@ beforeEach(async () => {
 });
 afterEach(() => rmSync(dir, { recursive: true }));
 
-test("--renew replaces every certificate, and keeps its id, its names and the CA", async () => {
+test("--renew replaces every certificate and keeps its id, host names and CA", async () => {
   const files = ["node-1.pem", "node-3.pem", "client-app.pem"];
   const [ca, before, names] = [read("ca.pem"), files.map(read), files.map(namesOf)];
   expect(await cert("--renew")).toEqual({
@@ -45,30 +45,33 @@ test.each([
   [["--nodes", "1=db-4,4=db-4"], /refusing to overwrite .*node-1.pem/],
   [["--client", "app"], /refusing to overwrite .*client-app.pem/],
   [["--renew", "--nodes", "1=db-4"], /cannot be used with/],
-])("balsa cert %j is refused in a directory with certificates", async (flags, message) => {
-  const before = read("node-1.pem");
-  expect(await cert(...flags)).toEqual({ status: 2, text: expect.stringMatching(message) });
-  expect(read("node-1.pem")).toBe(before);
-  expect(existsSync(join(dir, "node-4.pem"))).toBe(false);
-});
+])(
+  "balsa cert %j is rejected in a directory that already has certificates",
+  async (flags, message) => {
+    const before = read("node-1.pem");
+    expect(await cert(...flags)).toEqual({ status: 2, text: expect.stringMatching(message) });
+    expect(read("node-1.pem")).toBe(before);
+    expect(existsSync(join(dir, "node-4.pem"))).toBe(false);
+  },
+);
 
-test("--replace gives a node other names", async () => {
+test("--replace changes a node's host names", async () => {
   expect((await cert("--nodes", "3=db-4", "--replace")).status).toBe(0);
   expect(namesOf("node-3.pem")).toContain("DNS:db-4");
 });
 
-test("--renew refuses a renamed certificate", async () => {
+test("--renew rejects a renamed certificate", async () => {
   copyFileSync(join(dir, "node-3.pem"), join(dir, "node-2.pem"));
   expect((await cert("--renew")).text).toMatch(/node-2.pem contains the certificate of another/);
 });
 
-test("--renew refuses the certificate of another CA", async () => {
+test("--renew rejects a certificate issued by another CA", async () => {
   await cert("--dir", join(dir, "staging"), "--nodes", "1=staging-1");
   copyFileSync(join(dir, "staging", "node-1.pem"), join(dir, "node-1.pem"));
   expect((await cert("--renew")).text).toMatch(/node-1.pem was not issued by the CA/);
 });
 
-test("--renew creates no CA in a directory without one", async () => {
+test("--renew does not create a missing CA", async () => {
   for (const name of ["ca.pem", "ca.key"]) rmSync(join(dir, name));
   expect((await cert("--renew")).text).toMatch(/has certificates, but not their CA/);
   expect((await cert("--renew", "--dir", join(dir, "other"))).text).toMatch(

@@ -1,4 +1,4 @@
-/** The built command as a child process, with what it printed. Every process started here is killed by `killAll`. */
+/** Runs the built CLI as a child process and captures its output. `killAll` kills every process started here. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync } from "node:fs";
@@ -10,7 +10,7 @@ const POLL_MS = 20;
 
 const started = new Set<RunningCommand>();
 
-/** The arguments of every command that was started in this test file. */
+/** The arguments of every command started by this test file. */
 export const commandLines: (readonly string[])[] = [];
 
 export interface Ended {
@@ -24,7 +24,7 @@ export class RunningCommand {
   out = "";
   err = "";
 
-  /** `node`: the program that runs `main`. */
+  /** @param node the executable that runs `main` */
   constructor(
     argv: readonly string[],
     input: "pipe" | "ignore" = "ignore",
@@ -54,7 +54,7 @@ export class RunningCommand {
     return pid;
   }
 
-  /** Waits until standard output and error together match. */
+  /** Waits until the combined stdout and stderr match the pattern. */
   async prints(pattern: RegExp): Promise<RegExpMatchArray> {
     let found: RegExpMatchArray | null = null;
     await until(
@@ -68,7 +68,7 @@ export class RunningCommand {
   }
 }
 
-/** Runs to the end. */
+/** Runs a command to completion. */
 export async function balsa(...argv: readonly string[]) {
   const command = new RunningCommand(argv);
   const { code } = await command.ended;

@@ -24,7 +24,7 @@ function optionsOf(env: { readonly [name: string]: string }, ...argv: string[]) 
   return clientOptions(command.parse(argv, { from: "user" }).opts());
 }
 
-test("BALSA_URL and --url set the options of the client", () => {
+test("BALSA_URL and --url set the client options", () => {
   const options = {
     endpoints: ["a:4001", "b:4001"],
     tls: { ca: "ca" },
@@ -36,7 +36,7 @@ test("BALSA_URL and --url set the options of the client", () => {
   expect(optionsOf({ BALSA_URL: URL })).toEqual(options);
 });
 
-test("the flags for the next command are those that were given, without a token", () => {
+test("a suggested command repeats the given flags but omits the token", () => {
   const flagsOf = (...argv: string[]) => {
     const program = new Command().enablePositionalOptions();
     const command = connectionOptions(program.command("load"), "", 1).action(() => {});
@@ -50,14 +50,14 @@ test("the flags for the next command are those that were given, without a token"
   expect(flagsOf("--url", URL)).toBe(" --url URL");
 });
 
-test("a flag replaces its part of BALSA_URL, and TLS stays", () => {
+test("a flag overrides its part of BALSA_URL and keeps the TLS settings", () => {
   expect(optionsOf({ BALSA_URL: URL }, "--endpoints", "c:1")).toMatchObject({
     endpoints: ["c:1"],
     tls: { ca: "ca" },
   });
 });
 
-test("--url wins over variables, and they add what it lacks", () => {
+test("--url overrides environment variables, which fill in the remaining options", () => {
   const env = { BALSA_ENDPOINTS: "c:1", BALSA_TLS_CA: "ca", BALSA_TOKEN: TOKEN };
   expect(optionsOf(env, "--url", "balsa://a")).toMatchObject({
     endpoints: ["a:4001"],
@@ -87,7 +87,7 @@ test.each([
   ["status", "--deadline-ms", "$"],
   ["load", "$"],
   ["status", "--help"],
-])("balsa %s %s shows no secret of a URL", async (...words) => {
+])("balsa %s %s does not print a URL's secrets", async (...words) => {
   const urls = [
     `balsa://:${TOKEN}@a`,
     "balsa://app:hunter2@a",

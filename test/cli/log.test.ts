@@ -1,4 +1,4 @@
-/** `balsa log` on directories made by the log itself. */
+/** `balsa log`, run on directories written by the real log. */
 
 import {
   mkdirSync,
@@ -89,7 +89,7 @@ beforeEach(async () => {
 });
 afterEach(() => rmSync(dir, { recursive: true }));
 
-/** Every file with its bytes. */
+/** Reads the contents of every file. */
 function snapshot(): Map<string, string> {
   const paths = readdirSync(dir, { recursive: true, withFileTypes: true })
     .filter((each) => each.isFile())
@@ -122,14 +122,14 @@ describe("balsa log", () => {
       "      id = 3",
       "5 term 2 command 2026-01-02T03:04:05.678Z session 4 sequence 17 script",
       "    CREATE TABLE t (a); VACUUM",
-      "6 term 2 configuration makes a learner of node 4",
+      "6 term 2 configuration adds learner 4",
       "7 term 2 command begins a content check",
       "8 term 2 command content at entry 7: 5a11",
       "",
     ]);
   });
 
-  test("balsa log dump --json prints each entry with complete values on a line", async () => {
+  test("balsa log dump --json prints one line per entry, without truncating values", async () => {
     const { out } = await run("dump", dir, "--json", "--from", "3", "--to", "4");
     const lines = out.trimEnd().split("\n");
     expect(lines.map((line) => JSON.parse(line))).toMatchObject(
@@ -150,7 +150,7 @@ describe("balsa log", () => {
     expect(lines[1]).toContain('"args":{"id":3}');
   });
 
-  test("balsa log verify reports an undamaged log, with which the node would start", async () => {
+  test("balsa log verify reports that the node would start with an intact log", async () => {
     const before = snapshot();
     const { status, out, err } = await run("verify", dir);
     expect([status, err]).toEqual([EXIT.ok, ""]);
@@ -159,7 +159,7 @@ describe("balsa log", () => {
     expect(snapshot()).toEqual(before);
   });
 
-  test("balsa log verify names file and byte of a damage, and ends with status 1", async () => {
+  test("balsa log verify reports the file and offset of corruption and exits with status 1", async () => {
     const path = join(dir, "log", "00000001.wal");
     const at = readFileSync(path).indexOf("DELETE");
     writeSync(openSync(path, "r+"), "X", at);
@@ -174,7 +174,7 @@ describe("balsa log", () => {
     expect(snapshot()).toEqual(before);
   });
 
-  test("balsa log refuses the directory of a running node", async () => {
+  test("balsa log rejects the directory of a running node", async () => {
     const lock = DirectoryLock.take(dir);
     for (const command of ["list", "dump", "verify"]) {
       const { status, out, err } = await run(command, dir);
@@ -185,7 +185,7 @@ describe("balsa log", () => {
     expect((await run("list", dir)).status).toBe(EXIT.ok);
   });
 
-  test("balsa log refuses a directory without a node, and creates nothing there", async () => {
+  test("balsa log rejects a directory that is not a data directory and leaves it unchanged", async () => {
     const empty = join(dir, "empty");
     mkdirSync(empty);
     const { status, err } = await run("verify", empty);
@@ -194,7 +194,7 @@ describe("balsa log", () => {
     expect(readdirSync(empty)).toEqual([]);
   });
 
-  test("balsa log dump with --from greater than --to ends with status 2", async () => {
+  test("balsa log dump exits with status 2 if --from is greater than --to", async () => {
     const { status } = await run("dump", dir, "--from", "3", "--to", "2");
     expect(status).toBe(EXIT.usage);
   });

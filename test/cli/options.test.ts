@@ -1,4 +1,4 @@
-/** Parsers of option values, and their error messages. */
+/** Option value parsers and their error messages. */
 
 import { InvalidArgumentError } from "commander";
 import { describe, expect, test } from "vitest";
@@ -7,13 +7,13 @@ import {
   parseEndpoints,
   parseExtensions,
   parseHostPort,
+  parseInteger,
   parsePeers,
   parseTime,
-  parseWhole,
 } from "../../src/cli/options.ts";
 
 describe("addresses", () => {
-  test("addresses with names, IPv4 and IPv6 are accepted", () => {
+  test("host names, IPv4 addresses and IPv6 addresses are accepted", () => {
     for (const text of ["127.0.0.1:4001", "db-1.example:65535", "[::1]:4001", "[fe80::1]:1"]) {
       expect(parseHostPort(text)).toBe(text);
     }
@@ -27,7 +27,7 @@ describe("addresses", () => {
     },
   );
 
-  test("a list of endpoints is refused with the wrong address", () => {
+  test("the error for an invalid endpoint list names the invalid address", () => {
     expect(parseEndpoints("a:1, b:2")).toEqual(["a:1", "b:2"]);
     expect(() => parseEndpoints("a:1,,b:2")).toThrow(/"" is not HOST:PORT/);
   });
@@ -47,9 +47,9 @@ describe("members", () => {
     ["1=a:1=2", /is not ID=HOST:PORT/],
     ["0=a:1", /"0" is not a whole number from 1/],
     ["1=a:1,1=b:2", /Node 1 is listed twice/],
-    ["1=a:1,2=a:1", /a:1 belongs to two nodes/],
+    ["1=a:1,2=a:1", /a:1 is assigned to two nodes/],
     ["1=a:1,", /"" is not ID=HOST:PORT/],
-  ])("%s is refused as a list of peers", (text, message) => {
+  ])("%s is rejected as a list of peers", (text, message) => {
     expect(() => parsePeers(text)).toThrow(message);
   });
 });
@@ -57,11 +57,11 @@ describe("members", () => {
 test.each(["-1", "1.5", "", "ten", "0x10", "1e3", "11"])(
   "%j is refused as a whole number from 0 to 10",
   (text) => {
-    expect(() => parseWhole(0, 10)(text)).toThrow(/not a whole number from 0 to 10/);
+    expect(() => parseInteger(0, 10)(text)).toThrow(/not a whole number from 0 to 10/);
   },
 );
 
-test("extensions are parsed with their attributes, several separated by colons", () => {
+test("colon-separated extensions are parsed with their attributes", () => {
   const hash = "0a".repeat(32);
   expect(parseExtensions("/a/b.so", undefined)).toEqual([{ path: "/a/b.so" }]);
   const text = `x#y.so#deterministic,entry=begin_1,sha256=${hash}:/c.so#deterministic`;
@@ -85,7 +85,7 @@ test("extensions are parsed with their attributes, several separated by colons",
   }
 });
 
-test("a time must be ISO 8601 with a zone, and must exist", () => {
+test("a time must be a valid ISO 8601 time with a time zone", () => {
   const timeMs = Date.UTC(2026, 11, 18, 14, 5);
   const good = ["2026-12-18T14:05:00Z", "2026-12-18 14:05z", "2026-12-18T19:35:00.000+05:30"];
   for (const text of [...good, "2026-12-18 06:05:00 -0800"]) expect(parseTime(text)).toBe(timeMs);

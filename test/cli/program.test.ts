@@ -1,4 +1,4 @@
-/** The command line without nodes: help, wrong usage and exit status. */
+/** The command line without a cluster: help, usage errors and exit statuses. */
 
 import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -30,7 +30,7 @@ async function runOn(isTerminal: boolean, ...argv: string[]) {
 
 const run = (...argv: string[]) => runOn(false, ...argv);
 
-/** Complete, but for what a test leaves out or spoils. */
+/** A valid set of arguments, from which each test removes or breaks one. */
 const NODE = {
   "--id": "1",
   "--dir": "/nonexistent/never-made",
@@ -75,7 +75,7 @@ describe("help", () => {
 
   test("balsa --help explains the exit status", async () => {
     expect((await run("--help")).out).toMatch(
-      /Exit status: 0 success, 1 failure, 2 wrong usage, 3/,
+      /Exit status: 0 success, 1 failure, 2 usage error, 3/,
     );
   });
 
@@ -84,13 +84,13 @@ describe("help", () => {
     expect(await run("member", "add", "-h")).toEqual(await run("member", "add", "--help"));
   });
 
-  test.each(["--version", "-v"])("balsa %s prints the version of the package", async (flag) => {
+  test.each(["--version", "-v"])("balsa %s prints the package version", async (flag) => {
     const { status, out } = await run(flag);
     expect({ status, out }).toEqual({ status: EXIT.ok, out: `${manifest.version}\n` });
   });
 });
 
-describe("wrong usage", () => {
+describe("usage errors", () => {
   test.each<[string[], RegExp]>([
     [[], /Usage: balsa/],
     [["stauts"], /unknown command 'stauts'[\s\S]*Did you mean status/],
@@ -110,9 +110,9 @@ describe("wrong usage", () => {
     [["member", "remove", "--id", "0"], /"0" is not a whole number from 1/],
     [["transfer", "--to", "x"], /"x" is not a whole number from 1/],
     [["cluster", "--port", "70000"], /is not a whole number from 1 to 65527/],
-    [["setting", "foreign_keys", "maybe"], /'maybe' is invalid .* Allowed are on and off/],
+    [["setting", "foreign_keys", "maybe"], /'maybe' is invalid .* Allowed values are on and off/],
     [["recover", "--dir", "/nonexistent"], /Writes that only other nodes have are lost.* --yes/],
-  ])("balsa %j ends with status 2 and names the mistake", async (argv, message) => {
+  ])("balsa %j exits with status 2 and explains the mistake", async (argv, message) => {
     const { status, out, err } = await run(...argv);
     expect({ status, out }).toEqual({ status: EXIT.usage, out: "" });
     expect(err).toMatch(message);
@@ -131,7 +131,7 @@ describe("wrong usage", () => {
     ["BALSA_DIR", "/var/lib/balsa", "--id, --listen, --peers are missing"],
     ["BALSA_INSECURE", "1", "--id, --dir, --listen, --peers are missing"],
     ["BALSA_ARCHIVE", "s3://backup", "--id, --dir, --listen, --peers are missing"],
-  ])("balsa serve with only %s starts no development node", async (name, value, message) => {
+  ])("balsa serve with only %s does not start a development node", async (name, value, message) => {
     vi.stubEnv(name, value);
     const { status, err } = await run("serve");
     expect(status).toBe(EXIT.usage);
@@ -147,13 +147,16 @@ describe("wrong usage", () => {
     ["--max-request-bytes", "much", /"much" is not a whole number/],
     ["--max-request-bytes", "20000000", /from 1 to 8323072/],
     ["--log-level", "loud", /debug, info, warn, error, silent/],
-  ])("balsa serve %s %s ends with status 2 and names the mistake", async (flag, value, message) => {
-    const { status, err } = await serveWith({ [flag]: value });
-    expect(status).toBe(EXIT.usage);
-    expect(err).toMatch(message);
-  });
+  ])(
+    "balsa serve %s %s exits with status 2 and explains the mistake",
+    async (flag, value, message) => {
+      const { status, err } = await serveWith({ [flag]: value });
+      expect(status).toBe(EXIT.usage);
+      expect(err).toMatch(message);
+    },
+  );
 
-  test("balsa serve refuses an address to advertise that no client can connect to", async () => {
+  test("balsa serve rejects an advertised address that clients cannot connect to", async () => {
     const { "--id": id, "--dir": dir } = NODE;
     const open = ["--listen", "0.0.0.0:4001", "--insecure", "--join"];
     const { status, err } = await run("serve", "--id", id, "--dir", dir, ...open);
@@ -162,13 +165,15 @@ describe("wrong usage", () => {
   });
 });
 
-test("a deadline of the command names its flag", () => {
+test("a timeout error mentions --deadline-ms", () => {
   const late = new BalsaError("DEADLINE_EXCEEDED", "no answer after 10 ms");
   expect(deadlineHint(new CliError(EXIT.failed, "line 1", late))).toMatch(/--deadline-ms/);
-  expect(deadlineHint(new BalsaError("DEADLINE_EXCEEDED", "see --read-deadline-ms"))).toBe("");
+  expect(
+    deadlineHint(new BalsaError("DEADLINE_EXCEEDED", "see --read-deadline-ms")),
+  ).toBeUndefined();
 });
 
-test("balsa serve without options is a single node on loopback, and says so", () => {
+test("balsa serve without options starts a single node on loopback and prints a notice", () => {
   const command = new Command();
   const err = vi.fn();
   defineServe(
@@ -190,7 +195,7 @@ test.each<[string[], string, RegExp]>([
   [["status", "--nope"], "USAGE", /^unknown option '--nope'/],
   [["stauts"], "USAGE", /^unknown command 'stauts'/],
   [["sql"], "USAGE", /^missing required argument/],
-  [["restore"], "USAGE", /^give the moment/],
+  [["restore"], "USAGE", /^specify the point/],
   [["export", "/nonexistent/a.db"], "FAILED", /^the directory \/nonexistent does not exist/],
   [["status", "--endpoints", "127.0.0.1:1"], "UNAVAILABLE", /^no node answers/],
   [
@@ -229,7 +234,7 @@ test.each<[string[], string[]]>([
 });
 
 describe("environment variables", () => {
-  test("a variable sets an option, and the option on the command line wins", async () => {
+  test("an environment variable sets an option, and a flag overrides it", async () => {
     vi.stubEnv("BALSA_LISTEN", "nowhere");
     const fromEnvironment = await serveWith({ "--listen": null });
     expect(fromEnvironment.status).toBe(EXIT.usage);
@@ -241,8 +246,8 @@ describe("environment variables", () => {
   });
 });
 
-describe("a node that listens beyond this machine", () => {
-  test("balsa serve refuses an address of another network without --insecure", async () => {
+describe("a node on a non-loopback address", () => {
+  test("balsa serve rejects a non-loopback address without --insecure", async () => {
     for (const flag of ["--listen", "--advertise"]) {
       const { status, err } = await serveWith({ [flag]: "192.0.2.1:4001" });
       expect(status).toBe(EXIT.failed);
@@ -250,12 +255,12 @@ describe("a node that listens beyond this machine", () => {
     }
   });
 
-  test("balsa serve refuses an address of another network with BALSA_INSECURE=0", async () => {
+  test("balsa serve rejects a non-loopback address with BALSA_INSECURE=0", async () => {
     vi.stubEnv("BALSA_INSECURE", "0");
     expect((await serveWith({ "--listen": "192.0.2.1:4001" })).err).toMatch(/REFUSED/);
   });
 
-  test("balsa serve accepts an address of another network with BALSA_INSECURE=1", async () => {
+  test("balsa serve accepts a non-loopback address with BALSA_INSECURE=1", async () => {
     vi.stubEnv("BALSA_INSECURE", "1");
     vi.stubEnv("BALSA_DIR", "/proc/self/nowhere");
     const { status, err } = await serveWith({ "--listen": "192.0.2.1:4001", "--dir": null });
@@ -265,17 +270,17 @@ describe("a node that listens beyond this machine", () => {
 });
 
 describe("without a cluster", () => {
-  /** A port of the reserved range, on which nothing listens. */
+  /** An unused port in the reserved range. */
   const absent = ["--endpoints", "127.0.0.1:1", "--deadline-ms", "300"];
 
-  test("balsa status lists a node that does not answer, and ends with status 3", async () => {
+  test("balsa status lists an unreachable node and exits with status 3", async () => {
     const { status, out, err } = await run("status", ...absent);
     expect(status).toBe(EXIT.noCluster);
     expect(out).toMatch(/-\s+127.0.0.1:1\s+no answer: UNAVAILABLE/);
     expect(err).toBe("balsa: no node answers at 127.0.0.1:1\n");
   });
 
-  test("balsa status --json contains the error of a node that does not answer", async () => {
+  test("balsa status --json includes the error for an unreachable node", async () => {
     const { status, out } = await run("status", "--json", ...absent);
     expect(status).toBe(EXIT.noCluster);
     const [node] = JSON.parse(out).nodes;
@@ -291,21 +296,21 @@ describe("without a cluster", () => {
     },
   );
 
-  test("a command names balsa cluster only if no other endpoints were chosen", () => {
+  test("a command suggests balsa cluster only when it used the default endpoints", () => {
     const hintOf = (...argv: string[]) => {
       return startHint(connectionOptions(new Command(), "", 1).parse(argv, { from: "user" }));
     };
     expect(hintOf()).toMatch(/^\nTo start a cluster on this machine, run: .*balsa cluster$/);
-    expect(hintOf("--endpoints", "127.0.0.1:4001")).toBe("");
+    expect(hintOf("--endpoints", "127.0.0.1:4001")).toBeUndefined();
     vi.stubEnv("BALSA_ENDPOINTS", "127.0.0.1:4001");
-    expect(hintOf()).toBe("");
+    expect(hintOf()).toBeUndefined();
   });
 });
 
 test.each([
   ["load", "none.sql"],
   ["import", "none.db", "--node", "1=made"],
-])("balsa %s names a missing file and creates nothing", async (...argv) => {
+])("balsa %s reports a missing file and creates nothing", async (...argv) => {
   const dir = mkdtempSync(join(tmpdir(), "balsa-missing-"));
   const before = process.cwd();
   try {
@@ -322,7 +327,7 @@ test.each([
   }
 });
 
-test("balsa serve without --peers creates no directory", async () => {
+test("balsa serve without --peers does not create a directory", async () => {
   const dir = join(tmpdir(), `balsa-never-${process.pid}`);
   await serveWith({ "--peers": null, "--dir": dir });
   expect(existsSync(dir)).toBe(false);

@@ -1,4 +1,4 @@
-/** The formats of results in `balsa shell` and `balsa sql`. */
+/** The output formats of `balsa shell` and `balsa sql`. */
 
 import { expect, test } from "vitest";
 import { MODES, type Mode, RowPrinter } from "../../src/cli/row-printer.ts";
@@ -9,7 +9,7 @@ const ROWS: readonly (readonly Value[])[] = [
   [20, null],
 ];
 
-function print(mode: Mode, rows = ROWS, hasTitles?: boolean): string {
+function print(mode: Mode, rows = ROWS, hasHeaders?: boolean): string {
   let text = "";
   const output = {
     out: (more: string) => {
@@ -17,7 +17,7 @@ function print(mode: Mode, rows = ROWS, hasTitles?: boolean): string {
     },
     err: () => {},
   };
-  const printer = new RowPrinter(mode, output, hasTitles);
+  const printer = new RowPrinter(mode, output, hasHeaders);
   for (const row of rows) printer.add(["id", "name"], row);
   printer.end(["id", "name"]);
   return text;
@@ -50,25 +50,25 @@ const EXPECTED: { readonly [mode in Mode]: readonly string[] } = {
   tabs: ["1\t東京", "20\t"],
 };
 
-test.each(MODES)("results are printed in the mode %s", (mode) => {
+test.each(MODES)("results are printed in %s mode", (mode) => {
   expect(print(mode).split("\n")).toEqual([...EXPECTED[mode], ""]);
 });
 
-test("the names of columns can be added to lines, and left out of tables", () => {
+test("column names can be turned on for line formats and off for tables", () => {
   expect(print("csv", ROWS, true)).toBe("id,name\n1,東京\n20,\n");
   expect(print("table", [[1, 2]], false)).toBe("+---+---+\n| 1 | 2 |\n+---+---+\n");
 });
 
-test("an empty text differs from NULL in CSV", () => {
+test("CSV distinguishes the empty string from NULL", () => {
   expect(print("csv", [["", null]])).toBe('"",\n');
 });
 
-test("a result without rows shows its columns as a table, and nothing as JSON", () => {
+test("an empty result prints a header as a table and nothing as JSON", () => {
   expect(print("column", [])).toBe("id  name\n");
   expect(print("json", [])).toBe("");
 });
 
-test("a table with more rows than are measured is printed completely", () => {
+test("a table prints all rows, including those beyond the measured ones", () => {
   const rows = Array.from({ length: 1_200 }, (_, at) => [at, "x"] as const);
   const lines = print("column", rows).split("\n");
   expect(lines).toHaveLength(1_202);

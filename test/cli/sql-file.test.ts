@@ -1,4 +1,4 @@
-/** The statements of an SQL file as `balsa load` reads them, however the file is cut into pieces. */
+/** How `balsa load` reads the statements of an SQL file, regardless of chunk boundaries. */
 
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -19,7 +19,7 @@ async function read(text: string | Buffer, pieceBytes = Infinity): Promise<FileS
 const TRIGGER = "CREATE TRIGGER g AFTER INSERT ON t BEGIN\n  SELECT 1;\nEND";
 
 describe("an SQL file", () => {
-  test("an SQL file is split into the same statements for any size of chunks", async () => {
+  test("an SQL file is split into the same statements for any chunk size", async () => {
     const row = "INSERT INTO t VALUES(1,'it''s; -- é\n');\n";
     const text = `-- a comment;\nCREATE TABLE t(a, b);\n${TRIGGER};\n${row.repeat(20_000)}SELECT 1`;
     const whole = await read(text);
@@ -30,7 +30,7 @@ describe("an SQL file", () => {
     expect(await read(text, 1_021)).toEqual(whole);
   });
 
-  test("an SQL file's literals become parameters, except for REAL ones", async () => {
+  test("literals in an SQL file become parameters, except for REAL literals", async () => {
     const [row] = await read(
       `INSERT INTO 't' VALUES(-7,'it''s',X'00ff',NULL,1.0,12345678901234567,'');`,
     );
@@ -51,18 +51,18 @@ describe("an SQL file", () => {
     ["schema", "DELETE FROM sqlite_sequence"],
     ["trigger", TRIGGER],
     ["other", "DROP TABLE t"],
-  ])("a statement of an SQL file is classified as %s: %s", async (effect, text) => {
+  ])("a statement in an SQL file is classified as %s: %s", async (effect, text) => {
     expect((await read(text))[0]?.effect).toBe(effect);
   });
 
-  test("an SQL file that ends inside a comment is refused, unless that is a line comment", async () => {
+  test("an SQL file may end inside a line comment but not inside a block comment", async () => {
     await expect(read("SELECT 1;\nSELECT 2; /* x\nSELECT 3;")).rejects.toThrow(
-      "after line 2 has no end",
+      "after line 2 is not terminated",
     );
     expect(await read("SELECT '/*'; -- /* x")).toHaveLength(1);
   });
 
-  test("an SQL file that is not UTF-8 is refused with the line", async () => {
+  test("an SQL file with invalid UTF-8 is rejected with the line number", async () => {
     const latin = Buffer.from("SELECT 1;\nSELECT 'caf\xe9';", "latin1");
     await expect(read(latin)).rejects.toThrow(/line 1 is not UTF-8/);
   });
@@ -72,7 +72,7 @@ test.each([
   "INSERT INTO t VALUES (CAST('1.5' AS DECIMAL(10,2)), 1)",
   "INSERT INTO t VALUES (1, -1) ON CONFLICT(a) WHERE b = 1 DO NOTHING",
   "INSERT INTO t VALUES (1, 1) RETURNING a AS 'x'",
-])("only literals that are values of a row become parameters: %s", async (sql) => {
+])("only literals that are column values become parameters: %s", async (sql) => {
   const database = new Database(":memory:");
   database.exec("CREATE TABLE t (a, b); CREATE UNIQUE INDEX i ON t(a) WHERE b = 1");
   const [statement] = await read(sql);

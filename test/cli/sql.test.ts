@@ -1,4 +1,4 @@
-/** Which way `balsa sql` sends what it is given. */
+/** How `balsa sql` classifies its input. */
 
 import { expect, test } from "vitest";
 import { kindOf, type SqlKind } from "../../src/cli/commands/sql.ts";

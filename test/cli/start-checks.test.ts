@@ -1,4 +1,4 @@
-/** Checks of directories and ports before a node starts. */
+/** Directory and port checks before a node starts. */
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
@@ -20,7 +20,7 @@ describe("a data directory", () => {
     prepareDirectory(join(dir, "a", "b"));
   });
 
-  test("a data directory that is a file, or inside one, is refused", () => {
+  test("a data directory is rejected if it or one of its parents is a file", () => {
     writeFileSync(join(dir, "file"), "");
     for (const path of [join(dir, "file"), join(dir, "file", "below")]) {
       expect(() => prepareDirectory(path)).toThrow(CliError);
@@ -28,13 +28,13 @@ describe("a data directory", () => {
     }
   });
 
-  test("a data directory that cannot be created is refused", () => {
+  test("a data directory that cannot be created is rejected", () => {
     expect(() => prepareDirectory("/proc/balsa")).toThrow(/cannot create the data directory/);
   });
 });
 
 describe("a port", () => {
-  test("a port in use is refused, with advice", async () => {
+  test("a port that is in use is rejected with advice", async () => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as AddressInfo;
@@ -45,7 +45,7 @@ describe("a port", () => {
     await expect(checkFree(address, "take another")).resolves.toBeUndefined();
   });
 
-  test("an address of another machine is refused", async () => {
+  test("another machine's address is rejected", async () => {
     const address = { host: "192.0.2.1", port: 4001 };
     await expect(checkFree(address, "take another")).rejects.toThrow(
       /is not an address of this machine/,

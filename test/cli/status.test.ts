@@ -3,7 +3,7 @@ import { backupText, engineText, formatJson } from "../../src/cli/commands/statu
 import type { ClusterStatus, NodeStatus } from "../../src/client/index.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
-/** `versions`: for each node its own one, and the cluster's as far as it has applied it. */
+/** @param versions for each node, its own engine version and the cluster version it has applied */
 function clusterOf(
   leader: number,
   versions: readonly [own: string, applied: string][],
@@ -16,16 +16,18 @@ function clusterOf(
   return { leader: { id: leader, address: "" }, nodes, problems: [], canLose: 1 };
 }
 
-test("balsa status shows a leader that has not applied an upgrade yet as one of the new version", () => {
+test("balsa status shows the new version even if the leader has not applied the upgrade yet", () => {
   const cluster = clusterOf(2, [
     ["old", "new"],
     ["new", "old"],
     ["new", "new"],
   ]);
-  expect(engineText(cluster)).toBe("engine version new\nnode 1 runs old, and does not lead\n");
+  expect(engineText(cluster)).toBe(
+    "engine version new\nnode 1 runs old, and cannot become leader\n",
+  );
 });
 
-test("balsa status does not say of an old node that it does not lead while it still leads", () => {
+test("balsa status does not mark an old-version node as unable to lead while it is still the leader", () => {
   const cluster = clusterOf(1, [
     ["old", "new"],
     ["new", "new"],
@@ -33,7 +35,7 @@ test("balsa status does not say of an old node that it does not lead while it st
   expect(engineText(cluster)).toBe("engine version new\nnode 1 runs old\n");
 });
 
-test("balsa status --json prints null as the lag of a node that has not caught up since its start", () => {
+test("balsa status --json prints a null lag for a node that has not caught up since it started", () => {
   const nodes = [LAG_NEVER, 7].map((lagMs) => {
     const status = { id: 1, lagMs, members: [] as const, clusterId: "" } as unknown as NodeStatus;
     return { endpoint: "", status, error: null };
@@ -56,7 +58,7 @@ test.each([
     [{ archive: { archivedIndex: 7, lagMs: 0 } }, { archiveProblem: "objects are missing" }],
     "continuous backup: see below\n",
   ],
-])("balsa status shows the backup of nodes that report %j", (reports, text) => {
+])("balsa status shows the backup state when nodes report %j", (reports, text) => {
   const nodes = reports.map((status) => ({
     endpoint: "",
     status: status as NodeStatus,

@@ -1,22 +1,22 @@
-/** A program on a pseudo-terminal, which Python provides. */
+/** Runs a program on a pseudo-terminal provided by Python. */
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { until } from "./command.ts";
 
 const PYTHON = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)";
-/** Each Tab of a completion starts a process, which is slow on a busy machine. */
+/** Each Tab completion starts a process, which is slow on a busy machine. */
 const WAIT_MS_MAX = 100_000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern finds escape sequences
 const ESCAPES = /\x1b(?:\[[\d;?]*[A-Za-z]|[78])|\r/g;
 
 export class Terminal {
-  /** All that the program has written, with its escape sequences. */
+  /** Everything the program has written, including escape sequences. */
   screen = "";
   readonly ended: Promise<number | null>;
   readonly #child: ChildProcessWithoutNullStreams;
   #shownAt = 0;
 
-  /** Of this process's variables it gets only PATH: others, such as CI and NO_COLOR, change what it prints. */
+  /** Starts the program. It inherits only PATH, because variables such as CI and NO_COLOR would change its output. */
   constructor(argv: readonly string[], env: NodeJS.ProcessEnv) {
     const { PATH } = process.env;
     this.#child = spawn("python3", ["-c", PYTHON, ...argv], {
@@ -32,7 +32,7 @@ export class Terminal {
     this.#child.stdin.write(text);
   }
 
-  /** Waits for a match after the last one, in the text without escape sequences. */
+  /** Waits for the next match in the output, ignoring escape sequences. */
   async shows(pattern: RegExp): Promise<RegExpExecArray> {
     const rest = () => this.screen.replace(ESCAPES, "").slice(this.#shownAt);
     await until(
@@ -45,7 +45,7 @@ export class Terminal {
     return found;
   }
 
-  /** The program gets SIGHUP. */
+  /** Closes the terminal, which sends SIGHUP to the program. */
   close(): void {
     this.#child.kill("SIGKILL");
   }

@@ -1,4 +1,4 @@
-/** The order of the steps of `balsa vacuum`, with two fake nodes. */
+/** The order of steps in `balsa vacuum`, tested with two fake nodes. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
@@ -35,7 +35,7 @@ async function vacuum(node: FakeNode) {
   return { code: await runProgram(argv, { out: print, err: print }, false), text };
 }
 
-test("a node that lags behind is compacted only when it has applied all committed writes", async () => {
+test("a lagging node is compacted only after it has applied all committed writes", async () => {
   follower.become({ appliedIndex: 6 });
   vi.spyOn(follower, "status").mockImplementation(() => {
     const appliedIndex = Math.min(11, follower.current.appliedIndex + 1);
@@ -51,7 +51,7 @@ test("a node that lags behind is compacted only when it has applied all committe
   expect(compactedAt).toEqual([11]);
 });
 
-test("after Ctrl-C the command names the node that may still be compacting", async () => {
+test("after Ctrl-C, balsa vacuum reports the node that may still be compacting", async () => {
   const before = new Set(process.listeners("SIGINT"));
   vi.spyOn(follower, "vacuum").mockImplementation(() => {
     for (const listener of process.listeners("SIGINT"))
@@ -62,7 +62,7 @@ test("after Ctrl-C the command names the node that may still be compacting", asy
   expect(code).toBe(1);
 });
 
-test("a leader is compacted although its first transfer of the leadership takes too long", async () => {
+test("a leader is compacted even if the first leadership transfer times out", async () => {
   leader.onTransfer = (_call, late) => {
     late.failed(failure("UNAVAILABLE", "no node took over in time"));
     leader.onTransfer = (_again, sink) => {

@@ -1,7 +1,7 @@
-/** Which batches are executed as one transaction, and when their steps run. */
+/** Which batches run as a single transaction, and when their steps run. */
 
 import { describe, expect, test } from "vitest";
-import { holds, wholeTransaction } from "../../src/libsql/conditions.ts";
+import { completeTransaction, holds } from "../../src/libsql/conditions.ts";
 import type { Condition, Step } from "../../src/libsql/protocol.ts";
 
 const ok = (step: number): Condition => ({ type: "ok", step });
@@ -13,7 +13,7 @@ const step = (sql: string, condition: Condition | null = null): Step => {
   return { statement: { sql, args: [], wantsRows: true }, condition };
 };
 const found = (...steps: Step[]) =>
-  wholeTransaction(steps, 0, [])?.statements.map(({ sql }) => sql);
+  completeTransaction(steps, 0, [])?.statements.map(({ sql }) => sql);
 
 describe("a whole transaction", () => {
   const BEGIN = step("BEGIN IMMEDIATE");
@@ -21,7 +21,7 @@ describe("a whole transaction", () => {
   const COMMIT = step("COMMIT", ok(1));
   const ROLLBACK = step("ROLLBACK", not(ok(2)));
 
-  test("steps that each need the one before are one transaction", () => {
+  test("steps that each depend on the previous one form a single transaction", () => {
     const expected = ["INSERT INTO a VALUES (1)"];
     expect(found(BEGIN, INSERT, COMMIT, ROLLBACK)).toEqual(expected);
     const inside = (at: number) => and(ok(at), not(AUTOCOMMIT));

@@ -19,7 +19,7 @@ function streamOf(fake = new FakeStream()): SqlStream {
   return fake as object as SqlStream;
 }
 
-test("a baton is valid once, and only for a user whose role has not changed", async () => {
+test("a baton is valid only once, and only if the user's role has not changed", async () => {
   const streams = new OpenStreams();
   const stream = streamOf();
   const baton = streams.keep(stream, ANA);
@@ -33,7 +33,7 @@ test("a baton is valid once, and only for a user whose role has not changed", as
   await streams.close();
 });
 
-test("a client learns that it may repeat a request if its lost stream had no transaction", async () => {
+test("a client may retry a request if its lost stream had no open transaction", async () => {
   const streams = new OpenStreams();
   const stream = new FakeStream();
   stream.hasOnlyTexts = true;
@@ -53,7 +53,7 @@ test("a stream beyond the limit is rolled back, and only its next request fails"
   await streams.close();
 });
 
-test("a user that has reached the limit of streams does not lock out another user", async () => {
+test("a user who has reached the stream limit does not lock out other users", async () => {
   const streams = new OpenStreams();
   for (let count = 0; count < 1_000; count += 1) streams.keep(streamOf(), ANA);
   const eva = { ...ANA, user: "eva", delegation: "for:certificate:eva" };

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { PendingResults } from "../../src/libsql/pending-results.ts";
 
-test("large results are refused while other requests hold the limit, and small ones are not", async () => {
+test("only large results are rejected while other requests have used up the limit", async () => {
   const results = new PendingResults();
   const large = "x".repeat(32 * 1024 * 1024);
   const keepOne = (result: string) => results.during(async (keep) => keep(result).length);

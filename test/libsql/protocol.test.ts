@@ -5,7 +5,7 @@ import { SqlStream } from "../../src/libsql/sql-stream.ts";
 const execute = (stmt: object) => readRequest({ type: "execute", stmt }, () => undefined);
 const blob = (base64: string) => execute({ sql: "SELECT ?", args: [{ type: "blob", base64 }] });
 
-test("a blob that is not base64 is refused, because other bytes would be stored", () => {
+test("a blob with invalid base64 is rejected rather than stored with the wrong bytes", () => {
   for (const base64 of ["", "YQ", "YQ==", "YWI=", "YWJj", "_-_-"]) {
     const args = [Buffer.from(base64, "base64")];
     expect(blob(base64)).toMatchObject({ statement: { args } });
@@ -15,7 +15,7 @@ test("a blob that is not base64 is refused, because other bytes would be stored"
   }
 });
 
-test("a blob in a result has no padding, because libSQL's client for Go would read NULL", () => {
+test("a result blob has no padding, which libSQL's Go client would read as NULL", () => {
   const blobOf = (length: number) => {
     const rows = [[Buffer.alloc(length, 255)]];
     const result = { columns: ["b"], types: [null], rows, changes: 0, lastInsertRowid: 0 };
@@ -25,7 +25,7 @@ test("a blob in a result has no padding, because libSQL's client for Go would re
   expect([0, 1, 2, 3, 4].map(blobOf)).toEqual(["", "/w", "//8", "////", "/////w"]);
 });
 
-test("a text that is too long for a statement is refused before it is split into tokens", () => {
+test("an oversized statement is rejected before it is tokenized", () => {
   const sql = "a ".repeat(600_000);
   const refusal = expect.objectContaining({ code: "LIMIT_EXCEEDED" });
   const store = { type: "store_sql", sql_id: 1, sql };
@@ -50,7 +50,7 @@ test("a deeply nested condition is rejected without overflowing the stack", () =
   expect(() => readRequest({ type: "batch", batch }, () => undefined)).toThrow("levels deep");
 });
 
-test("a request of a huge number of steps is refused, because other clients would wait for it", () => {
+test("a request with too many steps is rejected so that it cannot block other clients", () => {
   const steps = Array.from({ length: 20_000 }, () => ({ stmt: { sql: "BEGIN" } }));
   const refusal = expect.objectContaining({ code: "LIMIT_EXCEEDED" });
   const batch = { type: "batch", batch: { steps } };
@@ -58,7 +58,7 @@ test("a request of a huge number of steps is refused, because other clients woul
   expect(() => readRequests({ requests: steps })).toThrow(refusal);
 });
 
-test("a stream may not store texts without limit, because there may be a thousand streams", async () => {
+test("the amount of SQL that a stream can store is limited", async () => {
   const stream = new SqlStream({ db: { with: () => null } as never, user: "", canWrite: false });
   const store = (id: number) => {
     return stream.respond({ type: "store_sql", id, sql: "x".repeat(4_999) }, (result) => result);

@@ -14,7 +14,7 @@ vi.mock("node:worker_threads", () => ({
   },
 }));
 
-test("the end of one user's thread does not fail the requests of another user", async () => {
+test("when one user's thread exits, other users' requests still succeed", async () => {
   const threads = new LibsqlThreads({ node: 1, options: { endpoints: [] } });
   const [ana, eva] = ["ana", "eva"].map((user) => {
     const caller = { user, role: "read", delegation: null } as const;

@@ -1,4 +1,4 @@
-/** Every command of `balsa` once, on real processes: most on one cluster with TLS, in the order of the tests. */
+/** Runs every `balsa` command once with real processes. Most tests share one TLS cluster and run in order. */
 
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -60,13 +60,13 @@ describe("one cluster", () => {
 
   afterAll(() => cluster?.stop());
 
-  test("balsa export copies a database that balsa import brought in", async () => {
+  test("balsa export copies a database that was created by balsa import", async () => {
     const file = join(home, "exported.db");
     await succeeds(/copy of node \d at .* at log index \d+/, "export", file);
     expect(readFileContent(file)).toEqual(readFileContent(join(home, "file.db")));
   });
 
-  test("balsa sql prints rows, changes and errors of SQLite", async () => {
+  test("balsa sql prints rows, change counts and SQLite errors", async () => {
     const made = await sql("CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)");
     expect(made).toEqual({ code: 0, out: "ok: 0 rows changed\n", err: "" });
     const added = await sql("INSERT INTO t (name) VALUES ('a')");
@@ -88,7 +88,7 @@ describe("one cluster", () => {
     expect(await sql("SELECT * FROM t WHERE 0")).toEqual({ code: 0, out: "id  name\n", err: "" });
   });
 
-  test("balsa activity lists an open transaction, and balsa cancel ends it", async () => {
+  test("balsa activity lists an open transaction, and balsa cancel cancels it", async () => {
     const cancelled = cluster.connect({ deadlineMs: 60_000, silenceMs: 60_000 }).transaction(
       async (tx) => {
         await tx.exec("DELETE FROM t");
@@ -109,7 +109,7 @@ describe("one cluster", () => {
     await succeeds(/^n\n2\n$/, "sql", "SELECT count(*) AS n FROM loaded");
   });
 
-  test("balsa shell runs the statements of its input", async () => {
+  test("balsa shell runs statements from standard input", async () => {
     const shell = new RunningCommand(["shell", ...endpoints], "pipe");
     shell.child.stdin?.end("SELECT sum(n) FROM loaded;\n");
     expect(await shell.ended).toEqual({ code: 0, signal: null });
@@ -119,7 +119,7 @@ describe("one cluster", () => {
   test("balsa restore brings back deleted rows, and balsa archive checks the backup", async () => {
     const db = cluster.connect();
     await db.exec("CREATE TABLE lost (n)");
-    // Moments before the archive's first copy of the database cannot be restored.
+    // Points in time before the archive's first base copy cannot be restored.
     await db.archived(db.seenIndex, { deadlineMs: 60_000 });
     await db.exec("INSERT INTO lost VALUES (1), (2)");
     const before = db.seenIndex;
@@ -151,7 +151,7 @@ describe("one cluster", () => {
     await succeeds("the same as on one running node", "archive", "drill", archive);
   });
 
-  test("balsa migrate creates a migration, tries it, applies it, and lists it", async () => {
+  test("balsa migrate creates, dry-runs, applies and lists a migration", async () => {
     const dir = ["--dir", join(home, "migrations")];
     const made = await balsa("migrate", "new", "add city", ...dir);
     expect(made.out).toMatch(/0001_add_city\.sql\n$/);
@@ -168,14 +168,14 @@ describe("one cluster", () => {
     const refused = await sql("PRAGMA foreign_keys = OFF");
     expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("balsa setting") });
     await succeeds("", "setting", "foreign_keys", "off");
-    // On a busy machine a node may be behind for a moment.
+    // On a busy machine, a node may lag briefly.
     await vi.waitFor(() => succeeds("setting foreign_keys off", "status"), 30_000);
     await succeeds("", "setting", "foreign_keys", "on");
     const wrong = await run("setting", "page_size", "off");
     expect(wrong).toMatchObject({ code: 1, err: expect.stringContaining("recursive_triggers") });
   });
 
-  test("balsa user adds a user and its token, lists and removes them", async () => {
+  test("balsa user adds, lists and removes a user and a token", async () => {
     await succeeds("user shop has the role read\n", "user", "add", "shop", "--role", "read");
     const made = await run("user", "token", "shop", "--days", "90");
     expect(made.out).toMatch(/^balsa_[\w-]{43}\n$/);
@@ -195,13 +195,13 @@ describe("one cluster", () => {
 
     const listed = await run("user", "list");
     const id = /^shop +read +([0-9a-f]{12}) +\d{4}-\d\d-\d\d$/m.exec(listed.out)?.[1] ?? "";
-    await succeeds(/ is removed\n$/, "user", "token", "shop", "--remove", id);
+    await succeeds(/^removed token /, "user", "token", "shop", "--remove", id);
     await succeeds(/^shop +read +-$/m, "user", "list");
     expect(await asShop("SELECT 1")).toMatchObject({
       code: 1,
       err: expect.stringContaining("UNAUTHENTICATED"),
     });
-    await succeeds("user shop is removed\n", "user", "remove", "shop");
+    await succeeds("removed user shop\n", "user", "remove", "shop");
     const again = await run("user", "remove", "shop");
     expect(again).toMatchObject({
       code: 1,
@@ -226,17 +226,17 @@ describe("one cluster", () => {
     await succeeds("", "blob", "rm", "a/1");
   });
 
-  test("balsa vacuum compacts all nodes, and balsa verify finds them equal", async () => {
+  test("balsa vacuum compacts all nodes, and balsa verify finds them identical", async () => {
     const { out } = await run("vacuum");
     expect(out.match(/^node \d: \d+ bytes before, \d+ after$/gm)).toHaveLength(3);
     await succeeds("nodes 1, 2, 3 are the same", "verify");
   });
 
-  test("balsa upgrade leaves the version alone when all nodes have it", async () => {
+  test("balsa upgrade changes nothing when the cluster is already on the nodes' version", async () => {
     await succeeds(/^engine version .* \(unchanged\)\n$/, "upgrade");
   });
 
-  /** Starts a node that waits until the cluster adds it. */
+  /** Starts a node that waits to be added to the cluster. */
   async function startNew(id: number): Promise<{ node: RunningCommand; flags: string[] }> {
     const address = `127.0.0.1:${await freePorts(1)}`;
     const made = await balsa("cert", "--dir", certificates, "--nodes", `${id}=localhost`);
@@ -248,7 +248,7 @@ describe("one cluster", () => {
     return { node, flags: ["--id", `${id}`, "--address", address] };
   }
 
-  test("balsa member adds a learner, promotes it, and removes it while it leads", async () => {
+  test("balsa member adds a learner, promotes it and removes it while it is the leader", async () => {
     const { node, flags } = await startNew(4);
     await succeeds("node 4 is a learner\n", "member", "add", ...flags, "--learner");
     await cluster.until("node 4 did not catch up", 30_000, async () => {
@@ -257,13 +257,13 @@ describe("one cluster", () => {
     });
     await succeeds("node 4 is a voter\n", "member", "promote", "--id", "4");
     await succeeds("node 4 leads\n", "transfer", "--to", "4", "--deadline-ms", "20000");
-    await succeeds(/^node 4 is removed from the cluster/, "member", "remove", "--id", "4");
+    await succeeds(/^node 4 was removed from the cluster/, "member", "remove", "--id", "4");
     await node.prints(/no member since log entry \d+/);
     const { members } = JSON.parse((await run("member", "list", "--json")).out);
     expect(members.map(({ id }: { id: number }) => id)).toEqual([1, 2, 3]);
   });
 
-  test("balsa recover makes a stopped node a new cluster, which only new nodes can join", async () => {
+  test("balsa recover turns a stopped node into a new cluster that only new nodes can join", async () => {
     await cluster.caughtUp();
     await cluster.stopNodes();
     const [one, two] = [cluster.node(1), cluster.node(2)];
@@ -287,7 +287,7 @@ describe("one cluster", () => {
   });
 });
 
-test("balsa cluster reports an election and a killed node with the command that restarts it, and stops at Ctrl-C", async () => {
+test("balsa cluster reports an election, shows how to restart a killed node and stops on Ctrl-C", async () => {
   const port = await freePorts(3);
   const cluster = new RunningCommand(["cluster", "--dir", join(home, "dev"), "--port", `${port}`]);
   await cluster.prints(/stop {6}Ctrl-C/);
@@ -305,7 +305,7 @@ test("balsa cluster reports an election and a killed node with the command that 
   const others = [1, 2, 3].filter((id) => id !== leader).join("|");
   await cluster.prints(new RegExp(`has exited[\\s\\S]*^-- node (${others}) leads`, "m"));
   const endpoints = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`).join(",");
-  // The new leader may lose another election on a slow machine; then the status is 3 for a moment.
+  // On a slow machine, the new leader may lose another election, which briefly makes the status 3.
   await vi.waitFor(async () => {
     const status = await balsa("status", "--endpoints", endpoints);
     expect(status).toMatchObject({ code: 1, out: expect.stringMatching(/no answer: UNAVAILABLE/) });
@@ -328,7 +328,7 @@ test("balsa cluster reports an election and a killed node with the command that 
   expect(pids.some(isAlive)).toBe(false);
 });
 
-test("balsa serve ends with one line that says why it cannot start", async () => {
+test("balsa serve exits with a one-line explanation when it cannot start", async () => {
   const port = await freePorts(2);
   const serve = (id: number, dir: string, at: number) => {
     const own = `127.0.0.1:${at}`;
@@ -359,7 +359,7 @@ test("balsa serve ends with one line that says why it cannot start", async () =>
   expect(await first.ended).toEqual({ code: 0, signal: null });
 });
 
-test("balsa completion prints a script for a shell", async () => {
+test("balsa completion prints a shell script", async () => {
   expect((await balsa("completion", "bash")).out).toMatch(/^complete .* balsa$/m);
 });
 
@@ -371,7 +371,7 @@ test("the tests in this file have run every command and subcommand", async () =>
   expect(commands.filter((command) => !hasRun(command))).toEqual([]);
 });
 
-/** The commands that the help of this one lists, with their own subcommands. */
+/** Returns the subcommands listed in a command's help, recursively. */
 async function commandsBelow(parent: string[]): Promise<string[][]> {
   let help = "";
   const print = (text: string) => {

@@ -1,4 +1,4 @@
-/** Every entry point of the built package once, imported by its public name in a plain Node process. */
+/** Imports every entry point of the built package by its public name, in a plain Node process. */
 
 import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
@@ -86,7 +86,7 @@ beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), "balsa-entry-points-"));
   for (const name of ["archive", "migrations"]) mkdirSync(join(home, name));
   writeFileSync(join(home, "migrations/0001_a.sql"), "CREATE TABLE migrated AS SELECT n FROM t");
-  // The package and its peer dependencies, as if they were installed there.
+  // Link the package and its peer dependencies as if they were installed.
   mkdirSync(join(home, "app/node_modules"), { recursive: true });
   symlinkSync(ROOT, join(home, "app/node_modules/balsa"));
   symlinkSync(join(ROOT, "node_modules"), join(home, "node_modules"));

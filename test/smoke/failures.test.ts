@@ -1,4 +1,4 @@
-/** Every kind of failure once, on one cluster of real processes. */
+/** Injects each kind of failure once into a single cluster of real processes. */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -49,14 +49,14 @@ async function follower(): Promise<NodeProcess> {
   return cluster.node((id % cluster.nodes.length) + 1);
 }
 
-/** Starts it and waits until it has the same data as the others. */
+/** Starts the node and waits until it has the same data as the others. */
 async function restart(node: NodeProcess): Promise<void> {
   node.start();
   await cluster.ready();
   await cluster.caughtUp();
 }
 
-/** Waits until the node logs that it took another node's database. */
+/** Waits until the node logs that it has installed another node's database. */
 async function replaced(node: NodeProcess, action: () => Promise<void>): Promise<void> {
   const times = () => node.logTail(1_000_000).split(REPLACED).length;
   const before = times();
@@ -88,7 +88,7 @@ test("clients keep writing when the leader is killed, and no acknowledged write 
   await restart(old);
 });
 
-test("another node leads while the leader is paused", async () => {
+test("another node becomes leader while the leader is paused", async () => {
   const paused = await cluster.leader();
   paused.signal("SIGSTOP");
   await insert(1);
@@ -98,7 +98,7 @@ test("another node leads while the leader is paused", async () => {
   expect(await count()).toBe(1);
 });
 
-test("a cluster has all rows after all its nodes were killed", async () => {
+test("a cluster keeps all rows after all its nodes are killed", async () => {
   await insert(50);
   await Promise.all(cluster.nodes.map((node) => node.kill()));
   for (const node of cluster.nodes) node.start();
@@ -117,7 +117,7 @@ test("a follower fetches a snapshot when the log no longer has its next entry", 
   await replaced(node, () => restart(node));
 });
 
-test("a node that lost its disk gets a vote again", async () => {
+test("a node that lost its disk becomes a voter again", async () => {
   const node = await follower();
   await insert(1);
   await node.kill();
@@ -140,7 +140,7 @@ test("a node replaces its main.db when another program has changed it", async ()
   expect(await local.prepare("SELECT n FROM t").get()).toEqual({ n: 0 });
 });
 
-test("a node refuses writes beyond --max-pending-writes as OVERLOADED, and applies none of them", async () => {
+test("a node rejects writes beyond --max-pending-writes as OVERLOADED and does not apply them", async () => {
   const terms = async () => (await cluster.status()).nodes.map(({ status }) => status?.term);
   const before = await terms();
   const { endpoint } = await cluster.leader();
@@ -148,7 +148,7 @@ test("a node refuses writes beyond --max-pending-writes as OVERLOADED, and appli
   const write = () => writeOnce(client, "INSERT INTO t (n) VALUES (0)", true);
   let applied = 0;
   let refused = 0;
-  // How many arrive at once depends on the machine.
+  // The number of writes that arrive at once depends on the machine.
   while (refused === 0) {
     for (const answer of await Promise.all(Array.from({ length: 400 }, write))) {
       if (answer === "applied") {

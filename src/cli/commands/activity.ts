@@ -23,7 +23,7 @@ const COLUMNS: readonly Column[] = [
 ];
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  connectionOptions(command, "for the answer of a node", 5_000);
+  connectionOptions(command, "for each node to respond", 5_000);
   command
     .option("--json", "print a JSON array with one object for each request")
     .action(async (options: ActivityOptions) => {
@@ -36,7 +36,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
         output.error(
           new CliError(
             EXIT.failed,
-            `the requests of node ${node} are missing: ${error.message}`,
+            `cannot list the requests on node ${node}: ${error.message}`,
             error,
           ),
         );

@@ -1,6 +1,6 @@
 /**
- * `balsa archive drill`: restores a node from the archive as `balsa restore --node` does, and compares it
- * with the running cluster, as of one log entry.
+ * `balsa archive drill`: restores a node from the archive, as `balsa restore --node` does, and compares it with the running
+ * cluster at the same log index.
  */
 
 import { mkdtemp, rm } from "node:fs/promises";
@@ -15,7 +15,7 @@ import { learnNames } from "../../engine/extension/extension-names.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { extensionOption, parseWhole } from "../options.ts";
+import { extensionOption, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
@@ -36,12 +36,12 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
   command
     .description("restore a node to a scratch directory, and compare it with the running cluster")
     .argument("[url]", URL_TEXT);
-  connectionOptions(command, "without data from the cluster", 600_000);
+  connectionOptions(command, "for receiving more data from the cluster", 600_000);
   command
     .option("--scratch <dir>", "directory with space for three copies of the database", tmpdir())
     .addOption(
-      new Option("--wait-ms <ms>", "time limit until the archive has what the cluster has")
-        .argParser(parseWhole(0, 86_400_000))
+      new Option("--wait-ms <ms>", "how long to wait for the archive to catch up with the cluster")
+        .argParser(parseInteger(0, 86_400_000))
         .default(WAIT_MS),
     )
     .addOption(extensionOption())
@@ -52,7 +52,7 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
     });
 }
 
-/** @returns `failed` if the restored content differs */
+/** Runs the drill, and returns `failed` if the restored contents differ. */
 async function drill(
   url: string | undefined,
   options: DrillOptions,
@@ -64,10 +64,10 @@ async function drill(
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   const dir = await mkdtemp(join(options.scratch, "balsa-drill-"));
   try {
-    const [living, node] = [join(dir, "cluster.db"), join(dir, "node")];
+    const [live, node] = [join(dir, "cluster.db"), join(dir, "node")];
     await checkInterrupt(signal);
-    const index = await exportFile(living, options, { ...output, out: () => {} });
-    await archived(archive, index, options.waitMs, output, signal);
+    const index = await exportFile(live, options, { ...output, out: () => {} });
+    await waitUntilArchived(archive, index, options.waitMs, output, signal);
     const began = performance.now();
     const { allowOtherEngine = false } = options;
     const target = { kind: "index", index } as const;
@@ -77,7 +77,7 @@ async function drill(
     const tookMs = Math.round(performance.now() - began);
     await checkInterrupt(signal);
     output.progress({ step: "comparing the copies" });
-    const contents = [living, restored].map((path) => readFileContent(path, extensions));
+    const contents = [live, restored].map((path) => readFileContent(path, extensions));
     const differing = contents[0]?.tables.filter(({ name, hash }) => {
       return contents[1]?.tables.find((table) => table.name === name)?.hash !== hash;
     });
@@ -95,8 +95,8 @@ async function drill(
   }
 }
 
-/** Waits until the archive has the entry. */
-async function archived(
+/** Waits until the entry has been archived. */
+async function waitUntilArchived(
   archive: Archive,
   index: number,
   waitMs: number,
@@ -109,7 +109,7 @@ async function archived(
     await checkInterrupt(signal);
     if (plan.lastIndex >= index) return;
     if (performance.now() >= endMs) {
-      const message = `the archive ends with entry ${plan.lastIndex}, and the cluster has ${index}: see the nodes' logs`;
+      const message = `the archive ends at entry ${plan.lastIndex}, but the cluster is at ${index}: see the nodes' logs`;
       throw new CliError(EXIT.failed, message);
     }
     output.progress({ step: `waiting until entry ${index} is archived` });

@@ -1,4 +1,4 @@
-/** `balsa archive`: shows what an archive can restore, and checks its objects. */
+/** `balsa archive`: shows what can be restored from an archive, and verifies its objects. */
 
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -55,8 +55,8 @@ export function define(archive: Command, output: Output, finish: Finish): void {
       .action(async (url: Url, options) => finish(await run(url, options, output)));
   };
   const json = "print the result as JSON";
-  add("status", "show which moments can be restored", showStatus).option("--json", json);
-  add("list", "list the copies of the database, from which a restore begins", list).option(
+  add("status", "show the time ranges that can be restored", showStatus).option("--json", json);
+  add("list", "list the database copies that a restore can start from", list).option(
     "--json",
     json,
   );
@@ -66,7 +66,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
     .addOption(extensionOption());
 }
 
-/** @returns `failed` if the listing shows a problem */
+/** Prints the restorable ranges, and returns `failed` if the listing reveals a problem. */
 async function showStatus(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const found: object[] = [];
   let status: ExitCode = EXIT.ok;
@@ -77,7 +77,8 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
     else output.out(statusText(archive, coverage));
   }
   if (options.json === true) output.out(`${JSON.stringify(found, null, 2)}\n`);
-  else output.out("this follows from names and sizes; balsa archive verify reads the objects\n");
+  else
+    output.out("based on object names and sizes only; balsa archive verify checks the contents\n");
   return status;
 }
 
@@ -107,7 +108,7 @@ function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
     ...forks.map((fork) => `fork: ${forkText(fork)}; restoring them needs --accept-fork`),
   ];
   if (damaged.length > 0 && gaps.length === 0 && parts.length > 0) {
-    lines.push("a restore avoids damaged objects");
+    lines.push("a restore skips damaged objects");
   }
   return `cluster ${cluster}\n${indented(lines)}`;
 }
@@ -157,7 +158,7 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
   return EXIT.ok;
 }
 
-/** @returns `failed` if an object is damaged or missing, or after a fork; a declared gap is only shown */
+/** Verifies all objects, and returns `failed` for corrupt or missing objects or a fork. A declared gap is only reported. */
 async function verify(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
   const extensions = readExtensions(options.extension ?? []);
@@ -183,12 +184,12 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
   return status;
 }
 
-/** Says what `verify` has checked, and what it has not. */
+/** Describes what `verify` did and did not check. */
 function checkedLines(found: Verification, extensions: readonly Extension[]): string[] {
   const { parts, verified, unverified, mixed } = found;
   const lines = mixed.map(
     ({ first, last }) =>
-      `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the copy before them`,
+      `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the preceding copy`,
   );
   const own = ownEngine(extensions);
   const engines = new Map<string, number[]>();
@@ -220,7 +221,7 @@ function copiesText(indexes: readonly number[]): string {
   return `${indexes.length} copies, from entry ${indexes[0]} to entry ${indexes.at(-1)}`;
 }
 
-/** That of the given cluster, or all. */
+/** Returns the archive of the selected cluster, or all archives if none is selected. */
 async function archivesOf(url: Url, options: ArchiveOptions): Promise<Archive[]> {
   return options.cluster === undefined ? readArchives(url) : [await chooseArchive(url, options)];
 }

@@ -33,7 +33,7 @@ export function define(blob: Command, output: Output, finish: Finish): void {
     .option("--force", "replace an existing file")
     .action(async (name, file, options) => finish(await getBlob(name, file, options, output)));
   add("list", "list blobs by name")
-    .argument("[prefix]", "only names that begin with this text")
+    .argument("[prefix]", "list only names with this prefix")
     .option("--json", "print one JSON object for each blob")
     .action(async (prefix, options) => finish(await listBlobs(prefix, options, output)));
   add("rm", "remove a blob")
@@ -130,7 +130,7 @@ async function removeBlob(
     if (!(await db.blob.delete(name)))
       throw new CliError(EXIT.failed, `there is no blob "${name}"; see balsa blob list`);
     await db.blob.sweep();
-    output.out(`${name} is removed; its space can be reused in a minute\n`);
+    output.out(`removed ${name}; its space can be reused in a minute\n`);
   });
   return EXIT.ok;
 }

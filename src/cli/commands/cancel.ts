@@ -1,4 +1,4 @@
-/** `balsa cancel`: ends one statement or transaction that `balsa activity` lists. */
+/** `balsa cancel`: cancels a statement or transaction listed by `balsa activity`. */
 
 import type { Command } from "commander";
 import { cellText } from "../cell.ts";
@@ -6,9 +6,9 @@ import { type ConnectionOptions, connectionOptions, withAdmin } from "../connect
 import { EXIT, type Finish, type Output } from "../result.ts";
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  connectionOptions(command, "for the answer of a node", 5_000);
+  connectionOptions(command, "for each node to respond", 5_000);
   command
-    .argument("<id>", "from balsa activity")
+    .argument("<id>", "id shown by balsa activity")
     .action(async (id: string, options: ConnectionOptions) => {
       const { kind, client } = await withAdmin(options, (admin) => admin.cancel(id));
       output.out(`cancelled ${kind} ${id} of ${cellText(client)}\n`);

@@ -1,4 +1,4 @@
-/** `balsa cert`: makes and renews the certificates of nodes and clients. */
+/** `balsa cert`: creates and renews node and client certificates. */
 
 import { existsSync, readdirSync } from "node:fs";
 import { isIP } from "node:net";
@@ -9,14 +9,14 @@ import {
   readCertificates,
   writeCertificates,
 } from "../../tls/certificate-files.ts";
-import { parseId, parseWhole } from "../options.ts";
+import { parseId, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
 interface NodeList {
-  /** Names and addresses by id. */
+  /** Host names and addresses by node id. */
   readonly hosts: ReadonlyMap<number, readonly string[]>;
-  /** Some ids were left out, and follow from the order. */
+  /** Whether any id was omitted and inferred from its position in the list. */
   readonly isPositional: boolean;
 }
 
@@ -31,15 +31,15 @@ interface CertOptions {
 
 const HELP_END = `
 Example: balsa cert --nodes 1=db-1,2=db-2+10.0.0.2,3=db-3 --client app
-Give a node all names and addresses that others use, joined by +.
+List every name and address by which a node is reached, joined by +.
 
-balsa cert --renew renews all certificates in the directory, with the same ids and names; the CA stays.
-Nodes and clients load changed files by themselves.
-Copy to node 1: ca.pem, node-1.pem and node-1.key. Keep ca.key away from the nodes: it can make certificates for anybody.`;
+balsa cert --renew renews all certificates in the directory, keeping their ids, names and CA.
+Nodes and clients reload changed files automatically.
+Copy to node 1: ca.pem, node-1.pem and node-1.key. Keep ca.key away from the nodes: it can issue certificates for any identity.`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
-    .description("make or renew the TLS certificates of nodes and clients")
+    .description("create or renew TLS certificates for nodes and clients")
     .option("--dir <dir>", "directory for the files", "certs")
     .addOption(
       new Option("--nodes <list>", "ids and host names of the nodes: ID=NAME,ID=NAME,…").argParser(
@@ -47,11 +47,17 @@ export function define(command: Command, output: Output, finish: Finish): void {
       ),
     )
     .addOption(
-      new Option("--client <name>", "a client; can be repeated, or a list").argParser(parseClients),
+      new Option(
+        "--client <name>",
+        "client name; repeat the option or pass a comma-separated list",
+      ).argParser(parseClients),
     )
     .addOption(
-      new Option("--days <n>", "how long the certificates are valid; the CA: ten years")
-        .argParser(parseWhole(1, 3_650))
+      new Option(
+        "--days <n>",
+        "validity of the certificates in days; the CA is valid for ten years",
+      )
+        .argParser(parseInteger(1, 3_650))
         .default(365),
     )
     .addOption(
@@ -91,10 +97,12 @@ async function makeCertificates(options: CertOptions, output: Output): Promise<E
   );
   output.err(
     isNewAuthority
-      ? `Created a new CA in ${dir}. The nodes of an existing cluster do not accept its certificates.\n`
+      ? `Created a new CA in ${dir}. The nodes of an existing cluster will not accept its certificates.\n`
       : `Used the existing CA in ${dir}.\n`,
   );
-  output.err("Each certificate has its key beside it (.key). Keep ca.key away from the nodes.\n");
+  output.err(
+    "Each certificate's key is stored next to it (.key). Keep ca.key away from the nodes.\n",
+  );
   return EXIT.ok;
 }
 
@@ -102,26 +110,30 @@ const OWN_FILE = /^(node|client)-.*\.pem$/;
 
 type Wanted = Pick<CertificateOrder, "nodes" | "clients">;
 
-/** @throws CliError */
+/** Returns all certificates in the directory. @throws CliError if there are none */
 function allToRenew(dir: string): Wanted {
   const found = readCertificates(dir);
   if (found.nodes.size + found.clients.length > 0) return found;
-  const message = `${dir} has no certificates to renew: name the directory of the first balsa cert with --dir`;
+  const message = `${dir} has no certificates to renew: use --dir to specify where they were created`;
   throw new CliError(EXIT.usage, message);
 }
 
-/** @throws CliError */
+/**
+ * Returns the certificates requested on the command line.
+ *
+ * @throws CliError if the request is empty, ambiguous or would overwrite files
+ */
 function requested(options: CertOptions, isNewAuthority: boolean): Wanted {
   const { dir, client: clients = [] } = options;
   const nodes: NodeList["hosts"] = options.nodes?.hosts ?? new Map();
   if (nodes.size + clients.length === 0) {
     const message =
-      "name the nodes with --nodes or a client with --client, or renew all with --renew";
+      "specify the nodes with --nodes or a client with --client, or renew all with --renew";
     throw new CliError(EXIT.usage, message);
   }
-  // Members change, so a position is a node's id only in the first list of a new cluster.
+  // Membership changes over time, so ids can be inferred from positions only for a new cluster.
   if (options.nodes?.isPositional === true && !isNewAuthority) {
-    const message = `${dir} has a CA already, so each node needs its id, as in --nodes 4=db-4. To renew, use --renew`;
+    const message = `${dir} already has a CA, so each node needs its id, as in --nodes 4=db-4. To renew, use --renew`;
     throw new CliError(EXIT.usage, message);
   }
   const names = [
@@ -138,7 +150,7 @@ function requested(options: CertOptions, isNewAuthority: boolean): Wanted {
 
 const HOST_NAME = /^[A-Za-z0-9_*]([A-Za-z0-9._-]*[A-Za-z0-9])?$/;
 
-/** Accepts `1=db-1,2=db-2+10.0.0.2`; a node without an id gets its place in the list. */
+/** Parses `1=db-1,2=db-2+10.0.0.2`. A missing id defaults to the node's position in the list. */
 function parseNodes(text: string): NodeList {
   let isPositional = false;
   const nodes = new Map<number, readonly string[]>();
@@ -147,10 +159,10 @@ function parseNodes(text: string): NodeList {
     isPositional ||= given === undefined;
     const id = given === undefined ? at + 1 : parseId(given);
     const hosts = list.split("+");
-    const wrong = hosts.find((host) => !HOST_NAME.test(host) && isIP(host) === 0);
-    if (wrong !== undefined) {
+    const invalid = hosts.find((host) => !HOST_NAME.test(host) && isIP(host) === 0);
+    if (invalid !== undefined) {
       throw new InvalidArgumentError(
-        `"${wrong}" is not a host name or address, such as db-1 or 10.0.0.1.`,
+        `"${invalid}" is not a host name or address, such as db-1 or 10.0.0.1.`,
       );
     }
     if (nodes.has(id)) throw new InvalidArgumentError(`Node ${id} is listed twice.`);
@@ -161,7 +173,9 @@ function parseNodes(text: string): NodeList {
 
 function parseClients(text: string, before: readonly string[] = []): string[] {
   const names = text.split(",").map((name) => name.trim());
-  const wrong = names.find((name) => !/^[A-Za-z0-9._-]{1,64}$/.test(name));
-  if (wrong === undefined) return [...new Set([...before, ...names])];
-  throw new InvalidArgumentError(`"${wrong}" is not a name of letters, digits, dots and dashes.`);
+  const invalid = names.find((name) => !/^[A-Za-z0-9._-]{1,64}$/.test(name));
+  if (invalid === undefined) return [...new Set([...before, ...names])];
+  throw new InvalidArgumentError(
+    `"${invalid}" is not a valid name; use letters, digits, dots and dashes.`,
+  );
 }

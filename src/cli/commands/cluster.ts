@@ -1,6 +1,6 @@
 /**
- * `balsa cluster`: runs the nodes of a development cluster as child processes, in the foreground. It prints their log lines,
- * reports elections and exits, and restarts nothing.
+ * `balsa cluster`: runs a development cluster in the foreground, with each node as a child process. It prints the nodes' logs
+ * and reports elections and exits, but does not restart nodes.
  */
 
 import { join, relative, resolve } from "node:path";
@@ -23,7 +23,7 @@ import {
   extensionOption,
   formatExtension,
   logLevelOption,
-  parseWhole,
+  parseInteger,
   tlsFlags,
 } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
@@ -34,7 +34,7 @@ import { formatTable } from "../table.ts";
 interface ClusterOptions {
   readonly nodes: number;
   readonly dir: string;
-  /** Port of the first node; the next nodes have the next ports. */
+  /** Port of the first node. The other nodes use consecutive ports. */
   readonly port: number;
   readonly logLevel: string;
   readonly extension?: readonly ExtensionOptions[];
@@ -45,12 +45,12 @@ interface ClusterOptions {
 
 const HOST = "127.0.0.1";
 const CERTIFICATE_DAYS = 365;
-/** With its description. A person sees the table and what is reported below it. */
+/** The default log level and its help text. A terminal gets fewer lines, so that the node table stays visible. */
 const DEFAULT_LOG_LEVEL = [
   process.stderr.isTTY === true ? "warn" : "info",
-  "warn on a terminal, else info",
+  "warn on a terminal, otherwise info",
 ] as const;
-/** Time limit for a clean stop of the nodes. */
+/** How long the nodes get to shut down cleanly. */
 const STOP_MS_MAX = 10_000;
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -59,7 +59,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(
       new Option("--nodes <n>", "number of nodes")
         .env("BALSA_NODES")
-        .argParser(parseWhole(1, 9))
+        .argParser(parseInteger(1, 9))
         .default(3),
     )
     .addOption(
@@ -68,9 +68,9 @@ export function define(command: Command, output: Output, finish: Finish): void {
         .default("balsa-data"),
     )
     .addOption(
-      new Option("--port <port>", "port of the first node; the next nodes have the next ports")
+      new Option("--port <port>", "port of the first node; the others use consecutive ports")
         .env("BALSA_PORT")
-        .argParser(parseWhole(1, 65_527))
+        .argParser(parseInteger(1, 65_527))
         .default(4001),
     )
     .option("--tls", "encrypt connections, with new certificates in DIR/certs")
@@ -79,7 +79,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(acceptOption())
     .addOption(logLevelOption().default(...DEFAULT_LOG_LEVEL))
     .action(async (options: ClusterOptions) => {
-      // Absolute, so that the printed commands work in every folder.
+      // Use an absolute path, so that the printed commands work from any directory.
       finish(await runCluster({ ...options, dir: resolve(options.dir) }, output));
     });
 }
@@ -87,8 +87,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
 async function runCluster(options: ClusterOptions, output: Output): Promise<ExitCode> {
   const ports = Array.from({ length: options.nodes }, (_, at) => options.port + at);
   for (const port of ports) {
-    const wayOut = "stop the program that uses it, or choose other ports with --port";
-    await checkFree({ host: HOST, port }, wayOut);
+    const advice = "stop the program that uses it, or choose other ports with --port";
+    await checkFree({ host: HOST, port }, advice);
   }
   for (const at of ports.keys()) prepareDirectory(join(options.dir, `${at + 1}`));
   if (options.tls === true) {
@@ -142,7 +142,7 @@ class Cluster {
     });
   }
 
-  /** Resolves when all nodes have ended. */
+  /** Starts the nodes, and resolves when all of them have exited. */
   run(): Promise<ExitCode> {
     const killAll = () => {
       for (const node of this.#nodes) node.signal("SIGKILL");
@@ -152,7 +152,7 @@ class Cluster {
     return new Promise<ExitCode>((resolve) => {
       this.#finished = resolve;
       for (const node of this.#nodes) {
-        // The events that this command reacts to have the level info.
+        // The events that this command depends on are logged at info level.
         const level = isShown("info", this.#logLevel) ? this.#logLevel : "info";
         node.start(["--log-format", "json", "--log-level", level]);
         void node.exited.then((how) => this.#onExit(node, how));
@@ -187,7 +187,7 @@ class Cluster {
     this.#reportReady();
   }
 
-  /** Once, when all nodes listen and one leads. */
+  /** Reports readiness once, when all nodes are listening and a leader has been elected. */
   #reportReady(): void {
     if (this.#ready || !this.#announced || this.#newestTerm === 0) return;
     this.#ready = true;
@@ -212,7 +212,7 @@ class Cluster {
     this.#finished(this.#status);
   }
 
-  /** Includes nodes that were restarted by hand. */
+  /** Counts the running nodes, including any that were restarted manually. */
   async #countRunning(): Promise<number> {
     const running = this.#nodes.map(
       async ({ pid, endpoint }) => pid !== null || isInUse(parseAddress(endpoint)),
@@ -227,7 +227,7 @@ class Cluster {
     for (const node of this.#nodes) node.signal("SIGTERM");
     this.#stopTimer = setTimeout(() => {
       for (const node of this.#nodes.filter(({ pid }) => pid !== null)) {
-        this.#report(`node ${node.id} does not stop; it is killed`);
+        this.#report(`node ${node.id} did not stop in time; killing it`);
         node.signal("SIGKILL");
       }
     }, STOP_MS_MAX);
@@ -263,7 +263,7 @@ function isShown(level: string, lowest: string): boolean {
   return levels.indexOf(level) >= levels.indexOf(lowest);
 }
 
-/** For a shell. */
+/** Formats a `balsa` command for pasting into a shell. */
 function commandLine(words: readonly string[]): string {
   const quoted = words.map((word) => {
     return /^[\w./:=,@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;

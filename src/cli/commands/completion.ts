@@ -1,12 +1,12 @@
 /**
- * `balsa completion`: completion for bash, zsh and fish. The scripts hold no list of commands: at each Tab they call
- * `balsa __complete`, which looks at the commander program.
+ * `balsa completion`: shell completion for bash, zsh and fish. The scripts contain no command list. On each Tab they call
+ * `balsa __complete`, which inspects the commander program.
  */
 
 import { Argument, type Command } from "commander";
 import type { Output } from "../result.ts";
 
-/** Each passes the words up to the cursor, and completes file names if it gets no answer. */
+/** Each script passes the words up to the cursor, and falls back to file names if there are no candidates. */
 const SCRIPTS = {
   bash: `_balsa() {
   local IFS=$'\\n'
@@ -34,7 +34,7 @@ complete -c balsa -f -a '(__balsa_complete)'
 } as const;
 
 const HELP_END = `
-Add one of these lines to the start-up file of your shell:
+Add one of these lines to your shell's startup file:
   source <(balsa completion bash)    # ~/.bashrc
   source <(balsa completion zsh)     # ~/.zshrc, after compinit
   balsa completion fish | source     # ~/.config/fish/config.fish`;
@@ -48,7 +48,11 @@ export function define(command: Command, output: Output): void {
 
 type Candidate = readonly [word: string, description?: string];
 
-/** Lines of a word, and perhaps a tab and its description. `words`: those after `balsa`; the last one is being typed. */
+/**
+ * Returns one candidate per line, optionally followed by a tab and a description.
+ *
+ * @param words the words after `balsa`, the last of which is being typed
+ */
 export function completions(program: Command, words: readonly string[]): string {
   // bash splits --name=value into three words.
   const typed = words.at(-1) === "=" ? "" : (words.at(-1) ?? "");

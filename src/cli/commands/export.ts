@@ -1,6 +1,6 @@
 /**
- * `balsa export`: copies the data as of one log index into a plain SQLite file, while the cluster serves. The file gets its name
- * only when it is complete and checked.
+ * `balsa export`: copies the database at one log index into a plain SQLite file while the cluster stays online. The file is
+ * renamed into place only after it is complete and verified.
  */
 
 import { statSync } from "node:fs";
@@ -26,7 +26,7 @@ import { CliError, EXIT, type Finish, failLocally, type Output } from "../result
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface ExportOptions extends ConnectionOptions {
-  /** Instead of `endpoints`: the data directory of a stopped node. */
+  /** Data directory of a stopped node, used instead of `endpoints`. */
   readonly dir?: string;
   readonly acceptChangedFile?: boolean;
   readonly node?: number;
@@ -39,7 +39,7 @@ interface ExportOptions extends ConnectionOptions {
 interface TakenCopy {
   /** The copy contains all log entries up to this one. */
   readonly index: number;
-  /** Its source, for messages. */
+  /** Where the copy came from, for use in messages. */
   readonly from: string;
 }
 
@@ -48,16 +48,16 @@ const STATUS_MS_MAX = 5_000;
 export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description(
-      "copy the database into a plain SQLite file, as of one log index, while the cluster serves",
+      "copy the database into a plain SQLite file, as of one log index, while the cluster stays online",
     )
     .argument("<file>", "file to create")
     .option("--force", "replace an existing file");
-  connectionOptions(command, "without data from the node", 600_000);
+  connectionOptions(command, "for receiving more data from the node", 600_000);
   command
     .addOption(
       new Option("--node <id>", "node to copy from (default: a follower)").argParser(parseId),
     )
-    .option("--stale", "copy even if the node knows no leader; the data may be old")
+    .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
     .option("--accept-changed-file", "with --dir: copy a main.db that another program has changed")
     .addOption(extensionOption())
@@ -68,7 +68,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     });
 }
 
-/** @returns the last log entry that the file contains */
+/** Exports the database, and returns the index of the last log entry included in the file. */
 export async function exportFile(
   target: string,
   options: ExportOptions,
@@ -152,7 +152,7 @@ async function chooseNode(options: ExportOptions): Promise<{ route: NodeRoute; a
   throw new CliError(EXIT.noCluster, `${which}: ${states.join("; ")}`);
 }
 
-/** Prefers the most recent follower, to keep load off the leader. */
+/** Chooses the node to copy from, preferring the most up-to-date follower to keep load off the leader. */
 function pick(
   nodes: readonly EndpointStatus[],
   id: number | undefined,

@@ -1,4 +1,4 @@
-/** `balsa import`: prepares the first nodes of a new cluster with the content of a SQLite file. */
+/** `balsa import`: seeds the initial nodes of a new cluster from a SQLite file. */
 
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
@@ -9,24 +9,22 @@ import { checkSeed } from "../../engine/import-export/import-database.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
-import { demandEmpty, seedDirectories } from "../seed-directories.ts";
+import { requireEmpty, seedDirectories } from "../seed-directories.ts";
 
 interface ImportOptions {
   /** Data directories by node id. */
   readonly node: ReadonlyMap<number, string>;
-  /** The nodes must be started with the same. */
+  /** The nodes must later be started with the same extensions. */
   readonly extension?: readonly ExtensionOptions[];
 }
 
-/** Position of the file in the log; a node without the file needs a snapshot. */
+/** The log position assigned to the file. A node that was not seeded has to fetch a snapshot. */
 const BEGIN = { at: { index: 1, term: 1 }, settings: null };
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
-    .description(
-      "prepare empty data directories with the content of a SQLite file, before the first start of a new cluster",
-    )
-    .argument("<file>", "SQLite file; no program may have it open")
+    .description("seed empty data directories from a SQLite file before starting a new cluster")
+    .argument("<file>", "SQLite file; must not be open in another program")
     .addOption(
       new Option(
         "--node <id=dir>",
@@ -46,7 +44,7 @@ async function importFile(
 ): Promise<ExitCode> {
   const extensions = readExtensions(extension).map(learnNames);
   if (!existsSync(file)) throw new CliError(EXIT.failed, `the file ${file} does not exist`);
-  demandEmpty(places);
+  requireEmpty(places);
   const path = resolve(file);
   const check = (copy: string): void => {
     output.progress({ step: "checking the copy" });
@@ -55,7 +53,7 @@ async function importFile(
   const seed = { file: path, ...BEGIN, check };
   const digest = await seedDirectories(places, async () => seed, output);
   for (const [id, dir] of places)
-    output.out(`${dir}: node ${id} will start with the content of ${file}\n`);
+    output.out(`${dir}: node ${id} will start with the contents of ${file}\n`);
   output.out(`SHA-256 ${digest}\n`);
   return EXIT.ok;
 }

@@ -1,6 +1,6 @@
 /**
- * `balsa load`: runs an SQL file of any size on a running cluster, in few requests. If the file defers foreign keys, as dumps
- * of D1 do, rows that refer to later ones are postponed until those exist.
+ * `balsa load`: runs an SQL file of any size against a running cluster, in as few requests as possible. If the file defers
+ * foreign keys, as D1 dumps do, rows with forward references are postponed until their parents exist.
  */
 
 import { createReadStream, statSync } from "node:fs";
@@ -19,7 +19,7 @@ import {
   connectionOptions,
 } from "../connection-options.ts";
 import { DumpInternals } from "../dump-internals.ts";
-import { parseWhole, shellWord } from "../options.ts";
+import { parseInteger, shellWord } from "../options.ts";
 import { PostponedStatements } from "../postponed-statements.ts";
 import {
   CliError,
@@ -42,8 +42,8 @@ const STANDARD = "-";
 
 const HELP_END = `
 A file that fits into one request runs as one transaction. A larger one is sent in parts, each a transaction; after an error or
-Ctrl-C, balsa load prints the command that continues. PRAGMA foreign_keys works as in SQLite. After
-PRAGMA defer_foreign_keys, rows that refer to later rows are inserted after those.`;
+Ctrl-C, balsa load prints a command to resume. PRAGMA foreign_keys works as in SQLite. After
+PRAGMA defer_foreign_keys, rows with forward references are inserted after their parents.`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -51,7 +51,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .argument("<file>", "SQL file, or - for standard input")
     .addOption(
       new Option("--from <n>", "number of the first statement to run")
-        .argParser(parseWhole(1, Number.MAX_SAFE_INTEGER))
+        .argParser(parseInteger(1, Number.MAX_SAFE_INTEGER))
         .default(1),
     )
     .addHelpText("after", HELP_END)
@@ -61,7 +61,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
   connectionOptions(command, "for each request, with retries", 60_000);
 }
 
-/** `flags`: those of the connection. @throws CliError that names the failed statement, and the command that continues */
+/**
+ * Loads a file. `flags` are the connection flags to repeat in the resume command.
+ *
+ * @throws CliError that names the failed statement and the command to resume with
+ */
 async function loadFile(
   file: string,
   options: LoadOptions,
@@ -73,7 +77,7 @@ async function loadFile(
   const db = connect(clientOptions(options));
   const load = new Load(db, file, new DumpInternals(output));
   load.onProgress = (done) => output.progress({ step: "loading", done, total: size });
-  const forget = onStopSignals(
+  const unsubscribe = onStopSignals(
     () => load.stop(source),
     () => void db.close({ deadlineMs: 0 }),
   );
@@ -84,12 +88,12 @@ async function loadFile(
   } catch (error) {
     throw load.explain(error, flags);
   } finally {
-    forget();
+    unsubscribe();
     await db.close({ deadlineMs: 0 });
   }
 }
 
-/** Null for a pipe. */
+/** Returns the file's size, or null for a pipe. */
 function sizeOf(file: string): number | null {
   const found = statSync(file, { throwIfNoEntry: false });
   if (found?.isDirectory() === false) return found.isFile() ? found.size : null;
@@ -102,19 +106,19 @@ interface PartSize {
   readonly bytes: number;
 }
 
-/** The size of one request, less a pragma that is added. */
+/** The maximum request size, leaving room for one added pragma. */
 const REQUEST: PartSize = {
   statements: DEFAULT_LIMITS.statements - 1,
   bytes: DEFAULT_LIMITS.requestBytes - 4 * 1024,
 };
-/** Part of a larger file. Small, because other writes wait while a request runs. */
+/** The batch size for larger files. It is small because other writes wait while a request runs. */
 const PART: PartSize = { statements: 2_000, bytes: 1024 * 1024 };
-/** Rows with a deferred foreign key fail together. They are retried in halves, down to this number. */
-const ROWS_APART = 50;
+/** A deferred foreign key violation fails the whole batch, which is then bisected down to this many rows. */
+const BISECT_ROWS_MIN = 50;
 
 const DEFER = { sql: "PRAGMA defer_foreign_keys = ON" };
-/** Skipped: a request is a transaction, and settings of a connection do not apply. */
-const MARK =
+/** Statements to skip, because each request is already a transaction and per-connection settings do not apply. */
+const SKIPPED =
   /^(begin(\s+\w+)?(\s+transaction)?|(commit|end)(\s+transaction)?|pragma\s+auto_vacuum\b.*)$/i;
 const BEGIN = /^begin\b/i;
 const END = /^(commit|end|rollback(\s+transaction)?$)/i;
@@ -124,22 +128,22 @@ const ORPHANS =
   "To load them anyway, begin the file with PRAGMA foreign_keys = OFF";
 
 class Load {
-  /** Statements that took effect. */
+  /** Number of statements that have taken effect. */
   executed = 0;
-  /** Receives the position in the file up to which statements were sent, in bytes. */
+  /** Called with the number of bytes of the file sent so far. */
   onProgress: (bytes: number) => void = () => {};
   #sentBytes = 0;
   readonly #db: Database;
   readonly #internals: DumpInternals;
   readonly #postponed = new PostponedStatements();
-  /** The current file, and its first statement that was neither executed nor postponed. */
+  /** The current file, and its first statement that has been neither executed nor postponed. */
   #file: string;
   #next = 1;
   #defersKeys = false;
-  /** Alternates: a postponed row may refer to the next one or to the previous one. */
+  /** The direction alternates between passes, because a postponed row may reference the next row or the previous one. */
   #isBackwards = false;
   #isStopped = false;
-  /** All of it was executed or postponed. */
+  /** Whether every statement in the current file has been executed or postponed. */
   #isRead = false;
   #failed: FileStatement | null = null;
 
@@ -172,7 +176,7 @@ class Load {
     this.#postponed.remove();
   }
 
-  /** `asOne`: in one request if the file fits. */
+  /** Runs the statements of one file. With `asOne`, they are sent as a single request if they fit. */
   async #runAll(statements: AsyncIterable<FileStatement>, asOne: boolean): Promise<void> {
     const parts = partsOf(this.#select(statements), asOne ? REQUEST : PART);
     this.#isRead = false;
@@ -188,7 +192,7 @@ class Load {
     this.#isRead = true;
   }
 
-  /** Drops statements that a cluster does not need, such as BEGIN. */
+  /** Filters out statements that a cluster does not need, such as BEGIN. */
   async *#select(statements: AsyncIterable<FileStatement>): AsyncGenerator<FileStatement, void> {
     const keys = new ScriptKeys();
     let begun: number | null = null;
@@ -199,17 +203,17 @@ class Load {
       const control = controlOf(text);
       keys.note(control);
       if (control.kind === "defer") this.#defersKeys ||= !control.isOff;
-      else if (number >= this.#next && control.kind !== "keys" && !MARK.test(text)) {
+      else if (number >= this.#next && control.kind !== "keys" && !SKIPPED.test(text)) {
         if (this.#internals.skips(text, `statement ${number} (line ${line}): `)) continue;
         yield { ...statement, isKeysOff: keys.isOff === true };
       }
     }
     if (begun === null) return;
-    const message = `the BEGIN in line ${begun} has no COMMIT; check whether the file is cut off, or has an unclosed quote`;
+    const message = `the BEGIN on line ${begun} has no COMMIT; check whether the file is truncated or has an unclosed quote`;
     throw new CliError(EXIT.failed, message);
   }
 
-  /** Statements with foreign keys on and off go into different requests. */
+  /** Sends a batch, splitting it wherever foreign keys are turned on or off. */
   async #send(part: readonly FileStatement[]): Promise<void> {
     for (const run of groupsOf(part, ({ isKeysOff }) => isKeysOff)) await this.#sendRun(run);
   }
@@ -217,19 +221,19 @@ class Load {
   async #sendRun(part: readonly FileStatement[]): Promise<void> {
     if (this.#postponed.count > 0) {
       if (part[0]?.isKeysOff === true) throw new CliError(EXIT.failed, ORPHANS);
-      return this.#sendApart(part);
+      return this.#sendOrPostpone(part);
     }
     try {
       await this.#execute(part);
       this.#next = (part.at(-1)?.number ?? 0) + 1;
     } catch (error) {
       if (!this.#defersKeys || part[0]?.isKeysOff === true || !isParentMissing(error)) throw error;
-      await this.#sendApart(part);
+      await this.#sendOrPostpone(part);
     }
   }
 
-  /** Executes what does not depend on postponed rows, and postpones the rest. */
-  async #sendApart(part: readonly FileStatement[]): Promise<void> {
+  /** Executes the statements that do not depend on postponed rows, and postpones the rest. */
+  async #sendOrPostpone(part: readonly FileStatement[]): Promise<void> {
     for (const group of groupsOf(part, ({ effect }) => effect === "rows")) {
       const ready = group.filter((statement) => {
         const isBlocked = this.#postponed.blocks(statement);
@@ -243,16 +247,16 @@ class Load {
     }
   }
 
-  /** Inserts rows; postpones those that refer to missing ones. */
+  /** Inserts rows, postponing those whose parent rows are missing. */
   async #insert(rows: readonly FileStatement[]): Promise<void> {
     let results: readonly BatchStatementResult[];
     try {
       results = await this.#execute(rows, [], "continue");
     } catch (error) {
       if (!isParentMissing(error)) throw error;
-      if (rows.length <= ROWS_APART) return this.#postponed.add(rows);
+      if (rows.length <= BISECT_ROWS_MIN) return this.#postponed.add(rows);
       const half = rows.length / 2;
-      // The later half first: earlier rows refer to it.
+      // Insert the second half first, because earlier rows reference it.
       await this.#insert(rows.slice(half));
       return this.#insert(rows.slice(0, half));
     }
@@ -297,7 +301,7 @@ class Load {
     }
   }
 
-  /** Reports what failed, what was executed, and the command that continues. */
+  /** Builds an error that reports what failed, what was executed and how to resume. */
   explain(error: unknown, flags: string): CliError {
     const message = messageOf(error);
     const why = isFromCluster(error) ? `${error.code}: ${message}` : message;
@@ -312,11 +316,11 @@ class Load {
     if (this.#postponed.count > 0)
       rest.push(`balsa load ${shellWord(this.#postponed.path)}${flags}`);
     const isUnknown = error instanceof BalsaError && error.outcome === "unknown";
-    const doubt = isUnknown ? `First check whether statement ${this.#next} took effect. ` : "";
+    const caveat = isUnknown ? `First check whether statement ${this.#next} took effect. ` : "";
     const isNothing = this.executed === 0 && this.#postponed.count === 0 && !isUnknown;
     const done = isNothing
       ? "Nothing was loaded"
-      : `${this.executed} statements were executed. ${doubt}To continue:\n${rest.join("\n")}`;
+      : `${this.executed} statements were executed. ${caveat}To continue:\n${rest.join("\n")}`;
     return new CliError(exitCodeOf(error), `${this.#file}: ${where}${why}\n${done}`, error);
   }
 }
@@ -325,14 +329,14 @@ function isFromCluster(error: unknown): error is SqlError | BalsaError {
   return error instanceof SqlError || error instanceof BalsaError;
 }
 
-/** True if the referenced row, table or key may still be created. */
+/** Returns whether the error is about a referenced row, table or key that may be created later. */
 function isParentMissing(error: unknown): boolean {
   if (!(error instanceof SqlError)) return false;
   if (error.code === "SQLITE_CONSTRAINT_FOREIGNKEY") return true;
   return /^(no such table: main\.|foreign key mismatch)/.test(error.message);
 }
 
-/** Splits into runs of statements with the same key. */
+/** Splits statements into consecutive runs with the same key. */
 function groupsOf(
   part: readonly FileStatement[],
   keyOf: (statement: FileStatement) => unknown,
@@ -346,7 +350,7 @@ function groupsOf(
   return groups;
 }
 
-/** Groups statements into parts: the first of size `first`, later ones of size PART. */
+/** Groups statements into batches. The first is limited by `first`, and the rest by PART. */
 async function* partsOf(
   statements: AsyncIterable<FileStatement>,
   first: PartSize,

@@ -1,6 +1,6 @@
 /**
- * `balsa log`: shows and checks the log of a stopped node. It changes nothing; the directory's lock prevents a start of the node
- * meanwhile.
+ * `balsa log`: inspects and verifies the log of a stopped node. It is read-only, and holds the directory lock so that the node
+ * cannot start during the command.
  */
 
 import { existsSync } from "node:fs";
@@ -10,7 +10,7 @@ import { DirectoryLock } from "../../engine/data-dir/directory-lock.ts";
 import { inspectLog, type LogReport, readEntries, type StartReport } from "../../log/inspect.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { entryJson, entryText } from "../log-entry-text.ts";
-import { parseWhole } from "../options.ts";
+import { parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
@@ -19,7 +19,7 @@ export function define(log: Command, output: Output, finish: Finish): void {
   const add = (name: string, description: string) =>
     log.command(name).description(description).argument("<dir>", "data directory of the node");
   const index = (flag: string, what: string) =>
-    new Option(`--${flag} <index>`, what).argParser(parseWhole(1, Number.MAX_SAFE_INTEGER));
+    new Option(`--${flag} <index>`, what).argParser(parseInteger(1, Number.MAX_SAFE_INTEGER));
   add("list", "list the log's segment files").action((dir: string) => finish(listLog(dir, output)));
   add("dump", "print the log's entries")
     .addOption(index("from", "first index to print"))
@@ -101,19 +101,19 @@ function startText(start: StartReport): string {
       ? ""
       : `; it would remove ${cutBytes} bytes of an incomplete write, never acknowledged`;
   const marker = removesMarker
-    ? "; it would clear the mark of a failed write, because the machine was restarted since"
+    ? "; it would clear the failed-write marker, because the machine has since been restarted"
     : "";
   return `the node would start with ${entries} in term ${currentTerm}${cut}${marker}\n`;
 }
 
-/** Calls `run` with the log's directory, under the directory's lock. @throws CliError while the node runs */
+/** Calls `run` with the log directory while holding the data directory's lock. @throws CliError if the node is running */
 function withLog<T>(dir: string, run: (path: string) => T): T {
   const path = join(dir, "log");
   if (!existsSync(path)) {
     const message = `${dir} is not the data directory of a node: ${path} does not exist`;
     throw new CliError(EXIT.failed, message);
   }
-  // Without that file no node has run here, and creating it would be a change.
+  // Without a lock file, no node has run here, and this read-only command must not create one.
   const lock = existsSync(join(dir, "node.lock")) ? takeLock(dir) : null;
   try {
     return run(path);

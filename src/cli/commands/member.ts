@@ -28,13 +28,13 @@ export function define(member: Command, output: Output, finish: Finish): void {
     return command;
   };
   const whole = "for the whole command";
-  add("list", "list the members and how far their logs are", whole, 10_000)
+  add("list", "list the members and their replication progress", whole, 10_000)
     .option("--json", "print the result as JSON")
     .action(async (options) => finish(await listMembers(options, output)));
   add(
     "add",
-    "add a node that was started with --join; it gets a vote when it has caught up",
-    "without progress of the new node",
+    "add a node that was started with --join; it becomes a voter once it has caught up",
+    "for the new node to make progress",
     30_000,
   )
     .addOption(id())
@@ -43,9 +43,9 @@ export function define(member: Command, output: Output, finish: Finish): void {
         .argParser(parseHostPort)
         .makeOptionMandatory(),
     )
-    .option("--learner", "never give it a vote: it only holds a copy of the data")
+    .option("--learner", "add it as a permanent non-voting replica")
     .action(async (options) => finish(await addMember(options, output)));
-  add("promote", "give a vote to a learner that has caught up", whole, 10_000)
+  add("promote", "promote a caught-up learner to voter", whole, 10_000)
     .addOption(id())
     .action(async (options) => finish(await promoteMember(options, output)));
   add("remove", "remove a node; the leader can be removed too", whole, 30_000)
@@ -117,14 +117,14 @@ async function addMember(options: AddOptions, output: Output): Promise<ExitCode>
   });
 }
 
-/** Shows progress until the leader has given the node its vote, which does not depend on this command. */
+/** Shows progress until the leader promotes the node to a voter. The promotion happens even if this command exits. */
 async function untilVoter(
   admin: ClusterAdmin,
   { id, deadlineMs }: MemberOptions,
   output: Output,
 ): Promise<void> {
   let deadline = Date.now() + deadlineMs;
-  let shown = "";
+  let shown: string | null = null;
   let furthest = -1;
   for (;;) {
     const { members, lastIndex } = await admin.leader();
@@ -142,7 +142,7 @@ async function untilVoter(
     shown = progress;
     if (Date.now() >= deadline) {
       const message =
-        `node ${id} has not caught up: no progress for ${deadlineMs} ms. It gets its vote later without this command; ` +
+        `node ${id} has not caught up: no progress for ${deadlineMs} ms. It will still become a voter once it catches up; ` +
         "see balsa member list, or remove it with balsa member remove";
       throw new CliError(EXIT.failed, message);
     }
@@ -168,14 +168,18 @@ async function removeMember(options: MemberOptions, output: Output): Promise<Exi
       status === null || status.id === id ? [] : status,
     );
     output.out(removalText(id, others));
-    // If the leader was removed, there is none yet.
+    // If the leader was removed, a new one has not been elected yet.
     const left = healthOf(others, []).problems.filter(({ code }) => MEMBER_PROBLEMS.includes(code));
     output.err(left.map(problemText).join(""));
     return EXIT.ok;
   });
 }
 
-/** The wrong node may have been removed, while another one is down. `others`: the answers of the remaining nodes. */
+/**
+ * Formats the confirmation of a removal. If another node is down, it warns that the wrong one may have been removed.
+ *
+ * @param others the statuses of the remaining nodes
+ */
 export function removalText(
   id: number,
   others: readonly Pick<NodeStatus, "id" | "members">[],
@@ -187,5 +191,5 @@ export function removalText(
     down === undefined
       ? "you can stop it and delete its data directory"
       : `node ${down.id} is down. If you meant that node, keep node ${id} and add it again with balsa member add`;
-  return `node ${id} is removed from the cluster; ${advice}\n`;
+  return `node ${id} was removed from the cluster; ${advice}\n`;
 }

@@ -16,7 +16,7 @@ import { formatTable } from "../table.ts";
 
 interface MigrateOptions extends ConnectionOptions {
   readonly dir: string;
-  /** The name of a tool, and the folder if one follows. */
+  /** The name of a migration tool, optionally followed by its directory. */
   readonly from?: readonly string[];
 }
 
@@ -26,30 +26,30 @@ interface UpOptions extends MigrateOptions {
 }
 
 const HELP = `
-Migrations are SQL files that are applied once, in the order of their names. Those of Drizzle and Prisma work too:
+Migrations are SQL files that are applied once, in the order of their names. Drizzle and Prisma migrations work too:
 balsa migrate up --from drizzle ./drizzle`;
 
-/** Where other tools keep their migrations, unless they are configured otherwise. */
+/** The default migration directories of other tools. */
 const TOOLS: { readonly [tool: string]: string } = {
   drizzle: "drizzle",
   prisma: "prisma/migrations",
 };
 
 export function define(migrations: Command, output: Output, finish: Finish): void {
-  migrations.description("apply SQL migration files, each once, and all of it or nothing");
+  migrations.description("apply SQL migration files, each atomically and exactly once");
   migrations.addHelpText("after", HELP);
   const add = (name: string, description: string) =>
     migrations
       .command(name)
       .description(description)
       .addOption(
-        new Option("--dir <dir>", "folder of the migrations")
+        new Option("--dir <dir>", "directory that contains the migrations")
           .env("BALSA_MIGRATIONS")
           .default("migrations"),
       );
   const from = [
     "--from <tool...>",
-    "use the migrations of drizzle or prisma; its folder may follow",
+    "use drizzle or prisma migrations, optionally followed by their directory",
   ] as const;
   add("new", "create an empty migration")
     .argument("<name>", "what it does, such as add_email")
@@ -59,7 +59,7 @@ export function define(migrations: Command, output: Output, finish: Finish): voi
     });
   connectionOptions(add("up", "apply all pending migrations"), "for each migration", 60_000)
     .option(...from)
-    .option("--dry-run", "run them and undo everything; other writes wait meanwhile")
+    .option("--dry-run", "run them and roll back; blocks other writes while it runs")
     .option("--record-only", "record them as applied without running them")
     .action(async (options: UpOptions) => {
       await applyPending(options, output);
@@ -95,16 +95,17 @@ async function applyPending(options: UpOptions, output: Output): Promise<void> {
   if (names.length === 0) output.out("all migrations are applied\n");
 }
 
-/** @throws CliError for an unknown tool */
+/** Returns the migration directory. @throws CliError for an unknown tool */
 function folderOf({ dir, from }: MigrateOptions): string {
   if (from === undefined) return dir;
   const [tool = "", folder = TOOLS[tool], ...rest] = from;
   if (Object.hasOwn(TOOLS, tool) && folder !== undefined && rest.length === 0) return folder;
-  const message = "--from takes drizzle or prisma, and then a folder: --from drizzle ./drizzle";
+  const message =
+    "--from takes drizzle or prisma, optionally followed by a directory: --from drizzle ./drizzle";
   throw new CliError(EXIT.usage, message);
 }
 
-/** Numbered after the last one. @returns its path */
+/** Creates an empty migration with the next number, and returns its path. */
 function createMigration(dir: string, name: string): string {
   mkdirSync(dir, { recursive: true });
   const numbers = readdirSync(dir).map((file) => Number(/^\d+/.exec(file)?.[0] ?? 0));

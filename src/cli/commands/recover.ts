@@ -1,4 +1,4 @@
-/** `balsa recover`: makes one node a cluster of its own after a majority was lost for good. */
+/** `balsa recover`: turns one node into a new single-node cluster after the permanent loss of a majority. */
 
 import type { Command } from "commander";
 import { recoverNode } from "../../server/recover-node.ts";
@@ -14,12 +14,12 @@ interface RecoverOptions {
 const WARNING =
   "recover makes this node the only member of a new cluster. Writes that only other nodes have are lost, and no other " +
   "node of the old cluster can rejoin with its data. Choose the node with the longest log (balsa log list DIR), stop all " +
-  "others for good, then repeat the command with --yes";
+  "others permanently, then repeat the command with --yes";
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description(
-      "make a stopped node the only member of a new cluster, when a majority of the nodes is lost for good",
+      "make a stopped node the only member of a new cluster, after the permanent loss of a majority",
     )
     .requiredOption("--dir <dir>", "data directory of the node")
     .option("--yes", "confirm that writes may be lost")

@@ -1,5 +1,5 @@
 /**
- * `balsa restore`: writes the database as of any moment in an archive into a plain SQLite file, or into the directories of a new
+ * `balsa restore`: restores any point in time from an archive, into a plain SQLite file or the data directories of a new
  * cluster.
  */
 
@@ -23,9 +23,9 @@ import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts"
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, removeDatabase, renameDurably } from "../files.ts";
-import { extensionOption, parseDirectories, parseTime, parseWhole } from "../options.ts";
+import { extensionOption, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
-import { demandEmpty, type Places, seedDirectories } from "../seed-directories.ts";
+import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface RestoreOptions extends ClusterOption, AcceptedRisks {
@@ -34,22 +34,22 @@ interface RestoreOptions extends ClusterOption, AcceptedRisks {
   readonly latest?: boolean;
   readonly plan?: boolean;
   /** Data directories of a new cluster, by node id. */
-  readonly node?: Places;
+  readonly node?: DataDirectories;
   readonly force?: boolean;
   readonly json?: boolean;
   readonly extension?: readonly ExtensionOptions[];
 }
 
 /**
- * The log of a restored cluster begins this far behind the old one's archive: clients of the old cluster hold indexes of its last
- * writes, and would take older data for newer.
+ * A restored cluster's log starts this many entries after the end of the archive. Clients of the old cluster remember the
+ * indexes of their last writes, and would otherwise mistake older data for newer.
  */
 const INDEXES_SKIPPED = 1_000_000_000;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description(
-      "write the database as of any moment in an archive into a plain SQLite file, or start a new cluster with it",
+      "restore any point in time from an archive into a plain SQLite file or a new cluster",
     )
     .argument("[url]", URL_TEXT)
     .argument("[file]", "file to create")
@@ -61,7 +61,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .addOption(
       new Option("--index <n>", "everything up to this log entry").argParser(
-        parseWhole(1, Number.MAX_SAFE_INTEGER),
+        parseInteger(1, Number.MAX_SAFE_INTEGER),
       ),
     )
     .option("--latest", "everything that was archived")
@@ -75,7 +75,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(clusterOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
-    .option("--accept-fork", "restore entries that may be those of a second cluster with this id")
+    .option("--accept-fork", "restore entries that may belong to a second cluster with the same id")
     .option("--keep-damaged", "write the file even if it has damaged pages; the exit status is 1")
     .option("--force", "replace an existing file")
     .option("--json", "print the result as JSON")
@@ -86,11 +86,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
 
 export function otherEngineOption(): Option {
   const text =
-    "replay writes that the cluster executed with another SQLite, platform or extensions";
+    "replay writes that the cluster executed with a different SQLite version, platform or set of extensions";
   return new Option("--allow-other-engine", `${text}; stored values may differ`);
 }
 
-/** With the archive in a variable, the only argument may be the file. */
+/** Assigns the positional arguments. If BALSA_ARCHIVE supplies the URL, a single argument may be the file. */
 function withVariable(
   url: string | undefined,
   file: string | undefined,
@@ -99,11 +99,14 @@ function withVariable(
   return isFile ? [undefined, url] : [url, file];
 }
 
-/** @throws CliError */
+/** Returns the point to restore to. @throws CliError unless exactly one was given */
 function targetOf({ at, index, latest }: RestoreOptions): RestoreTarget {
   const given = [at, index, latest].filter((one) => one !== undefined);
   if (given.length !== 1) {
-    throw new CliError(EXIT.usage, "give the moment to restore: --at TIME, --index N or --latest");
+    throw new CliError(
+      EXIT.usage,
+      "specify the point to restore to: --at TIME, --index N or --latest",
+    );
   }
   if (at !== undefined) return { kind: "time", timeMs: at };
   return index === undefined ? { kind: "latest" } : { kind: "index", index };
@@ -117,14 +120,14 @@ async function restore(
 ): Promise<ExitCode> {
   const target = targetOf(options);
   const { node: places, extension = [] } = options;
-  if (places !== undefined) demandEmpty(places);
+  if (places !== undefined) requireEmpty(places);
   const archive = await chooseArchive(url, options);
   const extensions = readExtensions(extension).map(learnNames);
   if (options.plan === true) {
     return showPlan(await planRestore(archive, target).catch(failLocally), options, output);
   }
   if ((file === undefined) === (places === undefined)) {
-    throw new CliError(EXIT.usage, "give either the file to create, or --node for a new cluster");
+    throw new CliError(EXIT.usage, "specify either the file to create or --node for a new cluster");
   }
   const task = { ...options, archive, target, extensions };
   if (places !== undefined) {
@@ -153,10 +156,13 @@ interface Task extends AcceptedRisks {
   readonly extensions: readonly KnownExtension[];
 }
 
-/** Creates the data directories of a new cluster. It skips the checks of an import: a cluster has accepted this database. */
+/**
+ * Creates the data directories of a new cluster. The import checks are skipped, because a cluster already accepted this
+ * database.
+ */
 export async function restoreCluster(
   task: Task,
-  places: Places,
+  places: DataDirectories,
   output: Output,
 ): Promise<Restored> {
   let restored: Restored | undefined;
@@ -164,7 +170,7 @@ export async function restoreCluster(
     const file = join(scratch, "restored.db");
     restored = await writePlain(task, file, output, signal);
     const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
-    // The first leader sets its own version.
+    // The first leader records its own engine version.
     return { file, at, settings: { ...restored.settings, engineVersion: "" } };
   };
   await seedDirectories(places, source, output);
@@ -172,7 +178,7 @@ export async function restoreCluster(
   return restored;
 }
 
-/** The file gets its name when it is complete and checked. */
+/** Restores into a temporary file, and renames it into place once it is complete and verified. */
 async function restoreFile(
   task: Task,
   path: string,
@@ -267,9 +273,7 @@ function report(
   }
   output.out(`${what} as of entry ${index}, committed at ${time}\n`);
   if (next !== null) {
-    output.out(
-      `the first write that is left out: entry ${next.index} of ${formatTime(next.timeMs)}\n`,
-    );
+    output.out(`first write not included: entry ${next.index} of ${formatTime(next.timeMs)}\n`);
   }
   output.out(`${comparisonText(restored)}\n`);
   const first = (verifiedIndex ?? plan.base.index) + 1;

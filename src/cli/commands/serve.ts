@@ -1,4 +1,4 @@
-/** `balsa serve`: runs one node in this process until a signal stops it. `server/serve-node.ts` has the node itself. */
+/** `balsa serve`: runs one node in this process until a signal stops it. The node is assembled in `server/serve-node.ts`. */
 
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
@@ -25,8 +25,8 @@ import {
   MIB,
   parseHostPort,
   parseId,
+  parseInteger,
   parsePeers,
-  parseWhole,
   type TlsFlags,
   tlsOf,
   tlsOptions,
@@ -43,10 +43,10 @@ import {
 import { onInputEnd, onStopSignals } from "../shutdown.ts";
 import { prepareDirectory } from "../start-checks.ts";
 
-type WholeNumber = readonly [what: string, byDefault: number, min: number, max: number];
-type Tuning = { readonly [name in keyof NodeOptions]?: WholeNumber };
+type IntegerOption = readonly [what: string, byDefault: number, min: number, max: number];
+type Tuning = { readonly [name in keyof NodeOptions]?: IntegerOption };
 
-/** Options of the same name in `NodeOptions`: what they are, default, least and most. */
+/** Numeric options, named as in `NodeOptions`, each with its description, default, minimum and maximum. */
 const TIMES = {
   heartbeatMs: ["interval between the leader's heartbeats", 100, 10, 10_000],
   electionMs: ["time without a leader before an election", 500, 30, 600_000],
@@ -55,41 +55,46 @@ const TIMES = {
   transactionIdleMs: ["time limit between two requests of a transaction", 30_000, 1, DAY_MS],
   transactionTotalMs: ["time limit of a transaction", 120_000, 1, DAY_MS],
   snapshotMsMax: [
-    "time for which a streamed read may hold up the WAL or other reads",
+    "maximum time a streamed read may pin the WAL or delay other reads",
     60_000,
     100,
     DAY_MS,
   ],
-  scrubIntervalMs: ["interval of checks of the stored log; 0: never", 3_600_000, 0, DAY_MS],
-  archiveIntervalMs: ["longest time until a write is archived", 10_000, 100, DAY_MS],
+  scrubIntervalMs: [
+    "interval between checks of the stored log; 0 disables them",
+    3_600_000,
+    0,
+    DAY_MS,
+  ],
+  archiveIntervalMs: ["maximum delay before a write is archived", 10_000, 100, DAY_MS],
 } satisfies Tuning;
 
 const RESOURCES = {
-  readersMin: ["least reader processes", 1, 1, 64],
-  readersMax: ["most reader processes", 4, 1, 64],
-  snapshotBytesMax: ["WAL size from which long reads are ended", 256 * MIB, MIB, 2 ** 40],
+  readersMin: ["minimum number of reader processes", 1, 1, 64],
+  readersMax: ["maximum number of reader processes", 4, 1, 64],
+  snapshotBytesMax: ["WAL size at which long reads are cancelled", 256 * MIB, MIB, 2 ** 40],
   logTailEntries: ["log entries kept for nodes that were offline", 100_000, 1, 10_000_000],
-  logTailBytes: ["most bytes of these entries", 64 * MIB, 4096, 2 ** 40],
-  logHoldBytes: ["most log bytes kept for slow followers", 1024 * MIB, 4096, 2 ** 40],
-  minFreeBytes: ["free disk space that new data must leave", 64 * MIB, 0, 2 ** 40],
-  archiveKeepDays: ["days of which the archive keeps every moment; 0: all", 0, 0, 36_500],
-  archiveHoldBytes: ["most log bytes kept until they are archived", 4096 * MIB, 4096, 2 ** 40],
+  logTailBytes: ["maximum total size of those entries", 64 * MIB, 4096, 2 ** 40],
+  logHoldBytes: ["maximum log bytes kept for slow followers", 1024 * MIB, 4096, 2 ** 40],
+  minFreeBytes: ["free disk space below which writes are rejected", 64 * MIB, 0, 2 ** 40],
+  archiveKeepDays: ["days of history to keep in the archive; 0 keeps everything", 0, 0, 36_500],
+  archiveHoldBytes: ["maximum log bytes kept until they are archived", 4096 * MIB, 4096, 2 ** 40],
 } satisfies Tuning;
 
 const LIMITS: { readonly [name in keyof Limits]: string } = {
   requestBytes: "bytes of a request's statements and parameters",
-  valueBytes: "bytes of one text or blob",
+  valueBytes: "bytes of one text or blob value",
   statementBytes: "bytes of one statement or script",
   statements: "statements in one batch or script",
   parameters: "parameters of one statement",
   resultBytes: "bytes of rows that a write returns",
-  pendingWrites: "writes that wait on this node",
-  pendingReads: "reads that wait on this node",
-  pendingBytes: "bytes of the writes, and of the reads, that wait on this node",
+  pendingWrites: "pending writes on this node",
+  pendingReads: "pending reads on this node",
+  pendingBytes: "bytes of pending writes, and of pending reads, on this node",
   memoryBytes: "memory of a process that executes requests",
 };
 
-/** Options as commander returns them: those with a number in `NodeOptions` and `Limits` by their names. */
+/** The options as parsed by commander. Numeric options have the same names as in `NodeOptions` and `Limits`. */
 interface ServeOptions
   extends Partial<Record<keyof typeof TIMES | keyof typeof RESOURCES, number>>,
     TlsFlags,
@@ -98,7 +103,7 @@ interface ServeOptions
       "id" | "dir" | "archive" | "autoVacuum" | "acceptChangedFile" | "engineVersion"
     > {
   readonly listen: string;
-  /** Not needed with `join`. */
+  /** Not required with `join`. */
   readonly peers?: ReadonlyMap<number, string>;
   readonly join?: boolean;
   readonly advertise?: string;
@@ -122,73 +127,73 @@ export function define(command: Command, output: Output, finish: Finish): void {
     command.addOption(option);
     return option;
   };
-  add("--id <id>", "id of this node, from 1", "BALSA_ID", parseId);
+  add("--id <id>", "id of this node, 1 or greater", "BALSA_ID", parseId);
   add("--dir <dir>", "data directory; created if missing", "BALSA_DIR");
   add("--listen <host:port>", "address to listen on", "BALSA_LISTEN", parseHostPort);
-  const peers = "all first members of a new cluster: 1=HOST:PORT,2=HOST:PORT,…";
+  const peers = "all initial members of a new cluster: 1=HOST:PORT,2=HOST:PORT,…";
   add("--peers <list>", peers, "BALSA_PEERS", parsePeers);
   command.option("--join", "instead of --peers: wait for balsa member add");
   const advertise =
     "address for clients and other nodes (default: --listen, or this node's entry in --peers)";
   add("--advertise <host:port>", advertise, "BALSA_ADVERTISE", parseHostPort);
-  const hosts =
-    "more names by which HTTP clients without TLS may address this node: NAME,.DOMAIN,…";
+  const hosts = "additional host names that HTTP clients may use without TLS: NAME,.DOMAIN,…";
   add("--allowed-hosts <list>", hosts, "BALSA_ALLOWED_HOSTS", (text) =>
     text.trim().split(/\s*,\s*/),
   );
   const archive =
-    "back the cluster up to this place continuously: file:///DIR or s3://BUCKET/PREFIX";
+    "continuously back up the cluster to this location: file:///DIR or s3://BUCKET/PREFIX";
   add("--archive <url>", archive, "BALSA_ARCHIVE");
   for (const option of tlsOptions()) command.addOption(option);
   command
     .option(
       "--insecure",
-      "accept connections without TLS, also from other machines (env: BALSA_INSECURE=1)",
+      "accept connections without TLS, even from other machines (env: BALSA_INSECURE=1)",
     )
     .option("--until-eof", "stop at the end of standard input, for example when the parent exits")
     .addOption(extensionOption())
     .addOption(autoVacuumOption())
     .addOption(acceptOption())
     .addOption(logLevelOption())
-    .addOption(new Option("--engine-version <text>", "for tests of upgrades").hideHelp());
+    .addOption(new Option("--engine-version <text>", "for testing upgrades").hideHelp());
   command.addOption(
-    new Option("--log-format <format>", "auto: text on a terminal, else json")
+    new Option("--log-format <format>", "auto: text on a terminal, otherwise json")
       .env("BALSA_LOG_FORMAT")
       .choices(LOG_FORMATS)
       .default("auto"),
   );
-  const addWhole = (group: string, name: string, [what, shown, min, max]: WholeNumber) => {
+  const addInteger = (group: string, name: string, [what, shown, min, max]: IntegerOption) => {
     const flag = name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
     const unit = /(ms|bytes)(-max)?$/.exec(flag)?.[1] ?? "n";
     const variable = `BALSA_${flag.replaceAll("-", "_").toUpperCase()}`;
     const text = `${what} (default: ${shown})`;
-    add(`--${flag} <${unit}>`, text, variable, parseWhole(min, max)).helpGroup(group);
+    add(`--${flag} <${unit}>`, text, variable, parseInteger(min, max)).helpGroup(group);
   };
-  const check = "hours between comparisons of all nodes' content; 0: never (default: 24)";
+  const check = "hours between content checks across all nodes; 0 disables them (default: 24)";
   add("--content-check-hours <n>", check, "BALSA_CONTENT_CHECK_HOURS", Number).helpGroup("Times:");
-  for (const [name, time] of Object.entries(TIMES)) addWhole("Times:", name, time);
-  for (const [name, size] of Object.entries(RESOURCES)) addWhole("Resources:", name, size);
+  for (const [name, time] of Object.entries(TIMES)) addInteger("Times:", name, time);
+  for (const [name, size] of Object.entries(RESOURCES)) addInteger("Resources:", name, size);
   for (const [key, what] of Object.entries(LIMITS)) {
     const name = key as keyof Limits;
     const max = LIMITS_MAX[name] ?? 2 ** 40;
-    addWhole("Limits of requests:", limitOption(name), [what, DEFAULT_LIMITS[name], 1, max]);
+    addInteger("Request limits:", limitOption(name), [what, DEFAULT_LIMITS[name], 1, max]);
   }
   command.addHelpText("after", HELP_END);
   command.action(async () => finish(await serve(completeOptions(command, output), output)));
 }
 
 const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0.1:4001" };
-/** Options that say nothing about which node this is. */
+/** Options that do not affect the node's identity. */
 const NEUTRAL: ReadonlySet<string> = new Set(["logLevel", "logFormat", "untilEof"]);
 
 const HELP_END = `
-Without options and variables, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
-With any other than those for its log, it needs --id, --dir, --listen, and --peers or --join.`;
+With no options or environment variables, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
+If any option other than the logging options is set, it requires --id, --dir, --listen, and --peers or --join.`;
 
 /**
- * Defaults are for a node without any configuration: one that has lost a part of it must not become a new cluster.
+ * Fills in the development defaults, but only if the node has no configuration at all. A node that has lost part of its
+ * configuration must not form a new cluster.
  *
- * @throws CliError that names all missing options
+ * @throws CliError that lists all missing options
  */
 export function completeOptions(command: Command, output: Pick<Output, "err">): ServeOptions {
   const options = command.opts<ServeOptions>();
@@ -197,7 +202,7 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
     const source = NEUTRAL.has(name) ? undefined : command.getOptionValueSource(name);
     return source === undefined ? [] : [source === "env" ? option.envVar : option.long];
   });
-  if (isYes("BALSA_INSECURE")) given.push("BALSA_INSECURE");
+  if (isEnvTrue("BALSA_INSECURE")) given.push("BALSA_INSECURE");
   if (given.length === 0) {
     const { id, dir, listen } = DEVELOPMENT;
     output.err(
@@ -212,23 +217,23 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
   if (missing.length === 0) return options;
   const message =
     `${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing. Because ${given[0]} is set, there are no defaults: ` +
-    "a node needs --id, --dir, --listen, and either --peers with the first members of a new cluster " +
+    "a node needs --id, --dir, --listen, and either --peers with the initial members of a new cluster " +
     "(such as 1=127.0.0.1:4001), or --join to be added to a running cluster.\n" +
     `For a development node with another port or directory, run: ${PROGRAM} cluster --nodes 1 --port PORT --dir DIR`;
   throw new CliError(EXIT.usage, message);
 }
 
-/** `requestBytes` → `maxRequestBytes`. */
+/** Returns the option name for a limit: `requestBytes` becomes `maxRequestBytes`. */
 function limitOption(name: string): string {
   return `max${name.charAt(0).toUpperCase()}${name.slice(1)}`;
 }
 
-/** Time limit for writing the last log lines. */
+/** How long to wait for the last log lines to be written. */
 const FLUSH_MS_MAX = 1_000;
 
-/** Resolves when the node has stopped, by a signal or after a fatal error. @throws BalsaError, CliError */
+/** Runs the node until a signal or a fatal error stops it. @throws BalsaError or CliError if it cannot start */
 async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
-  const insecure = options.insecure ?? isYes("BALSA_INSECURE");
+  const insecure = options.insecure ?? isEnvTrue("BALSA_INSECURE");
   const { listen, advertise, allowedHosts } = options;
   const listed = options.peers?.get(options.id);
   if (options.peers !== undefined && listed === undefined && options.join !== true) {
@@ -249,15 +254,16 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const writer = new LogWriter(2);
   const { logLevel: level, logFormat: format } = options;
   const logger = openLogger({ level, format, base: { node: options.id } }, writer);
-  const ending = new Ending(writer);
+  const shutdown = new Shutdown(writer);
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
     served.node.onHalt = (error) => {
-      // A supervisor would restart the node on an empty mount point, where a single node forms a new cluster.
-      if (!(error instanceof LogMissingError)) ending.end(error);
+      // Keep running if the log is missing: a supervisor would restart the node on an empty mount point, where a single node
+      // would form a new cluster.
+      if (!(error instanceof LogMissingError)) shutdown.end(error);
     };
-    if (options.untilEof === true) onInputEnd((why) => ending.end(why));
-    const why = await ending.promise;
+    if (options.untilEof === true) onInputEnd((why) => shutdown.end(why));
+    const why = await shutdown.promise;
     if (why instanceof Error) {
       logger.error({ error: why.message }, "the node has halted");
       output.error(`node ${options.id} has halted: ${why.message}`);
@@ -267,26 +273,26 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
     await served.stop();
     return why instanceof Error ? EXIT.failed : EXIT.ok;
   } finally {
-    ending.forget();
-    if (!(await writer.flush(FLUSH_MS_MAX))) ending.endNow();
+    shutdown.forget();
+    if (!(await writer.flush(FLUSH_MS_MAX))) shutdown.endNow();
   }
 }
 
 /**
- * Collects garbage when the heap has doubled. V8's default lets it grow to a multiple under a flood of requests; more frequent
- * collections cost throughput.
+ * Triggers garbage collection whenever the heap has doubled. V8's default lets it grow several times over under heavy load,
+ * while more frequent collections would cost throughput.
  */
 function keepHeapSmall(): void {
   setFlagsFromString("--heap-growing-percent=100");
 }
 
-function isYes(variable: string): boolean {
+function isEnvTrue(variable: string): boolean {
   return ["1", "true", "yes"].includes((process.env[variable] ?? "").toLowerCase());
 }
 
 function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
   const given = options as unknown as { readonly [name: string]: unknown };
-  /** Absent options must stay absent: the node has their defaults. */
+  /** Copies only the options that are set, so that the node applies its own defaults. */
   const pick = (names: readonly string[], optionOf = (name: string) => name) =>
     Object.fromEntries(
       names.flatMap((name) => {
@@ -312,8 +318,8 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
   };
 }
 
-/** First reason for the process to end: the node's fatal error, or the name of a signal. */
-class Ending {
+/** Captures the first reason to shut down: a fatal error in the node, or the name of a signal. */
+class Shutdown {
   readonly promise: Promise<Error | string>;
   readonly forget: () => void;
   end: (why: Error | string) => void = () => {};
@@ -332,11 +338,11 @@ class Ending {
     );
   }
 
-  /** `process.exit` would wait for a thread that is blocked by a write to a full pipe. */
+  /** Kills the process. `process.exit` would wait for a thread that is blocked writing to a full pipe. */
   endNow(): void {
     process.kill(process.pid, "SIGKILL");
   }
 }
 
-/** Exit status after a second signal; shells use it for Ctrl-C. */
+/** Exit status after a second signal, which by shell convention means Ctrl-C. */
 const ABANDONED = 130;

@@ -12,7 +12,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .argument("<name>", "foreign_keys (on in a new cluster) or recursive_triggers (off)")
     .argument("<value>", "on or off", (value) => {
       if (value === "on" || value === "off") return value;
-      throw new InvalidArgumentError("Allowed are on and off.");
+      throw new InvalidArgumentError("Allowed values are on and off.");
     });
   connectionOptions(command, "for the whole command", 10_000);
   command.action(async (name: string, value: "on" | "off", options) => {

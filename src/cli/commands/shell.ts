@@ -1,4 +1,4 @@
-/** `balsa shell`: an interactive shell like sqlite3, on a running cluster. */
+/** `balsa shell`: an interactive shell for a running cluster, modeled on sqlite3. */
 
 import { fstatSync, readFileSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
@@ -37,10 +37,10 @@ const KEYWORDS = [
 ];
 
 const HELP_HINT =
-  "Statements end with a semicolon. .help lists the commands, and .quit or Ctrl-D leaves.\n";
+  "Statements end with a semicolon. .help lists the commands, and .quit or Ctrl-D exits.\n";
 const NO_COMMIT = "the input ends before the COMMIT of its transaction, which was rolled back";
-/** What users of other shells type. It is no SQL, so the shell would wait for the rest of a statement. */
-const OF_OTHER_SHELLS = /^\s*(?:(?:help|exit|quit|\?)\s*;?\s*$|\\)/i;
+/** Matches commands from other shells. They are not SQL, so the shell would otherwise wait for the rest of a statement. */
+const FOREIGN_COMMAND = /^\s*(?:(?:help|exit|quit|\?)\s*;?\s*$|\\)/i;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -55,24 +55,24 @@ export function define(command: Command, output: Output, finish: Finish): void {
       const isInteractive = process.stdin.isTTY === true;
       const shell = new Shell(db, output, isInteractive);
       if (isInteractive) output.err(greeting(await db.status(), command) + HELP_HINT);
-      finish(isInteractive ? await converse(shell, db) : await runInput(shell));
+      finish(isInteractive ? await runInteractive(shell, db) : await runInput(shell));
     });
   });
 }
 
-/** Names the cluster and the user. */
+/** Formats the banner that identifies the cluster and the user. */
 function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
   const [status] = nodes.flatMap((node) => node.status ?? []);
   if (status === undefined) {
     const reasons = nodes.map(({ error }) => `${errorText(error)}\n`).join("");
-    return `${reasons}No node answers; each statement tries again.${startHint(command)}\n`;
+    return `${reasons}No node is reachable; each statement will try to reconnect.${startHint(command) ?? ""}\n`;
   }
   const { version, clusterId, members, caller } = status;
   const size = `${members.length} ${members.length === 1 ? "node" : "nodes"}`;
   const leads = leader === null ? "no leader" : `leader ${leader.address}`;
   const user = caller?.user
     ? `as ${caller.user}, with the role ${caller.role}`
-    : "without a user, with all rights";
+    : "anonymously, with full access";
   return `Balsa ${version}, cluster ${clusterId || "not formed yet"}: ${size}, ${leads}\nConnected ${user}\n`;
 }
 
@@ -80,7 +80,7 @@ async function runInput(shell: Shell): Promise<ExitCode> {
   const found = fstatSync(process.stdin.fd);
   const bytes = found.isFile() ? found.size : null;
   const cancel = () => void shell.cancel();
-  const forget = onStopSignals(cancel, cancel);
+  const unsubscribe = onStopSignals(cancel, cancel);
   const onOutputEnd = () => shell.signal.aborted || cancel();
   outputEnd.signal.addEventListener("abort", onOutputEnd);
   try {
@@ -90,20 +90,20 @@ async function runInput(shell: Shell): Promise<ExitCode> {
     return EXIT.ok;
   } catch (error) {
     const wasOpen = shell.isInTransaction;
-    // The first error is the one to report.
+    // Report the original error rather than a failure to close.
     await shell.close().catch(() => {});
     if (!isInterruption(causeOf(error))) throw error;
     const why = outputEnd.signal.aborted ? "the output was closed: " : "";
     const undone = wasOpen ? ", but the open transaction was rolled back" : "";
     throw new CliError(EXIT.failed, why + errorText(error) + undone, error);
   } finally {
-    forget();
+    unsubscribe();
     outputEnd.signal.removeEventListener("abort", onOutputEnd);
   }
 }
 
-/** Reads lines from the terminal until `.quit` or Ctrl-D. Errors are shown, and the shell goes on. */
-async function converse(shell: Shell, db: Database): Promise<ExitCode> {
+/** Runs the interactive loop until `.quit` or Ctrl-D. Errors are printed and do not end the session. */
+async function runInteractive(shell: Shell, db: Database): Promise<ExitCode> {
   const historyFile = join(homedir(), ".balsa_history");
   const input = createInterface({
     input: process.stdin,
@@ -123,39 +123,39 @@ async function converse(shell: Shell, db: Database): Promise<ExitCode> {
     history = lines;
   });
   input.on("SIGINT", () => {
-    // The prompt follows the error.
+    // The prompt is printed after the cancelled statement's error.
     if (shell.cancel()) return;
     const hasText = input.line !== "";
     shell.output.err(
-      shell.discard() || hasText ? "\n" : "\nleave the shell with .quit or Ctrl-D\n",
+      shell.discard() || hasText ? "\n" : "\nuse .quit or Ctrl-D to exit the shell\n",
     );
     input.write(null, { ctrl: true, name: "u" });
     input.setPrompt(shell.prompt);
     input.prompt();
   });
-  const status = await answerLines(shell, input);
+  const status = await executeLines(shell, input);
   if (history.length > 0) {
     writeFileSync(historyFile, `${history.toReversed().join("\n")}\n`, { mode: PRIVATE_FILE });
   }
   return status;
 }
 
-/** Also after a signal or the loss of the terminal, it ends by rolling back an open transaction. */
-async function answerLines(shell: Shell, input: Interface): Promise<ExitCode> {
+/** Executes each typed line. An open transaction is rolled back on exit, even after a signal or the loss of the terminal. */
+async function executeLines(shell: Shell, input: Interface): Promise<ExitCode> {
   let isStopped = false;
   const stop = () => {
     isStopped = true;
     shell.cancel();
     input.close();
   };
-  const forget = onStopSignals(stop, stop);
-  // A terminal that is gone cannot be reset.
+  const unsubscribe = onStopSignals(stop, stop);
+  // Resetting a closed terminal fails.
   process.stdin.on("error", () => {});
   try {
     input.setPrompt(shell.prompt);
     input.prompt();
     for await (const line of input) {
-      if (!shell.isPending && OF_OTHER_SHELLS.test(line)) shell.output.err(HELP_HINT);
+      if (!shell.isPending && FOREIGN_COMMAND.test(line)) shell.output.err(HELP_HINT);
       else await shell.type(line).catch((error: unknown) => showError(shell, error));
       if (shell.isOver || isStopped) break;
       input.setPrompt(shell.prompt);
@@ -164,13 +164,15 @@ async function answerLines(shell: Shell, input: Interface): Promise<ExitCode> {
   } finally {
     input.close();
     await shell.close().catch((error: unknown) => showError(shell, error));
-    forget();
+    unsubscribe();
   }
   return isStopped ? EXIT.failed : EXIT.ok;
 }
 
 function showError(shell: Shell, thrown: unknown): void {
-  const text = isInterruption(thrown) ? "interrupted" : errorText(thrown) + deadlineHint(thrown);
+  const text = isInterruption(thrown)
+    ? "interrupted"
+    : errorText(thrown) + (deadlineHint(thrown) ?? "");
   shell.output.err(`${shell.signal.aborted ? "\n" : ""}${colored("red", text, process.stderr)}\n`);
   const error = causeOf(thrown);
   if (
@@ -178,12 +180,12 @@ function showError(shell: Shell, thrown: unknown): void {
     error instanceof BalsaError &&
     (error.code.startsWith("TRANSACTION") || "activity" in error.facts)
   ) {
-    shell.output.err("nothing of the transaction is left: continue with ROLLBACK;\n");
+    shell.output.err("the transaction was aborted: enter ROLLBACK; to continue\n");
   }
-  if (exitCodeOf(error) === EXIT.noCluster) shell.output.err("try again, or look at .status\n");
+  if (exitCodeOf(error) === EXIT.noCluster) shell.output.err("try again, or check .status\n");
 }
 
-/** The newest line first, as readline needs it. */
+/** Reads the history file, newest line first, as readline expects. */
 function readHistory(file: string): string[] {
   try {
     return readFileSync(file, "utf8").split("\n").filter(Boolean).reverse();
@@ -192,7 +194,7 @@ function readHistory(file: string): string[] {
   }
 }
 
-/** Dot commands, tables, columns and some keywords that begin with the last word. */
+/** Returns the dot commands, tables, columns and keywords that complete the last word. */
 async function completionsOf(db: Database, line: string): Promise<[string[], string]> {
   const word = /[\w.]*$/.exec(line)?.[0] ?? "";
   if (line.startsWith(".") && word === line) {

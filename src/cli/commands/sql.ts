@@ -14,7 +14,7 @@ import type { Value } from "../../model/value.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { jsonText } from "../cell.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
-import { DAY_MS, parseWhole } from "../options.ts";
+import { DAY_MS, parseInteger } from "../options.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { RowPrinter } from "../row-printer.ts";
@@ -40,9 +40,9 @@ export function define(command: Command, output: Output, finish: Finish): void {
         .default("linearizable"),
     )
     .addOption(
-      new Option("--max-staleness-ms <ms>", "with --consistency stale: greatest age of the data")
+      new Option("--max-staleness-ms <ms>", "with --consistency stale: maximum age of the data")
         .env("BALSA_MAX_STALENESS_MS")
-        .argParser(parseWhole(1, DAY_MS)),
+        .argParser(parseInteger(1, DAY_MS)),
     )
     .option(
       "--json",
@@ -51,11 +51,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .action(async (sql: string, options) => finish(await runSql(sql, options, output)));
 }
 
-/** @throws SqlError, BalsaError, CliError */
+/** Runs the SQL and prints its result. @throws SqlError, BalsaError or CliError */
 async function runSql(argument: string, options: SqlOptions, output: Output): Promise<ExitCode> {
   const sql = argument === "-" ? decodeUtf8(await buffer(process.stdin), "the input") : argument;
   const kind = kindOf(sql);
-  // A migration file may hold comments alone.
+  // Piped input, such as a migration file, may contain only comments.
   if (kind === "nothing" && argument !== "-") {
     throw new CliError(EXIT.usage, "the argument contains no SQL statement");
   }
@@ -64,7 +64,7 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
   const db = connect({ ...clientOptions(options), consistency, ...bound, raw: true });
   try {
     if (kind === "script" || kind === "nothing") {
-      // A dump may have rows without a parent.
+      // A dump that turns foreign keys off may contain orphaned rows.
       const first = controlOf(splitStatements(sql)[0]?.text ?? "");
       const on = first.kind === "keys" && first.isOff ? db.with(withKeysOff()) : db;
       showScript(await on.exec(sql).catch(adviseLoad), options, output);

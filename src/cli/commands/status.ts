@@ -1,4 +1,4 @@
-/** `balsa status`: shows the nodes and the problems of a cluster, or the slowest statements, as a table or as JSON. */
+/** `balsa status`: shows a cluster's nodes and problems, or its slowest statements, as a table or JSON. */
 
 import type { Command } from "commander";
 import { summarize } from "../../client/admin/status.ts";
@@ -29,10 +29,10 @@ const HELP_END = `
 Exit status: 0 healthy, 4 only warnings, 1 a critical problem, 3 no leader or no answer.`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  connectionOptions(command, "for the answer of a node", 2_000);
+  connectionOptions(command, "for each node to respond", 2_000);
   command
     .option("--json", "print the problems and nodes, or the statements, as JSON")
-    .option("--slow", "show the slowest statements of all nodes since their start")
+    .option("--slow", "show the slowest statements on all nodes since they started")
     .addHelpText("after", HELP_END)
     .action(async (options: StatusOptions) => {
       const show = options.slow === true ? showSlowStatements : showStatus;
@@ -54,7 +54,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
   return healthExitCode(status);
 }
 
-/** The default endpoints are a guess. Those at which nothing listens are no problem, unless a member has the address. */
+/** Drops unreachable default endpoints that belong to no member, since the defaults are only a guess. */
 function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
   const members = cluster.nodes.flatMap(({ status }) => status?.members ?? []);
   if (members.length === 0) return cluster;
@@ -77,8 +77,8 @@ function reportNoAnswer(
   for (const { message } of refusals) output.error(message);
   const tlsHint =
     options.tlsCa === undefined
-      ? "\nOn the machine of a node, load its variables first: set -a; . /etc/balsa/node.env"
-      : "";
+      ? "\nOn a node's machine, load its environment first: set -a; . /etc/balsa/node.env"
+      : undefined;
   const hint = refusals.length > 0 ? tlsHint : startHint(command);
   output.error(
     new CliError(EXIT.noCluster, `no node answers at ${options.endpoints.join(", ")}`),
@@ -86,7 +86,7 @@ function reportNoAnswer(
   );
 }
 
-/** The age of the continuous backup, by the node that knows its newest entry. */
+/** Describes how current the continuous backup is, according to the node with the highest archived index. */
 export function backupText({ nodes }: ClusterStatus): string {
   const found = nodes.flatMap(({ status }) => status?.archive ?? []);
   const [best] = found.sort((a, b) => b.archivedIndex - a.archivedIndex || b.lagMs - a.lagMs);
@@ -97,25 +97,25 @@ export function backupText({ nodes }: ClusterStatus): string {
   return `continuous backup: up to log entry ${best.archivedIndex}${age}\n`;
 }
 
-/** The engine version of the cluster, and nodes that run another one. */
+/** Describes the cluster's engine version, and any nodes that run a different one. */
 export function engineText(cluster: ClusterStatus): string {
   const { engineVersion = "" } = newestOf(cluster) ?? {};
   if (engineVersion === "") return "";
   const lines = cluster.nodes.map(({ status }) => {
     const { id = 0, ownEngineVersion: own = "" } = status ?? {};
     if (own === "" || own === engineVersion) return "";
-    // During an upgrade the former leader leads until another node takes over.
-    return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and does not lead"}\n`;
+    // During an upgrade, the old leader remains leader until another node takes over.
+    return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and cannot become leader"}\n`;
   });
   return `engine version ${engineVersion}\n${lines.join("")}`;
 }
 
-/** Settings that were changed. */
+/** Lists the settings that differ from their defaults. */
 function settingsText(cluster: ClusterStatus): string {
   return (newestOf(cluster)?.settings ?? []).map((setting) => `setting ${setting}\n`).join("");
 }
 
-/** The node with the highest applied index knows the cluster's settings best: a new leader may have to apply them yet. */
+/** Returns the node with the highest applied index, which has the latest settings. A new leader may not have applied them yet. */
 function newestOf({ nodes }: ClusterStatus): NodeStatus | undefined {
   const found = nodes.flatMap(({ status }) => status ?? []);
   return found.sort((one, other) => other.appliedIndex - one.appliedIndex)[0];
@@ -159,10 +159,10 @@ function formatBytes(bytes: number): string {
   return mib < 1 ? `${(bytes / 1024).toFixed(0)} KiB` : `${mib.toFixed(1)} MiB`;
 }
 
-/** `balsa member list` shows these; JSON omits undefined members. */
+/** Hides the fields that `balsa member list` shows, as JSON omits undefined properties. */
 const WITHOUT_MEMBERS = { members: undefined, configurationIndex: undefined };
 
-/** Nodes that did not answer have only `endpoint` and `error`. */
+/** Formats the status as JSON. Unreachable nodes have only `endpoint` and `error`. */
 export function formatJson(cluster: ClusterStatus): string {
   const nodes = cluster.nodes.map(({ endpoint, status, error }) => {
     if (status !== null) {
@@ -176,7 +176,7 @@ export function formatJson(cluster: ClusterStatus): string {
   return `${JSON.stringify({ healthy, problems, canLose, leader, nodes }, null, 2)}\n`;
 }
 
-/** A statement with the nodes that executed it slowly. */
+/** A slow statement, with the nodes that reported it. */
 interface ClusterStatement extends SlowStatement {
   readonly nodes: readonly number[];
 }

@@ -1,4 +1,4 @@
-/** `balsa transfer`: makes another node the leader. */
+/** `balsa transfer`: transfers leadership to another node. */
 
 import { type Command, Option } from "commander";
 import { connectionOptions, withAdmin } from "../connection-options.ts";
@@ -9,9 +9,10 @@ export function define(command: Command, output: Output, finish: Finish): void {
   connectionOptions(command, "for the whole command", 10_000);
   command
     .addOption(
-      new Option("--to <id>", "id of the new leader (default: the most recent voter)").argParser(
-        parseId,
-      ),
+      new Option(
+        "--to <id>",
+        "id of the new leader (default: the most up-to-date voter)",
+      ).argParser(parseId),
     )
     .action(async (options) => {
       const leader = await withAdmin(options, (admin) => admin.transferLeadership(options.to ?? 0));

@@ -1,4 +1,4 @@
-/** `balsa upgrade`: completes a rolling upgrade, after which only nodes of the new engine version lead. */
+/** `balsa upgrade`: completes a rolling upgrade, after which only nodes on the new engine version can become leader. */
 
 import type { Command } from "commander";
 import { connectionOptions, withAdmin } from "../connection-options.ts";
@@ -6,12 +6,15 @@ import { EXIT, type Finish, type Output } from "../result.ts";
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "complete a rolling upgrade: when all voters run the new engine version, only nodes of that version lead",
+    "complete a rolling upgrade: once all voters run the new engine version, only nodes on that version can become leader",
   );
   connectionOptions(command, "for the whole command", 10_000);
   command
     .option("--to <version>", "new engine version (default: the one that the voters run)")
-    .option("--majority", "do it when a majority runs the new version; the others cannot lead")
+    .option(
+      "--majority",
+      "proceed if a majority runs the new version; the other nodes cannot become leader",
+    )
     .action(async (options) => {
       const { to: version = "", majority = false } = options;
       const now = await withAdmin(options, (admin) => admin.upgrade({ version, majority }));

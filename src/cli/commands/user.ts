@@ -1,10 +1,10 @@
-/** `balsa user`: users, their roles and API tokens. */
+/** `balsa user`: manages users, their roles and their API tokens. */
 
 import { type Command, Option } from "commander";
 import type { Role, UserStatus } from "../../client/index.ts";
 import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { DAY_MS, parseWhole } from "../options.ts";
+import { DAY_MS, parseInteger } from "../options.ts";
 import { CliError, EXIT, type Finish, type Output } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
 
@@ -15,7 +15,7 @@ interface TokenOptions extends ConnectionOptions {
 
 const HELP = `
 Roles apply to the whole database: read; write, which includes read; admin, which includes both.
-A user logs in with a token, or with its certificate from balsa cert --client NAME. The user admin always exists.
+A user logs in with a token, or with a certificate from balsa cert --client NAME. The user admin always exists.
 Tokens and roles take effect on all nodes within a second. Nodes without TLS serve everyone.`;
 
 export function define(user: Command, output: Output, finish: Finish): void {
@@ -23,7 +23,7 @@ export function define(user: Command, output: Output, finish: Finish): void {
   user.addHelpText("after", HELP);
   const add = (name: string, description: string) =>
     connectionOptions(user.command(name).description(description), "for the whole command", 10_000);
-  add("add", "add a user, or change the role of one")
+  add("add", "add a user, or change an existing user's role")
     .argument("<name>", "letters, digits, dots, dashes and underscores")
     .addOption(new Option("--role <role>", "what the user may do").choices(ROLES).default("write"))
     .action(async (name: string, options: ConnectionOptions & { readonly role: Role }) => {
@@ -32,22 +32,22 @@ export function define(user: Command, output: Output, finish: Finish): void {
       output.err(`create a token with: balsa user token ${name}\n`);
       finish(EXIT.ok);
     });
-  add("remove", "remove a user with its tokens, and end its connections")
+  add("remove", "remove a user and their tokens, and close their connections")
     .argument("<name>", "the user")
     .action(async (name: string, options: ConnectionOptions) => {
       await withAdmin(options, async (admin) => {
         findUser(await admin.users(), name);
         await admin.removeUser(name);
       });
-      const what = name === FIRST_ADMIN ? `the tokens of ${name} are` : `user ${name} is`;
-      output.out(`${what} removed\n`);
+      const what = name === FIRST_ADMIN ? `all tokens of ${name}` : `user ${name}`;
+      output.out(`removed ${what}\n`);
       finish(EXIT.ok);
     });
-  add("token", "create an API token, and print it once; or remove one")
+  add("token", "create an API token and print it once, or remove a token")
     .argument("<name>", "the user")
     .addOption(
       new Option("--days <n>", "days until the token expires (default: never)").argParser(
-        parseWhole(1, 36_500),
+        parseInteger(1, 36_500),
       ),
     )
     .addOption(new Option("--remove <id>", "remove this token; balsa user list shows its id"))
@@ -65,7 +65,7 @@ export function define(user: Command, output: Output, finish: Finish): void {
     });
 }
 
-/** Only the token goes to the standard output, so that scripts can store it. */
+/** Creates a token. Only the token itself goes to stdout, so that scripts can capture it. */
 async function createToken(name: string, options: TokenOptions, output: Output): Promise<void> {
   const { days } = options;
   const expires = days === undefined ? undefined : new Date(Date.now() + days * DAY_MS);
@@ -91,7 +91,7 @@ async function removeToken(
     }
     await admin.removeToken(token.sha256);
   });
-  output.out(`the token ${id} of ${name} is removed\n`);
+  output.out(`removed token ${id} of ${name}\n`);
 }
 
 function findUser(users: readonly UserStatus[], name: string): UserStatus {
@@ -100,7 +100,7 @@ function findUser(users: readonly UserStatus[], name: string): UserStatus {
   throw new CliError(EXIT.failed, `there is no user ${name}: see balsa user list`);
 }
 
-/** Digits of a hash that are shown as the token's id. */
+/** Number of hash digits shown as a token's id. */
 const ID_DIGITS = 12;
 const COLUMNS: readonly Column[] = [
   { title: "USER" },

@@ -1,6 +1,6 @@
 /**
- * `balsa vacuum`: returns unused space of the databases to the disk, one node at a time. A node is slow meanwhile, so a leader
- * first transfers the leadership. A node catches up before its turn, so that it has applied the latest deletions, and after it.
+ * `balsa vacuum`: reclaims unused disk space, one node at a time. Compaction slows a node down, so the leader transfers
+ * leadership first. Each node catches up before its turn, so that it has applied the latest deletions, and again afterwards.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
@@ -13,21 +13,21 @@ import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../resu
 import { untilInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface VacuumOptions extends ConnectionOptions {
-  /** Absent: all nodes. */
+  /** The node to compact. Defaults to all nodes. */
   readonly node?: number;
 }
 
 const POLL_MS = 200;
 
-/** Time limit for finding the leader and for a transfer of the leadership. */
+/** Timeout for finding the leader and for transferring leadership. */
 const LEADER_MS_MAX = 10_000;
 
-/** A leader gives a transfer up after two seconds, which a successor with a busy disk can exceed. */
+/** A leader abandons a transfer after two seconds, and a successor with a busy disk can take longer, so transfers are retried. */
 const TRANSFERS_MAX = 10;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "return unused space of the databases to the disk, one node at a time, while the cluster serves",
+    "reclaim unused disk space, one node at a time, while the cluster stays online",
   );
   connectionOptions(command, "for each node", 3_600_000);
   command
@@ -35,7 +35,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .action(async (options) => finish(await vacuumNodes(options, output)));
 }
 
-/** For the message after Ctrl-C. */
+/** Progress so far, reported after Ctrl-C. */
 interface VacuumState {
   readonly compacted: number[];
   /** The node that is compacting its database. */
@@ -67,21 +67,21 @@ async function compactAll(
   const chosen = members.filter(({ id }) => node === undefined || id === node);
   if (chosen.length === 0)
     throw new CliError(EXIT.failed, `node ${node} is not a member; see balsa member list`);
-  // The leader last: the leadership moves once.
+  // Compact the leader last, so that leadership moves only once.
   chosen.sort((a, b) => Number(a.id === leader) - Number(b.id === leader));
   let status: ExitCode = EXIT.ok;
   for (const [done, { id, address }] of chosen.entries()) {
     const progress = { done, total: chosen.length, unit: "nodes" };
     output.progress({ ...progress, step: `compacting node ${id}` });
-    await untilCaughtUp(admin, id, deadlineMs, "while it serves");
+    await untilCaughtUp(admin, id, deadlineMs, "if available");
     try {
       if (members.length > 1) await stepDown(admin, id);
       state.current = id;
-      const { before, after } = await withAdmin(options, (patient) => patient.vacuum(id));
+      const { before, after } = await withAdmin(options, (longRunning) => longRunning.vacuum(id));
       state.compacted.push(id);
       output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
     } catch (error) {
-      // After another error, such as a timeout or a broken connection, the node may still be compacting.
+      // After any other error, such as a timeout or a broken connection, the node may still be compacting.
       if (!(error instanceof BalsaError) || error.code !== "UNAVAILABLE") throw error;
       if (error.outcome === "unknown" && state.current !== null) throw error;
       output.err(`node ${id} at ${address} was not compacted: ${error.message}\n`);
@@ -90,39 +90,42 @@ async function compactAll(
     } finally {
       state.current = null;
     }
-    output.progress({ ...progress, done: done + 1, step: `node ${id} catches up` });
+    output.progress({ ...progress, done: done + 1, step: `waiting for node ${id} to catch up` });
     await untilCaughtUp(admin, id, deadlineMs, "always");
   }
   return status;
 }
 
-/** Makes sure that another node leads. */
+/** Transfers leadership away from the node if it is the leader. */
 async function stepDown(admin: ClusterAdmin, id: number): Promise<void> {
   for (let attempt = 1; (await admin.leader()).id === id; attempt += 1) {
     try {
       await admin.transferLeadership();
       return;
     } catch (error) {
-      const isLate = error instanceof BalsaError && error.code === "UNAVAILABLE";
-      if (!isLate || attempt === TRANSFERS_MAX) throw error;
+      const hasTimedOut = error instanceof BalsaError && error.code === "UNAVAILABLE";
+      if (!hasTimedOut || attempt === TRANSFERS_MAX) throw error;
       await sleep(POLL_MS);
     }
   }
 }
 
-/** Waits until a node has applied all that is committed now. "while it serves": not for a node that is down or unavailable. */
+/**
+ * Waits until a node has applied everything committed so far. With "if available", returns early if the node is down or not
+ * serving.
+ */
 async function untilCaughtUp(
   admin: ClusterAdmin,
   id: number,
   limitMs: number,
-  wait: "always" | "while it serves",
+  wait: "always" | "if available",
 ): Promise<void> {
   const deadline = Date.now() + limitMs;
   const { commitIndex } = await admin.leader();
   for (;;) {
     const status = (await admin.status()).nodes.find((node) => node.status?.id === id)?.status;
     if (status != null && status.appliedIndex >= commitIndex) return;
-    if (wait === "while it serves" && status?.unavailableReason !== "") return;
+    if (wait === "if available" && status?.unavailableReason !== "") return;
     if (Date.now() >= deadline) {
       throw new CliError(
         EXIT.failed,

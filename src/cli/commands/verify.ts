@@ -1,4 +1,4 @@
-/** `balsa verify`: compares the content of all nodes at one log index, table by table. */
+/** `balsa verify`: compares the contents of all nodes at the same log index, table by table. */
 
 import type { Command } from "commander";
 import {
@@ -19,9 +19,9 @@ interface VerifyOptions extends ConnectionOptions {
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "compare the content of all nodes at one log index, table by table, while the cluster serves",
+    "compare the contents of all nodes at one log index, table by table, while the cluster stays online",
   );
-  connectionOptions(command, "without data from a node", 30_000);
+  connectionOptions(command, "for receiving more data from a node", 30_000);
   command
     .option("--deep", "also check each database file for damage (PRAGMA integrity_check)")
     .option("--json", "print the result as JSON")

@@ -9,43 +9,43 @@ import { MODES, type Mode } from "../row-printer.ts";
 import { dumpDatabase } from "./dump.ts";
 import { importCsv } from "./import-csv.ts";
 
-/** A file or the standard input, with statements and dot commands. */
+/** A file or stdin, containing statements and dot commands. */
 export interface Script {
   readonly pieces: AsyncIterable<Buffer>;
   readonly name: string;
-  /** Before the number of a line in errors, such as `line ` or `script.sql:`. */
+  /** The prefix for line numbers in errors, such as `line ` or `script.sql:`. */
   readonly place: string;
-  /** Null for a pipe. */
+  /** The size in bytes, or null for a pipe. */
   readonly bytes: number | null;
 }
 
-/** What the commands read and change in the shell. */
+/** The shell state that dot commands can read and change. */
 export interface ShellState {
   /** Aborted by Ctrl-C. */
   readonly signal: AbortSignal;
-  /** With the chosen consistency, and cancelled by Ctrl-C. */
+  /** A database handle that uses the selected consistency and is cancelled by Ctrl-C. */
   readonly db: Database;
-  /** Cancelled only by a second Ctrl-C, so that the outcome of a write is known after the first. */
-  readonly patientDb: Database;
+  /** A database handle that only a second Ctrl-C cancels, so that a write's outcome is still known after the first. */
+  readonly writeDb: Database;
   readonly output: Output;
-  /** A person reads the output. */
+  /** Whether the input comes from a terminal. */
   readonly isInteractive: boolean;
   mode: Mode;
-  /** Whether results begin with the names of their columns. Undefined: the mode decides. */
-  hasTitles: boolean | undefined;
+  /** Whether to print column names. If undefined, the mode decides. */
+  hasHeaders: boolean | undefined;
   consistency: Consistency;
   hasTimer: boolean;
   /** Set by `.quit`. */
   isOver: boolean;
   readonly isInTransaction: boolean;
   script(script: Script): Promise<void>;
-  /** Sends results to a new file; null: to where they went before. `isOnce`: only the next result. */
+  /** Redirects results to a new file, or back to stdout if `path` is null. With `isOnce`, only the next result is redirected. */
   redirect(path: string | null, isOnce?: boolean): void;
 }
 
 interface DotCommand {
   readonly names: readonly string[];
-  readonly usage: string;
+  readonly usage?: string;
   readonly help: string;
   readonly run: (shell: ShellState, args: readonly string[]) => Promise<void> | void;
 }
@@ -73,35 +73,33 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     usage: "?TABLE?",
     help: "print the database, or one table, as SQL for balsa load or sqlite3",
     run: (shell, [table]) => {
-      demandNoTransaction(shell);
+      requireNoTransaction(shell);
       return dumpDatabase(shell.db, shell.output, table);
     },
   },
   {
     names: [".exit", ".quit"],
     usage: "?CODE?",
-    help: "leave the shell; a script fails if CODE is not 0",
+    help: "exit the shell; a script fails if CODE is not 0",
     run: (shell, [code = "0"]) => {
       shell.isOver = true;
-      if (code !== "0")
-        throw new CliError(EXIT.failed, `the script has ended with the code ${code}`);
+      if (code !== "0") throw new CliError(EXIT.failed, `the script exited with code ${code}`);
     },
   },
   {
     names: [".headers"],
     usage: "on|off",
-    help: "begin results with the names of their columns; by default only tables do",
+    help: "show column names; by default only table modes do",
     run: (shell, [state]) => {
-      shell.hasTitles = isOn(state);
+      shell.hasHeaders = isOn(state);
     },
   },
   {
     names: [".help"],
-    usage: "",
     help: "show this list",
     run: ({ output }) => {
       const lines = DOT_COMMANDS.map(({ names, usage, help }) => {
-        return `${`${names.join(", ")} ${usage}`.trim().padEnd(32)}${help}\n`;
+        return `${[names.join(", "), usage].join(" ").padEnd(32)}${help}\n`;
       });
       output.out(lines.join(""));
     },
@@ -109,7 +107,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   {
     names: [".import"],
     usage: "?--skip N? FILE TABLE",
-    help: "insert a CSV file; a new table gets the names in its first line",
+    help: "import a CSV file; a new table takes its column names from the first line",
     run: runImport,
   },
   {
@@ -136,13 +134,13 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   {
     names: [".output"],
     usage: "?FILE?",
-    help: "write all results to a file; without one, to the screen again",
+    help: "write all results to a file; without FILE, return to standard output",
     run: (shell, [file = null]) => shell.redirect(file === "stdout" ? null : file),
   },
   {
     names: [".print"],
     usage: "TEXT",
-    help: "print a text",
+    help: "print text",
     run: ({ output }, words) => output.out(`${words.join(" ")}\n`),
   },
   {
@@ -172,7 +170,6 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
   {
     names: [".status"],
-    usage: "",
     help: "show role, log position and size of each node",
     run: async ({ db, output }) => output.out(formatNodes((await db.status()).nodes)),
   },
@@ -192,7 +189,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
 ];
 
-/** Finds a command by its name, or the beginning of it. @throws CliError */
+/** Finds a command by its name or a unique prefix. @throws CliError if the name is unknown or ambiguous */
 export function commandOf(name: string): DotCommand {
   const names = DOT_COMMANDS.flatMap((command) => command.names);
   const found = names.filter((each) => each.startsWith(name));
@@ -215,23 +212,26 @@ async function printNames(
   output.out(rows.map(({ name }) => `${name}\n`).join(""));
 }
 
-/** They use other connections, so they would wait for the transaction, or not see it. */
-function demandNoTransaction({ isInTransaction }: ShellState): void {
+/**
+ * Rejects a command inside a transaction. It would run on another connection, and either block on the transaction or miss its
+ * writes.
+ */
+function requireNoTransaction({ isInTransaction }: ShellState): void {
   if (!isInTransaction) return;
   throw new CliError(EXIT.failed, "a transaction is open: end it first with COMMIT or ROLLBACK");
 }
 
 async function runImport(shell: ShellState, given: readonly string[]): Promise<void> {
-  demandNoTransaction(shell);
+  requireNoTransaction(shell);
   const skipAt = given.indexOf("--skip");
   const skipped = skipAt < 0 ? 0 : Number(given[skipAt + 1]);
   if (!Number.isInteger(skipped) || skipped < 0)
     throw new CliError(EXIT.usage, "--skip needs a number of lines");
-  // sqlite3 has other formats too.
-  const [file = "", table = ""] = given.filter((word, at) => {
+  // Ignore --csv, which sqlite3 needs because it supports other formats too.
+  const [file, table] = given.filter((word, at) => {
     return word !== "--csv" && (skipAt < 0 || (at !== skipAt && at !== skipAt + 1));
   });
-  const { patientDb: db, output, signal } = shell;
+  const { writeDb: db, output, signal } = shell;
   const names = { file: needed(file, "a file"), table: needed(table, "a table") };
   const count = await importCsv({ ...names, skipped, db, output, signal });
   if (shell.isInteractive) output.err(`${count} rows inserted\n`);

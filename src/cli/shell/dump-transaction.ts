@@ -1,6 +1,6 @@
 /**
- * Lets the transaction of a dump exceed the size of a log entry. While it has only created and filled new tables, it can be
- * committed in parts, and undone by dropping them. See docs/decisions/shell-scripts.md.
+ * Allows a dump's transaction to exceed the size of a log entry. As long as it has only created and filled new tables, it can
+ * be committed in parts and undone by dropping those tables. See docs/decisions/shell-scripts.md.
  */
 
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
@@ -17,16 +17,16 @@ import {
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 
 const IN_PARTS =
-  "the transaction is too large for one commit, so other clients see its new tables in parts; they are dropped if it fails\n";
+  "the transaction is too large for one commit, so other clients may see its new tables partly filled; they are dropped if it fails\n";
 
 export class DumpTransaction {
   readonly #connection: SqlConnection;
-  /** Outside of the connection. */
+  /** A handle that runs statements outside the connection's transaction. */
   readonly #db: Database;
   readonly #output: Output;
-  /** The tables that the open transaction has written. Null: there is none, or it has done something else. */
+  /** Tables written by the open transaction. Null if none is open, or if it can no longer be split. */
   #written: Set<string> | null = null;
-  /** The tables of its committed parts. */
+  /** Tables written by the parts already committed. */
   readonly #committed = new Set<string>();
 
   constructor(connection: SqlConnection, db: Database, output: Output) {
@@ -49,7 +49,7 @@ export class DumpTransaction {
       throw error;
     }
     if (kind === "commit") this.#committed.clear();
-    // BEGIN also ends a transaction whose commit has failed.
+    // BEGIN also cleans up after a transaction whose commit failed.
     if (kind === "rollback" || kind === "begin") await this.#undo();
     if (kind === "begin") this.#written = new Set();
     return result;
@@ -59,7 +59,7 @@ export class DumpTransaction {
   async run<T>(statements: readonly SplitStatement[], send: () => Promise<T>): Promise<T> {
     const tables = this.#written === null ? [null] : statements.map(tableOf);
     const isOther = tables.includes(null);
-    // The rest cannot be split, so it gets a whole part.
+    // The remainder cannot be split, so start it in a fresh part.
     if (isOther && this.#committed.size > 0) await this.#commitPart();
     const result = await send().catch(async (error: unknown) => {
       const isFull = error instanceof BalsaError && error.facts["limit"] === "requestBytes";
@@ -71,7 +71,7 @@ export class DumpTransaction {
     return result;
   }
 
-  /** @returns false if that could not be undone */
+  /** Commits the writes so far and begins a new part. Returns false without committing if the part could not be undone later. */
   async #commitPart(): Promise<boolean> {
     const written = this.#written;
     if (written === null || written.size === 0) return false;
@@ -95,7 +95,7 @@ export class DumpTransaction {
     return true;
   }
 
-  /** Rolls back an open transaction, with its committed parts. */
+  /** Rolls back an open transaction, including its committed parts. */
   async close(): Promise<void> {
     const rollBack = async () => {
       if (this.#connection.isInTransaction) await this.#connection.query("ROLLBACK");
@@ -111,7 +111,7 @@ export class DumpTransaction {
     this.#committed.clear();
   }
 
-  /** Leaves the committed parts to the user. */
+  /** Prints instructions for removing the committed parts manually. */
   #reportParts(why: string): void {
     if (this.#committed.size === 0) return;
     this.#output.err(
@@ -130,12 +130,12 @@ export class DumpTransaction {
 const BEFORE_TABLE =
   /^(?:insert into|create table(?: if not exists)?|drop table(?: if exists)?|create (?:unique )?index (?:if not exists )?\S* on) /;
 
-/** The only table that a statement creates, fills, indexes or drops; null for any other statement. */
+/** Returns the table that a statement creates, fills, indexes or drops, or null for any other statement. */
 function tableOf({ text, tokens }: SplitStatement): string | null {
   const words = tokens.slice(0, 9).map((token) => wordOf(text, token));
   const at = BEFORE_TABLE.exec(words.join(" "))?.[0].split(" ").length;
   if (at === undefined || isOperator(text, tokens[at], ".")) return null;
-  // A query could see the writes of other clients between two parts.
+  // A query could see writes that other clients made between two parts.
   const hasQuery = /select/i.test(text) && tokens.some((token) => wordOf(text, token) === "select");
   const name = nameAt(text, tokens[at - 1]);
   return hasQuery || name?.startsWith("sqlite_") === true ? null : name;

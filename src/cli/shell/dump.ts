@@ -1,4 +1,4 @@
-/** Prints a database as SQL, from one snapshot. */
+/** Dumps a database as SQL from a single snapshot. */
 
 import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
@@ -12,17 +12,17 @@ interface SchemaObject {
   readonly sql: string;
 }
 
-/** The rowid or null, and for each column the bytes of a text, or any other value as a literal. */
+/** The rowid (or null), followed by each column: text as raw bytes, and any other value as an SQL literal. */
 type PageRow = [key: Value, ...values: (Buffer | string)[]];
 
-/** Rows that are read at a time. */
+/** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
 
-/** @param only print this table alone @throws CliError for virtual tables */
+/** Prints the database as SQL, or just the table named by `only`. @throws CliError for virtual tables */
 export async function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
   await db.transaction(
     async (tx) => {
-      const objects = await readSchema(tx, only);
+      const objects = await readSchema(tx, only ?? null);
       if (objects.some(({ sql }) => /^CREATE VIRTUAL/i.test(sql))) {
         const message = "virtual tables cannot be written as SQL: use balsa export, or .dump TABLE";
         throw new CliError(EXIT.failed, message);
@@ -41,22 +41,22 @@ export async function dumpDatabase(db: Database, output: Output, only?: string):
   );
 }
 
-async function readSchema(tx: Transaction, only = ""): Promise<SchemaObject[]> {
-  // Tables first, then views, triggers and indexes in the order of their creation.
+async function readSchema(tx: Transaction, only: string | null): Promise<SchemaObject[]> {
+  // The dump has tables first, then views, triggers and indexes in creation order.
   const text = `SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'
-    AND (?1 = '' OR tbl_name = ?1 COLLATE NOCASE)`;
+    AND (?1 IS NULL OR tbl_name = ?1 COLLATE NOCASE)`;
   const objects = await tx.prepare<{ type: string; name: string; sql: string }>(text).all(only);
-  if (objects.length > 0 || only === "") return objects;
+  if (objects.length > 0 || only === null) return objects;
   throw new CliError(EXIT.failed, `there is no table ${only}`);
 }
 
-/** SQLite stores a view or an index with the comment at its end, which would swallow the semicolon. */
+/** Appends a semicolon. SQLite stores views and indexes with their trailing comments, which could swallow it. */
 function terminated(sql: string): string {
   const isComplete = (text: string) => placedStatements(text).next().value?.end != null;
   return [`${sql};\n`, `${sql}\n;\n`].find(isComplete) ?? `${sql}*/;\n`;
 }
 
-/** The highest ids that AUTOINCREMENT has assigned. Without such a table, the new database has no sqlite_sequence. */
+/** Dumps the counters of AUTOINCREMENT tables only, because without such a table the target has no sqlite_sequence. */
 async function dumpSequences(
   tx: Transaction,
   tables: readonly SchemaObject[],
@@ -77,7 +77,7 @@ async function dumpSequences(
   }
 }
 
-/** quote() would end a text at NUL, and shells change carriage returns and invalid UTF-8. */
+/** Formats a value as a literal. quote() would truncate text at NUL, and shells alter carriage returns and invalid UTF-8. */
 function literalOf(value: Buffer | string): string {
   if (typeof value === "string") return value;
   const isPlain = isUtf8(value) && !value.includes(0) && !value.includes("\r");
@@ -106,7 +106,7 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
   let last: Value = null;
   let size = PAGE_ROWS;
   for (let count = 0; ; ) {
-    // OFFSET reads all rows before it again, so it is only for tables without a rowid.
+    // OFFSET rescans all earlier rows, so use it only for tables without a rowid.
     const [after, offset]: [string, Value] = last === null ? ["", count] : [`WHERE ${key} > ?2`, 0];
     const text = `${select} ${after} ${order} LIMIT ${size} OFFSET ?1`;
     const page = tx.prepare(text).raw();
@@ -128,7 +128,7 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
   }
 }
 
-/** The name by which a table's rowid can be read; null if there is none, or columns have all these names. */
+/** Returns a name for the table's rowid, or null if it has none or columns shadow all its names. */
 async function rowidOf(
   tx: Transaction,
   table: string,

@@ -10,15 +10,15 @@ import { CliError, errorText, exitCodeOf, Interrupted, type Output } from "../re
 export interface CsvImport {
   readonly file: string;
   readonly table: string;
-  /** Records at the beginning that are left out. */
+  /** Number of leading records to skip. */
   readonly skipped: number;
   readonly db: Database;
   readonly output: Output;
-  /** Stops it after the current request. */
+  /** Stops the import after the current request. */
   readonly signal: AbortSignal;
 }
 
-/** Rows of one request. */
+/** Maximum rows per request. */
 const ROWS_MAX = 1_000;
 
 /**
@@ -53,7 +53,7 @@ async function insertRecords(
   let width = (await countColumns.get(table))?.n ?? 0;
   if (width === 0) {
     if (signal.aborted) throw new Interrupted("no row was inserted");
-    // Columns without a type keep 007 as it is.
+    // Untyped columns preserve values such as 007.
     const names = (await records.next()).value?.fields ?? [];
     await db.exec(`CREATE TABLE ${quoteName(table)} (${names.map(quoteName).join(", ")})`);
     width = names.length;
@@ -72,7 +72,8 @@ async function insertRecords(
     }
     const rows = part.map(({ line, fields }) => {
       if (fields.length !== width) {
-        const what = fields.length < width ? "the others are NULL" : "the last ones are ignored";
+        const what =
+          fields.length < width ? "filling the rest with NULL" : "ignoring the extra fields";
         output.err(`${file}:${line}: ${fields.length} fields for ${width} columns: ${what}\n`);
       }
       return { sql, args: Array.from({ length: width }, (_, at) => fields[at] ?? null) };
@@ -90,7 +91,13 @@ async function insertRecords(
   return count;
 }
 
-/** `lines`: those of the rows that failed. `count`: rows inserted. `skip`: records before the rows that failed. */
+/**
+ * Builds the error for a failed batch.
+ *
+ * @param lines the line number of each row in the batch
+ * @param count the number of rows inserted so far
+ * @param skip the number of records before the batch
+ */
 function explain(
   error: unknown,
   { file, table }: CsvImport,
@@ -102,12 +109,12 @@ function explain(
     error instanceof SqlError
       ? `${file}:${lines[error.statementIndex]}: ${error.message}`
       : errorText(error);
-  const done = `${count} rows were inserted, those before line ${lines[0]}`;
+  const done = `${count} rows were inserted, up to but not including line ${lines[0]}`;
   const isUnknown = error instanceof BalsaError && error.outcome !== "not-applied";
-  const doubt = isUnknown
+  const caveat = isUnknown
     ? `\nFirst check whether the next ${lines.length} rows were inserted too; if so, use --skip ${skip + lines.length}.`
     : "";
   const names = [file, table].map((name) => (/[\s']/.test(name) ? `"${name}"` : name)).join(" ");
-  const message = `${why}; ${done}.${doubt}\nTo continue: .import --skip ${skip} ${names}`;
+  const message = `${why}; ${done}.${caveat}\nTo continue: .import --skip ${skip} ${names}`;
   return new CliError(exitCodeOf(error), message, error);
 }

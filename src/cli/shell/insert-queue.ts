@@ -1,6 +1,6 @@
 /**
- * Collects the consecutive inserts of a script, and sends them in few requests. The result is that of one statement after the
- * other: if one fails, those before it take effect, and no later one does. See docs/decisions/shell-scripts.md.
+ * Batches the consecutive inserts of a script into fewer requests. The result matches sequential execution: if one insert
+ * fails, the earlier ones take effect and the later ones do not. See docs/decisions/shell-scripts.md.
  */
 
 import { BalsaError, SqlError, type StatementInput } from "../../client/index.ts";
@@ -9,37 +9,37 @@ import { toInput } from "../sql-file.ts";
 
 export interface QueuedInsert {
   readonly statement: SplitStatement;
-  /** The same with literals as parameters. */
+  /** The statement with its literals replaced by parameters. */
   readonly input: StatementInput;
   readonly line: number;
 }
 
 export interface InsertTarget {
-  /** Executes them as one request: all or none. */
+  /** Executes the inserts atomically in one request. */
   insert(inserts: readonly QueuedInsert[]): Promise<void>;
-  /** False if a request of several inserts could have another result than each one alone. */
+  /** Returns false if batching the inserts could give a different result than running them one by one. */
   mayCombine(): Promise<boolean>;
 }
 
-/** An error, and the lines in which the statements of the failed request begin. */
+/** Wraps an error with the range of script lines covered by the failed request. */
 export class LineError extends Error {
   readonly first: number;
   readonly last: number;
 
   constructor(cause: unknown, first: number, last = first) {
-    super("a statement of a script failed", { cause });
+    super("a statement in a script failed", { cause });
     this.first = first;
     this.last = last;
   }
 }
 
-/** Small, because other writes wait while a request runs. */
+/** Batches are small because other writes wait while a request runs. */
 const STATEMENTS_MAX = 2_000;
 const BYTES_MAX = 1024 * 1024;
-/** These return rows, or read values that a failed request changes. */
-const ALONE = /\b(returning|last_insert_rowid|changes)\b/i;
-/** A request that fails with one of these has no effect, and a smaller one may succeed. */
-const OF_A_STATEMENT: ReadonlySet<string> = new Set([
+/** Statements that cannot be batched, because they return rows or read values that a failed request changes. */
+const UNBATCHABLE = /\b(returning|last_insert_rowid|changes)\b/i;
+/** Error codes after which the request had no effect, and a smaller one may succeed. */
+const STATEMENT_ERRORS: ReadonlySet<string> = new Set([
   "REFUSED",
   "LIMIT_EXCEEDED",
   "INVALID_ARGUMENT",
@@ -58,34 +58,34 @@ export class InsertQueue {
     return this.#inserts.length >= STATEMENTS_MAX || this.#bytes >= BYTES_MAX;
   }
 
-  /** @returns false if the statement must be executed alone */
+  /** Queues a statement, or returns false if it must be executed on its own. */
   add(statement: SplitStatement, line: number): boolean {
     const { input, effect, bytes } = toInput(statement);
-    if (effect !== "rows" || ALONE.test(input.sql)) return false;
+    if (effect !== "rows" || UNBATCHABLE.test(input.sql)) return false;
     this.#inserts.push({ statement, input, line });
     this.#bytes += bytes;
     return true;
   }
 
-  /** Executes the collected statements. @throws LineError */
+  /** Executes the queued statements. @throws LineError */
   async flush(): Promise<void> {
     const inserts = this.#inserts;
     this.#inserts = [];
     this.#bytes = 0;
-    // If the check fails, so does the first statement, with its line.
+    // If the check fails, the first statement fails too and reports its line.
     if (inserts.length > 1 && (await this.#target.mayCombine().catch(() => false))) {
       return this.#send(inserts);
     }
     for (const insert of inserts) await this.#send([insert]);
   }
 
-  /** Finds a statement that fails by sending halves. */
+  /** Sends a batch, and bisects it on failure to find the failing statement. */
   async #send(inserts: readonly QueuedInsert[]): Promise<void> {
     try {
       await this.#target.insert(inserts);
     } catch (error) {
       const lineOf = (at: number) => inserts.at(at)?.line ?? 0;
-      if (inserts.length === 1 || !isOfStatement(error)) {
+      if (inserts.length === 1 || !isStatementError(error)) {
         throw new LineError(error, lineOf(0), lineOf(-1));
       }
       const half = inserts.length >> 1;
@@ -93,7 +93,7 @@ export class InsertQueue {
         await this.#send(inserts.slice(0, half));
         await this.#send(inserts.slice(half));
       } catch (later) {
-        // The first error has ended the transaction, as INSERT OR ROLLBACK does.
+        // The first error may have ended the transaction, as INSERT OR ROLLBACK does.
         const { cause } = later as LineError;
         const isOver =
           cause === error || (cause instanceof BalsaError && cause.code === "TRANSACTION_ABORTED");
@@ -103,9 +103,11 @@ export class InsertQueue {
   }
 }
 
-function isOfStatement(error: unknown): error is SqlError | BalsaError {
+function isStatementError(error: unknown): error is SqlError | BalsaError {
   if (error instanceof SqlError) return true;
   return (
-    error instanceof BalsaError && error.outcome === "not-applied" && OF_A_STATEMENT.has(error.code)
+    error instanceof BalsaError &&
+    error.outcome === "not-applied" &&
+    STATEMENT_ERRORS.has(error.code)
   );
 }

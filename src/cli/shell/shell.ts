@@ -1,4 +1,4 @@
-/** Executes the input of `balsa shell`: SQL statements and dot commands, one after the other. */
+/** Executes the SQL statements and dot commands of `balsa shell` in order. */
 
 import { appendFileSync, closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -22,28 +22,28 @@ import { DumpTransaction } from "./dump-transaction.ts";
 import { InsertQueue, LineError, type QueuedInsert } from "./insert-queue.ts";
 
 const WAITING =
-  "other writes wait until COMMIT or ROLLBACK; after 30 s without a statement it is rolled back\n";
+  "other writes wait until COMMIT or ROLLBACK; the transaction is rolled back after 30 s of inactivity\n";
 const NO_END =
-  "the statement has no end; check for an unclosed quote or comment, or a trigger without END";
-/** Longest time between two statements of a transaction. The nodes have a limit too. */
+  "the statement is not terminated; check for an unclosed quote or comment, or a trigger without END";
+/** Maximum idle time between the statements of a transaction. Nodes enforce their own limit too. */
 const IDLE_MS = 300_000;
-/** Longest time for which collected inserts wait for more input. */
+/** How long queued inserts wait for more input before they are sent. */
 const COLLECT_MS = 200;
 /**
- * A deferred key is checked at the end of a request, not of each statement. A trigger could read the values that a failed
- * request has left.
+ * Detects schemas in which inserts cannot be batched. A deferred foreign key is checked at the end of the request rather than
+ * after each statement, and a trigger could read values left behind by a failed request.
  */
 const NEEDS_SINGLE_INSERTS = `SELECT 1 FROM sqlite_schema WHERE (?1 AND sql LIKE '%initially%deferred%')
   OR sql LIKE '%last_insert_rowid%' OR sql LIKE '%changes(%' OR sql LIKE '%changes (%'`;
 
-/** Text that is being read: from the terminal, or of a script. */
+/** The parsing state of an input source, either the terminal or a script. */
 interface Source {
-  /** Lines of a statement that is not complete. */
+  /** The lines of an incomplete statement. */
   pending: string;
-  /** The number of the last line, and of the one in which the current statement begins. */
+  /** The number of the last line read, and of the line on which the current statement starts. */
   line: number;
   first: number;
-  /** Null on the terminal. */
+  /** Null for terminal input, which is never batched. */
   readonly queue: InsertQueue | null;
 }
 
@@ -51,26 +51,26 @@ export class Shell implements ShellState {
   readonly output: Output;
   readonly isInteractive: boolean;
   mode: Mode;
-  hasTitles: boolean | undefined = undefined;
+  hasHeaders: boolean | undefined = undefined;
   hasTimer = false;
   isOver = false;
   consistency: Consistency = "linearizable";
-  /** For BEGIN and everything up to its COMMIT, and for the state that statements leave. */
+  /** Runs explicit transactions and tracks per-connection state. */
   readonly #connection: SqlConnection;
   readonly #transaction: DumpTransaction;
   readonly #internals: DumpInternals;
   readonly #typed: Source = { pending: "", line: 0, first: 0, queue: null };
   #isRunning = false;
-  /** Aborted by the first Ctrl-C, and by the second. */
+  /** Aborted by the first and second Ctrl-C, respectively. */
   #stop = new AbortController();
   #abandon = new AbortController();
   /** Statements executed so far. */
   #executed = 0;
-  /** Receives the results instead of `output`. */
+  /** The file that results are redirected to, if any. */
   #file: { readonly fd: number; readonly isOnce: boolean } | null = null;
 
   constructor(db: Database, output: Output, isInteractive: boolean) {
-    // An aborted signal would end all later transactions too, so it is only for a shell that ends then.
+    // An aborted signal would also cancel all later transactions, so only use it for a script, which exits afterwards.
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
     this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
     this.#transaction = new DumpTransaction(this.#connection, db, output);
@@ -96,11 +96,11 @@ export class Shell implements ShellState {
     return this.#connection.db.with({ consistency: this.consistency, signal: this.signal });
   }
 
-  get patientDb(): Database {
+  get writeDb(): Database {
     return this.#connection.db.with({ signal: this.#abandon.signal });
   }
 
-  /** A typed statement is not complete. */
+  /** Whether a partially typed statement is waiting for more input. */
   get isPending(): boolean {
     return this.#typed.pending !== "";
   }
@@ -110,27 +110,27 @@ export class Shell implements ShellState {
     return this.isInTransaction ? colored("yellow", "balsa*> ") : colored("green", "balsa> ");
   }
 
-  /** Stops what is running, which then fails. @returns false if nothing is */
+  /** Cancels the running statement, which then fails. Returns false if nothing is running. */
   cancel(): boolean {
     if (this.#isRunning) (this.signal.aborted ? this.#abandon : this.#stop).abort();
     return this.#isRunning;
   }
 
-  /** Discards an incomplete statement. @returns false if there is none */
+  /** Discards an incomplete statement. Returns false if there is none. */
   discard(): boolean {
     const hadText = this.isPending;
     this.#typed.pending = "";
     return hadText;
   }
 
-  /** Sends results to a new file; null: to `output` again. @param isOnce only those of the next statement or command */
+  /** Redirects results to a new file, or back to `output` if `path` is null. `isOnce` limits this to the next result. */
   redirect(path: string | null, isOnce = false): void {
     if (this.#file !== null) closeSync(this.#file.fd);
     this.#file = null;
     if (path !== null) this.#file = { fd: openSync(path, "w", PRIVATE_FILE), isOnce };
   }
 
-  /** Executes what a line from the terminal completes. @throws SqlError, BalsaError, CliError */
+  /** Processes a typed line, executing any statements that it completes. @throws SqlError, BalsaError or CliError */
   async type(text: string): Promise<void> {
     this.#stop = new AbortController();
     this.#abandon = new AbortController();
@@ -143,7 +143,7 @@ export class Shell implements ShellState {
     }
   }
 
-  /** Executes a file or the standard input until its end or `.quit`. @throws CliError with the line of the failed statement */
+  /** Executes a script until it ends or reaches `.quit`. @throws CliError with the line number of the failed statement */
   async script(script: Script): Promise<void> {
     const before = this.#executed;
     let bytes = 0;
@@ -169,7 +169,7 @@ export class Shell implements ShellState {
         if (source.pending !== "") await this.#line(source, ";");
         if (source.pending !== "") throw new CliError(EXIT.failed, NO_END);
       } finally {
-        // Also before an error of the input itself.
+        // Flush the queued inserts even if reading the input failed.
         await queue.flush();
       }
     } catch (error) {
@@ -197,7 +197,7 @@ export class Shell implements ShellState {
       return;
     }
     const whole = `${pending}${text}\n`;
-    // Only these can end a statement or comment. Looking at all lines again for each would be slow.
+    // Only a semicolon or the end of a comment can complete the input. Rescanning it after every line would be quadratic.
     if (pending !== "" && !/;|\*\//.test(text)) {
       source.pending = whole;
       return;
@@ -219,7 +219,7 @@ export class Shell implements ShellState {
       source.first = source.line;
     }
     const rest = whole.slice(end);
-    // In an open comment another word is no token.
+    // Inside an unterminated comment, an appended word does not produce a token.
     const isComplete =
       rest === "\n" || (tokenize(rest).length === 0 && tokenize(`${rest}x`).length > 0);
     if (isComplete) source.first = source.line + 1;
@@ -247,32 +247,32 @@ export class Shell implements ShellState {
   }
 
   async #mayCombine(): Promise<boolean> {
-    // After an error, a script's transaction is rolled back, unless the shell is interactive.
+    // A non-interactive script's transaction is rolled back after any error, so batching cannot change the result.
     if (this.isInTransaction && !this.isInteractive) return true;
     const hasKeys = !this.isInTransaction && this.#connection.state.keys !== "off";
     if (!this.isInTransaction)
-      return !(await this.patientDb.prepare(NEEDS_SINGLE_INSERTS).get(hasKeys));
+      return !(await this.writeDb.prepare(NEEDS_SINGLE_INSERTS).get(hasKeys));
     return (await this.#connection.query(NEEDS_SINGLE_INSERTS, [hasKeys])).rows.length === 0;
   }
 
   async #insert(inserts: readonly QueuedInsert[]): Promise<void> {
     if (this.signal.aborted) throw new Interrupted();
-    // Alone, a statement is sent as it was written, so that its error is SQLite's. Only parameters can hold very long values.
+    // Send a lone statement verbatim so that its error matches SQLite's, unless its values are so long that they need parameters.
     const inputs = inserts.map(({ statement: { text }, input }) => {
       return inserts.length === 1 && text.length < 100_000 ? { sql: text } : input;
     });
     if (this.isInTransaction) {
       const statements = inserts.map(({ statement }) => statement);
       await this.#transaction.run(statements, () => this.#connection.step(inputs));
-    } else await this.patientDb.batch(inputs);
+    } else await this.writeDb.batch(inputs);
     this.#executed += inserts.length;
   }
 
-  /** `isTyped`: not part of a script. */
+  /** Executes one statement. `isTyped` is true if it came from the terminal rather than a script. */
   async #execute(statement: SplitStatement, isTyped: boolean): Promise<void> {
     const sql = statement.text;
     const title = (line: string) => (this.#file === null ? colored("bold", line) : line);
-    const printer = new RowPrinter(this.mode, this.output, this.hasTitles, title);
+    const printer = new RowPrinter(this.mode, this.output, this.hasHeaders, title);
     const control = controlOf(sql);
     const isControl = control.kind !== "none" || opensSavepoint(sql);
     const route = routeOf(sql);
@@ -282,7 +282,7 @@ export class Shell implements ShellState {
       return printer.end(rows.columns);
     }
     const send = () => this.#connection.queryRaw(sql);
-    const db = isTyped || route === "read" ? this.db : this.patientDb;
+    const db = isTyped || route === "read" ? this.db : this.writeDb;
     const { columns, rows, changes } = await (control.kind !== "none"
       ? this.#transaction.control(control, send)
       : this.isInTransaction || isControl
@@ -298,7 +298,7 @@ export class Shell implements ShellState {
   }
 }
 
-/** The pieces of a script. While it waits for one, it executes the collected inserts: the input may be a program's pipe. */
+/** Yields a script's chunks, flushing queued inserts while it waits, because the input may be a slow pipe. */
 async function* piecesOf(
   source: AsyncIterable<Buffer>,
   queue: InsertQueue,
@@ -319,7 +319,12 @@ async function* piecesOf(
   }
 }
 
-/** `place`: before the number of a line. `executed`: statements of the script before the failed one. */
+/**
+ * Builds the error for a failed script.
+ *
+ * @param place the prefix for the line number
+ * @param executed the number of statements that ran before the failure
+ */
 function scriptError({ cause, first, last }: LineError, place: string, executed: number): CliError {
   const status = exitCodeOf(cause) === EXIT.noCluster ? EXIT.noCluster : EXIT.failed;
   const at = `${place}${first}: `;
@@ -327,9 +332,9 @@ function scriptError({ cause, first, last }: LineError, place: string, executed:
     const kept = `the ${executed} statements before this one were executed`;
     return new CliError(status, `${at}interrupted; ${kept}`, new Interrupted());
   }
-  // The index of a statement in a request would confuse.
-  const isOfCluster = cause instanceof BalsaError || cause instanceof SqlError;
-  const text = errorText(cause).replace(isOfCluster ? /statement \d+: / : /^/, "");
+  // Drop the statement's index within the request, which would mislead the user.
+  const isFromCluster = cause instanceof BalsaError || cause instanceof SqlError;
+  const text = errorText(cause).replace(isFromCluster ? /statement \d+: / : /^/, "");
   const isUnknown = cause instanceof BalsaError && cause.outcome === "unknown" && last > first;
   const together = isUnknown ? `, together with the statements up to line ${last}` : "";
   const isTooLarge =
@@ -338,7 +343,7 @@ function scriptError({ cause, first, last }: LineError, place: string, executed:
   return new CliError(status, `${at}${text}${together}${advice}`, cause);
 }
 
-/** Ctrl-C has stopped a statement before it took effect. */
+/** Returns whether Ctrl-C stopped a statement before it took effect. */
 export function isInterruption(error: unknown): boolean {
   if (!(error instanceof BalsaError)) return error instanceof Interrupted;
   const { code, outcome, facts } = error;

@@ -109,7 +109,7 @@ test("a restore explains what to do when the target is missing or outside the ar
   expect(await run()).toMatchObject({ code: 2, err: expect.stringContaining("--at TIME") });
   expect(await run("--at", "2026-12-18 14:05")).toMatchObject({
     code: 2,
-    err: expect.stringContaining("with its zone"),
+    err: expect.stringContaining("with a time zone"),
   });
   expect(await run("--at", "2001-01-01T00:00:00Z")).toMatchObject({
     code: 2,

@@ -1,4 +1,4 @@
-/** `balsa blob` with files, pipes and wrong names. */
+/** `balsa blob` with files, pipes and invalid names. */
 
 import { spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";

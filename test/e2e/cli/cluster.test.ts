@@ -26,7 +26,7 @@ function startCluster(...more: readonly string[]): RunningCommand {
   return new RunningCommand(["cluster", "--dir", dir, "--port", `${port}`, ...more]);
 }
 
-/** The nodes' process ids, from the table. */
+/** Parses the nodes' process ids from the printed table. */
 async function pidsOf(cluster: RunningCommand): Promise<number[]> {
   await cluster.prints(/stop {6}Ctrl-C/);
   const rows = [...cluster.out.matchAll(/^\d {5}127\.0\.0\.1:\d+ +(\d+) /gm)];
@@ -46,7 +46,7 @@ function gone(pids: readonly number[]): Promise<void> {
 }
 
 describe("a cluster", () => {
-  test("balsa cluster keeps its data between runs, also with another log level", async () => {
+  test("balsa cluster keeps its data between runs, even with a different log level", async () => {
     const first = startCluster("--nodes", "1");
     await leaderOf(first);
     const [, url = ""] = await first.prints(/^url +(balsa:\S+)$/m);
@@ -56,7 +56,7 @@ describe("a cluster", () => {
     first.child.kill("SIGTERM");
     expect((await first.ended).code).toBe(0);
 
-    // It reports the same events, whatever the nodes log.
+    // It reports the same events at any log level.
     const second = startCluster("--nodes", "1", "--log-level", "error");
     await leaderOf(second);
     await pidsOf(second);
@@ -64,14 +64,14 @@ describe("a cluster", () => {
     expect((await balsa("sql", "SELECT v FROM t", ...one)).out).toBe("v\nkept\n");
   });
 
-  test("balsa cluster counts a node that was restarted by hand", async () => {
+  test("balsa cluster counts a node that was restarted manually", async () => {
     const given = ["cluster", "--dir", relative(".", dir), "--port", `${port}`];
     const cluster = new RunningCommand(given);
     const [first = 0, second = 0] = await pidsOf(cluster);
     await cluster.prints(/^-- the cluster is ready$/m);
     process.kill(first, "SIGKILL");
     await cluster.prints(/-- node 1 has exited .*: 2 of 3 nodes run, the cluster still works/);
-    // The command works in every folder.
+    // The printed command works from any directory.
     const [, shown] = await cluster.prints(/-- to restart it, run: balsa serve --id 1 --dir (\S+)/);
     expect(shown).toBe(join(dir, "1"));
     const addresses = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`);
@@ -90,7 +90,7 @@ describe("a cluster", () => {
     await cluster.prints(/-- node 2 has exited .*: 2 of 3 nodes run, the cluster still works/);
   });
 
-  test("the nodes of balsa cluster exit when it is killed", async () => {
+  test("the nodes exit when balsa cluster is killed", async () => {
     const cluster = startCluster();
     const pids = await pidsOf(cluster);
     cluster.child.kill("SIGKILL");
@@ -100,7 +100,7 @@ describe("a cluster", () => {
 });
 
 describe("a cluster that cannot start", () => {
-  test("balsa cluster with a port in use names the port and starts nothing", async () => {
+  test("balsa cluster reports a port that is in use and starts no nodes", async () => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(port + 1, "127.0.0.1", resolve));
     const { code, out, err } = await balsa("cluster", "--dir", dir, "--port", `${port}`);
@@ -111,14 +111,14 @@ describe("a cluster that cannot start", () => {
     );
   });
 
-  test("balsa cluster with a file as a data directory names it", async () => {
+  test("balsa cluster reports a data directory that is a file", async () => {
     writeFileSync(join(dir, "2"), "");
     const { code, err } = await balsa("cluster", "--dir", dir, "--port", `${port}`);
     expect(code).toBe(1);
     expect(err).toMatch(/^balsa: the data directory .*2 is a file, or is inside one/);
   });
 
-  test("balsa cluster with a directory in use stops all its nodes", async () => {
+  test("balsa cluster stops all its nodes if a directory is in use", async () => {
     const first = startCluster();
     await pidsOf(first);
     const second = new RunningCommand(["cluster", "--dir", dir, "--port", `${port + 3}`]);

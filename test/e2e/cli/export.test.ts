@@ -14,7 +14,7 @@ import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
 let home = "";
 let cluster: TestCluster;
 let db: Client;
-/** The content of a plain SQLite file after the same statements. */
+/** Returns the contents of a plain SQLite file after running the same statements. */
 let expected: Content;
 
 beforeAll(async () => {
@@ -77,7 +77,7 @@ describe("a running cluster", () => {
     expect(JSON.parse(second.out).from).toMatch(new RegExp(`^node ${leader} `));
   });
 
-  test("balsa export from a follower contains every write acknowledged before", async () => {
+  test("balsa export from a follower includes every previously acknowledged write", async () => {
     const { index } = await db.prepare("INSERT INTO journal(what) VALUES ('newest')").run();
     const path = join(home, "newest.db");
     const done = await balsa("export", path, "--json", ...endpoints());
@@ -89,7 +89,7 @@ describe("a running cluster", () => {
     await db.exec("DELETE FROM journal WHERE what = 'newest'");
   });
 
-  test("balsa export during writes contains each transaction completely or not at all", async () => {
+  test("balsa export never includes a partial transaction during concurrent writes", async () => {
     await db.exec("CREATE TABLE left_side (n); CREATE TABLE right_side (n)");
     let isOver = false;
     let written = 0;
@@ -124,12 +124,12 @@ describe("a running cluster", () => {
     await db.exec("DROP TABLE left_side; DROP TABLE right_side");
   });
 
-  test("balsa export replaces a file only with --force, and leaves none after a failure", async () => {
+  test("balsa export overwrites a file only with --force and leaves no file after a failure", async () => {
     const path = join(home, "kept.db");
     writeFileSync(path, "mine");
     const refused = await balsa("export", path, ...endpoints());
     expect(refused.code).toBe(1);
-    expect(refused.err).toMatch(/exists already.*--force/);
+    expect(refused.err).toMatch(/already exists.*--force/);
     const forced = await balsa("export", path, "--force", ...endpoints());
     expect(forced.code).toBe(0);
     expect(readFileContent(path).digest).toBe(expected.digest);
@@ -149,14 +149,14 @@ describe("a running cluster", () => {
     );
     run.child.kill("SIGINT");
     await run.ended;
-    // The export may end before the signal.
+    // The export may finish before the signal arrives.
     expect(run.err).toBe(existsSync(path) ? "" : "balsa: interrupted; no file was written\n");
     expect(leftovers()).toEqual([]);
   });
 });
 
 describe("a stopped node", () => {
-  test("balsa export --dir copies from a stopped node without changing it, and refuses a running one", async () => {
+  test("balsa export --dir copies a stopped node without changing it and rejects a running node", async () => {
     const node = cluster.node(3);
     const dir = join(cluster.dir, "node3");
     await cluster.caughtUp();

@@ -1,4 +1,4 @@
-/** `--extension`: data that need an extension, and nodes with other extensions. */
+/** `--extension`: data that needs an extension, and nodes whose extensions differ. */
 
 import { copyFileSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -40,7 +40,7 @@ const SCHEMA = `
 describe("a cluster with extensions", () => {
   const both = () => ["--extension", `${pure}#deterministic`, "--extension", wild];
 
-  test("a cluster with extensions writes, elects a leader, adds a node, and is exported", async () => {
+  test("a cluster with extensions can write, elect a leader, add a node and be exported", async () => {
     cluster = await TestCluster.start({ args: both() });
     await cluster.ready();
     const db = cluster.connect();
@@ -83,7 +83,7 @@ describe("a cluster with extensions", () => {
     expect(readFileContent(plain, extensions).digest).toBe(contents[0]);
   });
 
-  test("a node with other extensions is refused, with the difference", async () => {
+  test("a node with different extensions is rejected, and the difference is reported", async () => {
     cluster = await TestCluster.start({ args: ["--extension", `${pure}#deterministic`] });
     const leader = await cluster.ready();
     const db = cluster.connect();
@@ -110,7 +110,7 @@ describe("a cluster with extensions", () => {
     await cluster.caughtUp();
   });
 
-  test("balsa import accepts a file that needs an extension only with it", async () => {
+  test("balsa import accepts a file that needs an extension only if the extension is loaded", async () => {
     const places = [1, 2, 3].flatMap((id) => [
       "--node",
       `${id}=${join(home, "data", `node${id}`)}`,
@@ -137,14 +137,14 @@ describe("a cluster with extensions", () => {
   });
 });
 
-describe("a node that cannot have an extension", () => {
+describe("an extension that cannot be loaded", () => {
   async function serve(...flags: readonly string[]) {
     const listen = `127.0.0.1:${await freePorts(1)}`;
     const own = ["--id", "1", "--dir", join(home, "node"), "--listen", listen];
     return balsa("serve", ...own, "--peers", `1=${listen}`, ...flags);
   }
 
-  test("balsa serve refuses to start with a wrong extension, and reports why", async () => {
+  test("balsa serve refuses to start with an invalid extension and reports why", async () => {
     const missing = await serve("--extension", join(home, "missing.so"));
     expect(missing).toMatchObject({ code: 2, err: expect.stringMatching(/there is no file/) });
     const hash = await serve("--extension", `${pure}#sha256=${"0".repeat(64)}`);
@@ -175,7 +175,7 @@ describe("a node that cannot have an extension", () => {
   });
 });
 
-test("balsa cluster loads extensions from the option and the variable", async () => {
+test("balsa cluster loads extensions from both the flag and the environment variable", async () => {
   copyFileSync(wild, join(home, "b.so"));
   const port = await freePorts(1);
   process.env.BALSA_EXTENSIONS = `${pure}#deterministic:${join(home, "b.so")}`;

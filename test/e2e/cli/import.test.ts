@@ -1,4 +1,4 @@
-/** `balsa import`: new clusters with the content of an SQLite file. */
+/** `balsa import`: seeding a new cluster from a SQLite file. */
 
 import { createHash } from "node:crypto";
 import {
@@ -33,7 +33,7 @@ beforeEach(() => {
 
 afterEach(async () => {
   killAll();
-  // A killed node's children may still create files, so the nodes stop cleanly.
+  // Stop the nodes cleanly, because a killed node's child processes may still create files.
   await cluster?.stopNodes();
   await cluster?.stop();
   cluster = null;
@@ -84,7 +84,7 @@ describe("a cluster with an imported file", () => {
     }
   });
 
-  test("a cluster created by balsa import has all data on every node, also on later ones", async () => {
+  test("every node of an imported cluster has all the data, including nodes added later", async () => {
     make(RICH_SCHEMA, RICH_ROWS);
     const expected = readFileContent(file);
     const bytes = readFileSync(file);
@@ -110,12 +110,12 @@ describe("a cluster with an imported file", () => {
     expect(found).toEqual([{ id: 9 }, { id: 12 }]);
     const endpoints = ["--endpoints", cluster.endpoints.join(",")];
 
-    // A node without its disk needs a snapshot: the log does not contain the file.
+    // A node that lost its disk needs a snapshot, because the log does not contain the imported file.
     const lost = ((await cluster.leader()).id % 3) + 1;
     await cluster.node(lost).kill();
     rmSync(join(home, "data", `node${lost}`), { recursive: true });
     cluster.node(lost).start();
-    // So does a new member.
+    // A new member needs a snapshot too.
     const address = `127.0.0.1:${await freePorts(1)}`;
     const dir = join(home, "data", "node4");
     const late = ["serve", "--id", "4", "--dir", dir, "--listen", address, "--join"];
@@ -147,7 +147,7 @@ describe("a cluster with an imported file", () => {
     expect((await balsa("import", out, "--node", `1=${join(home, "again")}`)).code).toBe(0);
   });
 
-  test("nodes prepared with different files do not form a cluster", async () => {
+  test("nodes seeded from different files do not form a cluster", async () => {
     make("CREATE TABLE t (a)");
     expect((await balsa("import", file, ...nodes(1))).code).toBe(0);
     make("CREATE TABLE t (b)");
@@ -159,7 +159,7 @@ describe("a cluster with an imported file", () => {
   });
 });
 
-describe("refused imports", () => {
+describe("rejected imports", () => {
   const CASES: readonly [what: string, statements: readonly string[], message: RegExp][] = [
     ["a node's own file", ["CREATE TABLE balsa_meta (a)"], /balsa_meta: names.*balsa export/],
     [
@@ -172,7 +172,7 @@ describe("refused imports", () => {
     ],
   ];
 
-  test.each(CASES)("balsa import refuses %s", async (_what, statements, message) => {
+  test.each(CASES)("balsa import rejects %s", async (_what, statements, message) => {
     make(...statements);
     const done = await balsa("import", file, ...nodes(2));
     expect(done.code).toBe(1);
@@ -180,7 +180,7 @@ describe("refused imports", () => {
     for (const dir of ["node1", "node2"]) expect(readdirSync(join(home, "data", dir))).toEqual([]);
   });
 
-  test("balsa import refuses unknown functions and modules", async () => {
+  test("balsa import rejects unknown functions and modules", async () => {
     const database = new Database(file);
     database.function("mine", { deterministic: true }, (value: unknown) => value);
     database.exec("CREATE TABLE t (a, b AS (mine(a)))");
@@ -199,7 +199,7 @@ describe("refused imports", () => {
     expect(module.err).toMatch(/odd is a virtual table of the module spellfix1/);
   });
 
-  test("balsa import refuses damaged files, open files and directories that are not empty", async () => {
+  test("balsa import rejects corrupt files, open files and non-empty directories", async () => {
     make(RICH_SCHEMA, RICH_ROWS);
     const bytes = readFileSync(file);
     const damaged = join(home, "damaged.db");

@@ -1,4 +1,4 @@
-/** `balsa load`: large files, foreign keys, and continuing after a failure. */
+/** `balsa load`: large files, foreign keys, and resuming after a failure. */
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -67,7 +67,7 @@ test("balsa load runs a file that fits into one request as one transaction", asy
   await expect(count("t")).rejects.toThrow("no such table");
 });
 
-test.each([3, 12_000])("a dump with %i rows and a row without a parent loads", async (size) => {
+test.each([3, 12_000])("a dump with %i rows and an orphaned row can be loaded", async (size) => {
   const child = "CREATE TABLE child(up REFERENCES t(id)); INSERT INTO child VALUES(20000);";
   const dump = ["PRAGMA foreign_keys=OFF;", "BEGIN;", child, TABLE, ...rows(size), "COMMIT;"];
   expect(await load(dump)).toMatchObject({ code: 0 });
@@ -93,14 +93,14 @@ test.each([3, 12_000])("balsa load cascades after %i rows and foreign_keys=ON", 
   expect(await count("child")).toBe(0);
 });
 
-test("with deferred keys, balsa load inserts rows after those that they refer to", async () => {
+test("with deferred foreign keys, balsa load inserts child rows after their parents", async () => {
   const dump = [
     "PRAGMA defer_foreign_keys=TRUE;",
     "BEGIN TRANSACTION;",
     "CREATE TABLE child(id INTEGER PRIMARY KEY, code REFERENCES t(code));",
     ...range(6_000).map((id) => `INSERT INTO child VALUES(${id},'c${id}');`),
     "CREATE TABLE t(id INTEGER PRIMARY KEY, code TEXT, next REFERENCES t(id));",
-    // Rows 1 and 2 refer to each other, each later row to the next one.
+    // Rows 1 and 2 reference each other, and every later row references the next one.
     "INSERT INTO t VALUES(1,'c1',2);",
     "INSERT INTO t VALUES(2,'c2',1);",
     ...range(5_998).map((n) => `INSERT INTO t VALUES(${n + 2},'c${n + 2}',nullif(${n + 3},6001));`),
@@ -114,7 +114,7 @@ test("with deferred keys, balsa load inserts rows after those that they refer to
   expect(await db.prepare("PRAGMA foreign_key_check").all()).toEqual([]);
 });
 
-test("balsa load keeps rows that refer to missing ones in a file, and loads the others", async () => {
+test("balsa load saves orphaned rows to a file and loads the rest", async () => {
   const { code, err } = await load([
     "PRAGMA defer_foreign_keys=TRUE;",
     "CREATE TABLE child(id INTEGER PRIMARY KEY, up REFERENCES t(id));",
@@ -133,15 +133,15 @@ test("balsa load keeps rows that refer to missing ones in a file, and loads the 
   rmSync(join(path, ".."), { recursive: true });
 });
 
-test("balsa load refuses a dump that is cut off", async () => {
+test("balsa load rejects a truncated dump", async () => {
   for (const end of ["", "INSERT INTO t VALUES('cu"]) {
     const { code, err } = await load(["BEGIN;", TABLE, ...rows(2), end]);
-    expect(err).toMatch(/the BEGIN in line 1 has no COMMIT.*\nNothing was loaded/);
+    expect(err).toMatch(/the BEGIN on line 1 has no COMMIT.*\nNothing was loaded/);
     expect(code).toBe(1);
   }
 });
 
-test("a failed balsa load continues with the printed option --from", async () => {
+test("a failed balsa load can be resumed with the printed --from option", async () => {
   const lines = [TABLE, ...rows(15_000)];
   lines[14_000] = "INSERT INTO t VALUES(1);";
   const { code, err } = await load(lines);
@@ -154,7 +154,7 @@ test("a failed balsa load continues with the printed option --from", async () =>
   expect(await count("t")).toBe(15_000);
 });
 
-test("a failed balsa load prints each command that continues on a line of its own", async () => {
+test("a failed balsa load prints each resume command on its own line", async () => {
   const orphan = "CREATE TABLE child(up REFERENCES t(id)); INSERT INTO child VALUES(20000);";
   const broken = "INSERT INTO nowhere VALUES(1);";
   const { code, err } = await load([
@@ -171,7 +171,7 @@ test("a failed balsa load prints each command that continues on a line of its ow
   rmSync(join(postponed, ".."), { recursive: true });
 });
 
-test("Ctrl-C ends balsa load after a request, and prints how many statements were executed", async () => {
+test("Ctrl-C stops balsa load after the current request and prints the number of executed statements", async () => {
   const loading = new RunningCommand(["load", "-", ...endpoints()], "pipe");
   // Standard input stays open.
   loading.child.stdin?.on("error", () => {});

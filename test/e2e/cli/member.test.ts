@@ -1,4 +1,4 @@
-/** `balsa member` and `balsa transfer`: changes that a cluster refuses. */
+/** Changes by `balsa member` and `balsa transfer` that a cluster rejects. */
 
 import { afterEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -12,7 +12,7 @@ afterEach(async () => {
   await cluster?.stop();
 });
 
-test("balsa member and transfer refuse impossible changes with status 1 and the reason", async () => {
+test("balsa member and transfer reject impossible changes with status 1 and a reason", async () => {
   const started = await TestCluster.start();
   cluster = started;
   await started.ready();

@@ -1,4 +1,4 @@
-/** How a `balsa serve` process ends. */
+/** How a `balsa serve` process shuts down. */
 
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -45,7 +45,7 @@ test("balsa serve --until-eof stops at the end of standard input", async () => {
   expect(await node.ended).toEqual({ code: 0, signal: null });
 });
 
-test("a node that was stopped can be started again at once", async () => {
+test("a stopped node can be restarted immediately", async () => {
   for (let run = 0; run < 3; run++) {
     const node = new RunningCommand(flags());
     await node.prints(/"role":"leader"/);
@@ -54,7 +54,7 @@ test("a node that was stopped can be started again at once", async () => {
   }
 });
 
-test("a node stops although its log is not read", async () => {
+test("a node stops even if nothing reads its log output", async () => {
   const node = new RunningCommand(flags("--log-level", "debug"));
   await node.prints(/"role":"leader"/);
   node.child.stderr?.pause();

@@ -13,7 +13,7 @@ const home = mkdtempSync(join(tmpdir(), "balsa-shell-"));
 let cluster: TestCluster;
 
 beforeAll(async () => {
-  // A busy machine needs more than the default for the 80 MB of a dump.
+  // On a busy machine, the 80 MB dump takes longer than the default deadline.
   cluster = await TestCluster.start({ nodes: 1, args: ["--read-deadline-ms", "60000"] });
   await cluster.ready();
 });
@@ -22,7 +22,7 @@ afterAll(() => cluster?.stop());
 async function shell(input: string | Buffer) {
   const argv = ["shell", "--endpoints", cluster.endpoints.join(",")];
   const command = new RunningCommand(argv, "pipe");
-  // The shell reads no further after an error.
+  // The shell stops reading after an error.
   command.child.stdin?.on("error", () => {}).end(input);
   const { code } = await command.ended;
   return { code, out: command.out, err: command.err };
@@ -42,7 +42,7 @@ test("the shell prints only results, and stops with status 1 at the first error"
   expect(await shell(".nope\n")).toMatchObject({ code: 1 });
 });
 
-test("a script fails if it ends with .exit and a code, or if its output does not fit into the file", async () => {
+test("a script fails on .exit with a non-zero code, or if its output cannot be written in full", async () => {
   expect(await shell(".exit 0\nSELECT nope;")).toMatchObject({ code: 0 });
   expect(await shell(".exit 3\n")).toMatchObject({ code: 1 });
   const command = `ulimit -f 2; exec "$@" shell --url ${cluster.url} > ${join(home, "small")}`;
@@ -55,7 +55,7 @@ test("a script fails if it ends with .exit and a code, or if its output does not
   expect((await shell(".tables")).out).not.toContain("after_output");
 });
 
-test("the shell executes files with comments of several lines, and without a last semicolon", async () => {
+test("the shell executes files with multi-line comments and no final semicolon", async () => {
   const file = join(home, "script.sql");
   writeFileSync(file, "/* one; /\n two */\n.print three\n-- four;\nSELECT /* 4\n5 */\n6");
   expect(await shell(`.read ${file}\nSELECT 7;`)).toEqual({
@@ -68,7 +68,7 @@ test("the shell executes files with comments of several lines, and without a las
   expect(failed.err).toBe(`balsa: line 2: ${file}:2: SQLITE_ERROR: no such column: nope\n`);
 });
 
-test(".output and .once write results to files, with the columns that .headers asks for", async () => {
+test(".output and .once write results to files and respect .headers", async () => {
   const [all, once] = [join(home, "all.txt"), join(home, "once.csv")];
   const { out } = await shell(
     `.output ${all}\nSELECT 1;\n.print two\n.output\nSELECT 3;\n` +
@@ -79,7 +79,7 @@ test(".output and .once write results to files, with the columns that .headers a
   expect(readFileSync(once, "utf8")).toBe("n,m\n4,5\n");
 });
 
-test("a transaction in the shell takes effect at COMMIT, and not at ROLLBACK or the end", async () => {
+test("a shell transaction takes effect on COMMIT, but not on ROLLBACK or at the end of input", async () => {
   await shell("CREATE TABLE u (id INTEGER PRIMARY KEY);");
   const both = await shell(
     "BEGIN;INSERT INTO u VALUES (1);COMMIT;BEGIN;INSERT INTO u VALUES (2);ROLLBACK;\n" +
@@ -97,7 +97,7 @@ test("a transaction in the shell takes effect at COMMIT, and not at ROLLBACK or 
   });
 });
 
-test("a write in the shell after PRAGMA foreign_keys = OFF deletes no rows that refer to others", async () => {
+test("deletes in the shell do not cascade after PRAGMA foreign_keys = OFF", async () => {
   await shell(
     "CREATE TABLE port (id INTEGER PRIMARY KEY);\nCREATE TABLE ship (port REFERENCES port ON DELETE CASCADE);\n" +
       "INSERT INTO port VALUES (1);\nINSERT INTO ship VALUES (1);",
@@ -107,7 +107,7 @@ test("a write in the shell after PRAGMA foreign_keys = OFF deletes no rows that 
   expect((await shell(".mode list\nSELECT port FROM ship;")).out).toBe("1\n");
 });
 
-test("what .dump prints and .import reads makes an equal table", async () => {
+test("a table survives a round trip through .dump and .import", async () => {
   await shell(
     "CREATE TABLE v (a TEXT, b REAL, c BLOB); INSERT INTO v VALUES ('it''s', 0.1, x'00ff');",
   );
@@ -124,7 +124,7 @@ test("what .dump prints and .import reads makes an equal table", async () => {
   expect(imported.out).toBe(readFileSync(file, "utf8"));
 });
 
-test("a dump loads into SQLite with the same bytes, whatever the schema and the texts are", async () => {
+test("a dump loads into SQLite byte for byte, for any schema and text", async () => {
   const texts = ["610062", "636166E9", "610D0A62", "610D62", "27", "EFBBBF61"];
   const made = await shell(`
     CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone;
@@ -141,7 +141,7 @@ test("a dump loads into SQLite with the same bytes, whatever the schema and the 
   expect(again.out).toBe(`${texts.join("\n")}\n`);
 });
 
-test("input that is not UTF-8 is refused, and carriage returns in strings are kept", async () => {
+test("the shell rejects invalid UTF-8 and preserves carriage returns in strings", async () => {
   const file = join(home, "latin1");
   const latin1 = Buffer.from("SELECT 'a';\nSELECT 'café';\n", "latin1");
   writeFileSync(file, latin1);
@@ -154,7 +154,7 @@ test("input that is not UTF-8 is refused, and carriage returns in strings are ke
   expect((await shell(".tables words\r\nSELECT hex('a\r\nb\rc');\r\n")).out).toBe("610D0A620D63\n");
 });
 
-test(".dump contains every row of tables with large values and of those without a rowid", async () => {
+test(".dump includes every row of tables with large values or without a rowid", async () => {
   const made = await shell(`
     CREATE TABLE pairs (a PRIMARY KEY, b) WITHOUT ROWID;
     INSERT INTO pairs WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 4100) SELECT x, 0 FROM n;
@@ -171,14 +171,14 @@ test(".dump contains every row of tables with large values and of those without 
   expect(out).toContain(`INSERT INTO "sqlite_sequence" VALUES('counted',7);`);
 });
 
-test(".import keeps leading zeros, fits rows to the table, and names the line of a row that fails", async () => {
+test(".import keeps leading zeros, pads or truncates ragged rows and reports the line of a failed row", async () => {
   const file = join(home, "codes.csv");
   writeFileSync(file, "code,name\n007,\n1.50\n3,a,b\n");
   const done = await shell(`.import ${file} codes\nSELECT code, name IS NULL FROM codes;`);
   expect(done).toMatchObject({ code: 0, out: "007|0\n1.50|1\n3|0\n" });
   expect(done.err.split("\n")).toEqual([
-    `${file}:3: 1 fields for 2 columns: the others are NULL`,
-    `${file}:4: 3 fields for 2 columns: the last ones are ignored`,
+    `${file}:3: 1 fields for 2 columns: filling the rest with NULL`,
+    `${file}:4: 3 fields for 2 columns: ignoring the extra fields`,
     "",
   ]);
   writeFileSync(file, "1\n2\n2\n");
@@ -189,7 +189,7 @@ test(".import keeps leading zeros, fits rows to the table, and names the line of
 const inserts = (table: string, count: number, value = (at: number) => `${at}`) =>
   Array.from({ length: count }, (_, at) => `INSERT INTO ${table} VALUES(${value(at + 1)});`);
 
-test("consecutive inserts share requests", async () => {
+test("consecutive inserts are batched into shared requests", async () => {
   const before = (await cluster.admin.leader()).lastIndex;
   const done = await shell(["CREATE TABLE many (n);", ...inserts("many", 5_000)].join("\n"));
   expect(done).toEqual({ code: 0, out: "", err: "" });
@@ -230,44 +230,47 @@ test.each<[string, string[]]>([
       ...inserts("c", 4),
     ],
   ],
-])("a script with %s leaves what SQLite leaves, and names the line", async (_what, lines) => {
-  const control = new Sqlite();
-  let expected = "";
-  for (const [at, line] of lines.entries()) {
-    try {
-      control.exec(line);
-    } catch (error) {
-      const { code, message } = error as InstanceType<typeof Sqlite.SqliteError>;
-      expected = `balsa: line ${at + 1}: ${code}: ${message}\n`;
-      break;
+])(
+  "a script with %s leaves the same data as in SQLite and reports the line",
+  async (_what, lines) => {
+    const control = new Sqlite();
+    let expected = "";
+    for (const [at, line] of lines.entries()) {
+      try {
+        control.exec(line);
+      } catch (error) {
+        const { code, message } = error as InstanceType<typeof Sqlite.SqliteError>;
+        expected = `balsa: line ${at + 1}: ${code}: ${message}\n`;
+        break;
+      }
     }
-  }
-  expect(await shell(lines.join("\n"))).toMatchObject({ code: 1, err: expected });
-  const rows = control.prepare("SELECT a FROM c ORDER BY rowid").pluck().all();
-  const { out } = await shell("SELECT a FROM c ORDER BY rowid; DROP TABLE c;");
-  expect(out).toBe(rows.map((a) => `${a}\n`).join(""));
-});
+    expect(await shell(lines.join("\n"))).toMatchObject({ code: 1, err: expected });
+    const rows = control.prepare("SELECT a FROM c ORDER BY rowid").pluck().all();
+    const { out } = await shell("SELECT a FROM c ORDER BY rowid; DROP TABLE c;");
+    expect(out).toBe(rows.map((a) => `${a}\n`).join(""));
+  },
+);
 
-test("a dump that exceeds a log entry takes effect as a whole, or leaves nothing", async () => {
+test("a dump larger than a log entry takes effect completely or not at all", async () => {
   const rows = inserts("huge", 100, (at) => `${at}, '${"x".repeat(90_000)}'`).join("\n");
   const table = "CREATE TABLE IF NOT EXISTS huge (id INTEGER PRIMARY KEY, text);";
   const dump = (end: string) =>
     shell(`PRAGMA foreign_keys=OFF;\nBEGIN;\n${table}\n${rows}\n${end}`);
   for (const end of ["INSERT INTO huge VALUES(1, 'twice');\nCOMMIT;", "ROLLBACK;"]) {
-    expect((await dump(end)).err).toMatch(/new tables in parts/);
+    expect((await dump(end)).err).toMatch(/new tables partly filled/);
     expect((await shell(".tables huge")).out).toBe("");
   }
   expect(await dump("CREATE VIEW ids AS SELECT id FROM huge;\nCOMMIT;")).toMatchObject({ code: 0 });
   const moved = await shell("UPDATE huge SET id = -id, text = ''; SELECT count(*) FROM ids;");
   expect(moved.out).toBe("100\n");
-  // Dropping a table that was there before would lose its rows.
+  // Dropping a pre-existing table would lose its rows.
   expect((await dump("COMMIT;")).err).toMatch(/^balsa: line \d+: LIMIT_EXCEEDED.*Use balsa load/);
   expect((await shell("SELECT count(*) FROM huge; DROP VIEW ids; DROP TABLE huge;")).out).toBe(
     "100\n",
   );
 });
 
-test("inserts from an open pipe are executed, and Ctrl-C says how many statements were", async () => {
+test("inserts from an open pipe are executed, and Ctrl-C reports how many", async () => {
   const command = new RunningCommand(["shell", "--endpoints", cluster.endpoints.join()], "pipe");
   command.child.stdin?.write(["CREATE TABLE piped (n);", ...inserts("piped", 3), ""].join("\n"));
   await until(
@@ -289,11 +292,11 @@ test.each([
   expect(await shell(`.bail on\n# it's a comment\nSELECT 1;\n${rest}`)).toEqual({
     code: 1,
     out: "1\n",
-    err: expect.stringMatching(/^balsa: line 4: the statement has no end/),
+    err: expect.stringMatching(/^balsa: line 4: the statement is not terminated/),
   });
 });
 
-test("a closed output stops a script with status 1, and undoes the parts of its transaction", async () => {
+test("closing the output stops a script with status 1 and undoes its partly committed transaction", async () => {
   const command = new RunningCommand(["shell", "--endpoints", cluster.endpoints.join()], "pipe");
   const rows = inserts("cut", 90, () => `'${"x".repeat(90_000)}'`).join("\n");
   command.child.stdout?.destroy();
@@ -303,7 +306,7 @@ test("a closed output stops a script with status 1, and undoes the parts of its 
   expect((await shell(".tables cut")).out).toBe("");
 });
 
-test("a dump may have statistics and sequences, but no virtual tables", async () => {
+test("a dump may contain statistics and sequences, but not virtual tables", async () => {
   const done = await shell(`BEGIN;
     CREATE TABLE analyzed (id INTEGER PRIMARY KEY AUTOINCREMENT);
     ANALYZE sqlite_schema;

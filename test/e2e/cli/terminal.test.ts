@@ -61,7 +61,7 @@ function open(argv: readonly string[], env: NodeJS.ProcessEnv = {}): Terminal {
 const balsa = (argv: readonly string[], env: NodeJS.ProcessEnv = {}) =>
   open([process.execPath, MAIN, ...argv], env);
 
-test("the shell greets, gives hints, and goes on after an error and after Ctrl-C", async () => {
+test("the shell prints a banner and hints, and continues after an error or Ctrl-C", async () => {
   const shell = balsa(["shell", ...flags]);
   await shell.shows(
     /^Balsa \S+, cluster \S+: 3 nodes, .*\nConnected as admin, with the role admin\n.*\nbalsa> $/,
@@ -84,7 +84,7 @@ test("the shell greets, gives hints, and goes on after an error and after Ctrl-C
   expect(readFileSync(join(home, ".balsa_history"), "utf8")).toContain("SELECT 6 * 7 AS answer;");
 });
 
-test("a read that Ctrl-C has cancelled is listed as slow, and NO_COLOR turns colors off", async () => {
+test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR turns colors off", async () => {
   const shell = balsa(["shell", ...flags], { NO_COLOR: "1" });
   await shell.shows(/balsa> $/);
   shell.type(`${ENDLESS};\n`);
@@ -105,14 +105,14 @@ test("a read that Ctrl-C has cancelled is listed as slow, and NO_COLOR turns col
   );
 });
 
-test("after Ctrl-C, .import says how many rows stay, and its advice imports the others", async () => {
+test("after Ctrl-C, .import reports the inserted rows and a command that imports the rest", async () => {
   const file = join(home, "numbers.csv");
   const total = 50_000;
   writeFileSync(file, `n\n${Array.from({ length: total }, (_, at) => `${at}\n`).join("")}`);
   await db.exec("CREATE TABLE numbers (n)");
   const shell = balsa(["shell", ...flags]);
   await shell.shows(/balsa> $/);
-  // The transaction keeps the import from ending before Ctrl-C.
+  // The open transaction keeps the import from finishing before Ctrl-C.
   const interrupt = async (tx: Transaction) => {
     await tx.exec("DELETE FROM numbers");
     shell.type(`.import --skip 1 ${file} numbers\n`);
@@ -132,7 +132,7 @@ test("after Ctrl-C, .import says how many rows stay, and its advice imports the 
   await db.exec("DROP TABLE numbers");
 });
 
-test("every long command shows a progress bar", async () => {
+test("every long-running command shows a progress bar", async () => {
   const script = join(home, "script.sql");
   writeFileSync(script, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1);\n");
   const exported = join(home, "exported.db");
@@ -154,7 +154,7 @@ test("every long command shows a progress bar", async () => {
   }
 }, 300_000);
 
-test("a command says that it waits if no node leads", async () => {
+test("a command reports that it is waiting when there is no leader", async () => {
   const command = balsa([
     "sql",
     "SELECT 1",
@@ -174,7 +174,7 @@ async function expectCompletion(argv: readonly string[], setup: string): Promise
   const shell = open(argv, { PATH: `${bin}:${process.env["PATH"]}`, TERM: "dumb" });
   shell.type(`${setup}; cd ${bin}; echo ready $HOME\n`);
   await shell.shows(/ready \//);
-  // Ctrl-A goes to the beginning of the line.
+  // Ctrl-A moves to the beginning of the line.
   shell.type("balsa arch\tdri\t--scr\tunus\t--allow-o\t\x01echo words: \n");
   await shell.shows(/\nwords: balsa archive drill --scratch unusual.sql --allow-other-engine\n/);
 }

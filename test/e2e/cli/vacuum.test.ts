@@ -1,4 +1,4 @@
-/** `balsa vacuum` during writes, reads and the death of a node. */
+/** `balsa vacuum` during writes, reads and a node failure. */
 
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
@@ -58,7 +58,7 @@ test.each(["SIGKILL", "SIGTERM"] as const)(
   },
 );
 
-test("balsa vacuum names a node that is down, and compacts the others", async () => {
+test("balsa vacuum reports a node that is down and compacts the others", async () => {
   const leader = await cluster.leader();
   const node = cluster.nodes.find(({ id }) => id !== leader.id);
   if (node === undefined) throw new Error("no follower");

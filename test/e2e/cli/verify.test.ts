@@ -15,7 +15,7 @@ afterEach(async () => {
   cluster = null;
 });
 
-test("balsa verify finds equal nodes during writes, and names a table with one changed bit", async () => {
+test("balsa verify finds nodes identical during writes, and reports a table with one flipped bit", async () => {
   cluster = await TestCluster.start();
   await cluster.ready();
   const db = cluster.connect();
@@ -25,7 +25,7 @@ test("balsa verify finds equal nodes during writes, and names a table with one c
     INSERT INTO journal(what) SELECT 'row ' || i FROM n`;
   await db.exec(many);
   await db.exec("INSERT INTO keyed SELECT what, at, NULL FROM journal");
-  // More than fits into one response.
+  // Write more than fits in one response.
   await db.exec("CREATE TABLE large (id INTEGER PRIMARY KEY, b)");
   await db.exec("INSERT INTO large(b) SELECT zeroblob(200000) FROM journal LIMIT 100");
   const endpoints = ["--endpoints", cluster.endpoints.join(",")];
@@ -51,7 +51,7 @@ test("balsa verify finds equal nodes during writes, and names a table with one c
 
   const diverged = ((await cluster.leader()).id % 3) + 1;
   await cluster.caughtUp();
-  // After a kill the file has no seal, so the node does not notice the change.
+  // A killed node leaves no clean-shutdown seal, so it does not notice the change.
   await cluster.node(diverged).kill();
   const file = new Database(join(cluster.dir, `node${diverged}`, "main.db"));
   file.exec("UPDATE journal SET what = 'row 701' WHERE what = 'row 700'");

@@ -203,5 +203,5 @@ test("balsa activity fails and names the node if one does not answer", async () 
   const node = await follower();
   await node.stop();
   const { code, err } = await balsa("activity", ...flags);
-  expect([code, err]).toEqual([1, expect.stringContaining(`of node ${node.id} are missing`)]);
+  expect([code, err]).toEqual([1, expect.stringContaining(`the requests on node ${node.id}`)]);
 });

@@ -62,7 +62,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect((await cluster.leader()).id).toBe(old);
     const shown = await balsa("status", ...endpoints);
     expect(shown.out).toContain(`engine version ${OLD}`);
-    expect(shown.out).toContain(`node ${first} runs ${NEW}, and does not lead`);
+    expect(shown.out).toContain(`node ${first} runs ${NEW}, and cannot become leader`);
 
     const raised = await balsa("upgrade", "--majority", ...endpoints);
     expect(raised).toMatchObject({ code: 0, out: `engine version ${NEW} (before: ${OLD})\n` });

@@ -1,4 +1,4 @@
-/** An unchanged client of libSQL with the `fetch` of balsa/libsql, while the leader is killed. */
+/** An unmodified libSQL client using the `fetch` from balsa/libsql while the leader is killed. */
 
 import { createClient } from "@libsql/client";
 import { expect, test } from "vitest";
@@ -8,7 +8,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 const WRITERS = 8;
 const WRITES_MAX = 100_000;
 
-test("no write of a libSQL client fails, is lost or is repeated when the leader is killed twice", async () => {
+test("no libSQL write fails, is lost or is duplicated when the leader is killed twice", async () => {
   const cluster = await TestCluster.start();
   const fetch = clusterFetch({ endpoints: cluster.endpoints, deadlineMs: 60_000 });
   const client = createClient({ url: "http://balsa", fetch });

@@ -1,4 +1,4 @@
-/** The unchanged client of libSQL, and Drizzle with its libSQL driver, on a cluster of three nodes. */
+/** The unmodified libSQL client, and Drizzle with its libSQL driver, against a three-node cluster. */
 
 import { type Client, createClient } from "@libsql/client";
 import { count, eq } from "drizzle-orm";
@@ -8,9 +8,9 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 let cluster: TestCluster;
-/** Of a follower. */
+/** A client connected to a follower. */
 let client: Client;
-/** Of the leader. */
+/** A client connected to the leader. */
 let other: Client;
 
 beforeAll(async () => {
@@ -34,7 +34,7 @@ const countOf = async (table: string): Promise<unknown> => {
 };
 
 describe("statements", () => {
-  test("values of all types come back as they were sent", async () => {
+  test("values of all types survive a round trip", async () => {
     const values = [null, 1.5, -7, 2n ** 40n, 'Zoë\n"', new Uint8Array([0, 255])];
     const { rows } = await client.execute({ sql: "SELECT ?, ?, ?, ?, ?, ?", args: values });
     const [row] = rows;
@@ -49,7 +49,7 @@ describe("statements", () => {
     ]);
   });
 
-  test("parameters have names, and a number is a REAL, as with a file", async () => {
+  test("named parameters work, and a number binds as REAL, as with a local file", async () => {
     const sql = "SELECT :a AS a, typeof($b) AS b, @c AS c";
     const { rows, columns } = await client.execute({ sql, args: { a: 1, b: 2, c: "three" } });
     expect(columns).toEqual(["a", "b", "c"]);
@@ -63,14 +63,14 @@ describe("statements", () => {
     exact.close();
   });
 
-  test("infinite numbers are returned as such", async () => {
+  test("infinite numbers are returned unchanged", async () => {
     const { rows } = await client.execute(
       'SELECT 9e999 AS a, -9e999 AS b, \'"type":"float"\' AS c',
     );
     expect(rows[0]).toMatchObject({ a: Infinity, b: -Infinity, c: '"type":"float"' });
   });
 
-  test("a write returns its changes and rowid, and is seen on every node at once", async () => {
+  test("a write returns its change count and rowid, and is immediately visible on every node", async () => {
     const { rowsAffected, lastInsertRowid } = await client.execute(
       "INSERT INTO author (name) VALUES ('Ada'), ('Eva')",
     );
@@ -88,7 +88,7 @@ describe("statements", () => {
     await expect(client.execute("SELEC 1")).rejects.toMatchObject({ code: "SQLITE_ERROR" });
   });
 
-  test("executeMultiple ends at the first error, and undoes what its own BEGIN has begun", async () => {
+  test("executeMultiple stops at the first error and rolls back a transaction that it began", async () => {
     const insert = (name: string) => `INSERT INTO author (name) VALUES ('${name}');`;
     const text = `${insert("Ada")} BEGIN; ${insert("Eva")} COMMIT; BEGIN; ${insert("Mia")}`;
     await expect(client.executeMultiple(`${text} ${insert("Ada")} COMMIT;`)).rejects.toMatchObject({
@@ -100,7 +100,7 @@ describe("statements", () => {
 });
 
 describe("batches", () => {
-  test("a migration of drizzle-kit changes a column while the index of a parent key is dropped", async () => {
+  test("a drizzle-kit migration can change a column while a parent key's index is dropped", async () => {
     const index = "CREATE UNIQUE INDEX tag_name ON tag (name)";
     await client.executeMultiple(`
       CREATE TABLE tag (name text, color text); ${index};
@@ -114,7 +114,7 @@ describe("batches", () => {
     expect(await countOf("tagged")).toBe(1);
   });
 
-  test("a batch returns a result for each statement, and takes effect as a whole", async () => {
+  test("a batch is atomic and returns a result for each statement", async () => {
     const sql = "INSERT INTO author (name) VALUES (?)";
     const results = await client.batch(
       [{ sql, args: ["Ada"] }, "SELECT name FROM author"],
@@ -159,7 +159,7 @@ describe("batches", () => {
 });
 
 describe("transactions", () => {
-  test("a transaction sees its own writes, others do not, and they wait for it", async () => {
+  test("a transaction's writes are visible only to itself, and other writes wait for it", async () => {
     const tx = await client.transaction("write");
     await tx.execute("INSERT INTO author (name) VALUES ('Ada')");
     const waiting = other.execute("INSERT INTO author (name) VALUES ('Eva')");
@@ -169,7 +169,7 @@ describe("transactions", () => {
     expect((await waiting).lastInsertRowid).toBe(2n);
   });
 
-  test("a failed statement leaves nothing, and its transaction goes on", async () => {
+  test("a failed statement has no effect, and its transaction continues", async () => {
     const tx = await client.transaction("write");
     await tx.execute("INSERT INTO author VALUES (1, 'Ada')");
     const failed = tx.execute("INSERT INTO author VALUES (2, 'Eva'), (3, 'Ada')");
@@ -179,7 +179,7 @@ describe("transactions", () => {
     expect(await countOf("author")).toBe(2);
   });
 
-  test("a transaction that is rolled back leaves nothing", async () => {
+  test("a rolled-back transaction has no effect", async () => {
     const tx = await client.transaction("write");
     await tx.batch([
       "INSERT INTO author VALUES (1, 'Ada')",
@@ -189,7 +189,7 @@ describe("transactions", () => {
     expect(await countOf("author")).toBe(0);
   });
 
-  test("a transaction for reading sees one snapshot, and no write waits for it", async () => {
+  test("a read transaction sees one snapshot and does not block writes", async () => {
     const tx = await client.transaction("read");
     const read = async () => (await tx.execute("SELECT count(*) FROM author")).rows[0]?.[0];
     expect(await read()).toBe(0);
@@ -198,7 +198,7 @@ describe("transactions", () => {
     await tx.commit();
   });
 
-  test("a transaction that its client has abandoned is rolled back, and nothing can be added to it", async () => {
+  test("an abandoned transaction is rolled back and rejects further statements", async () => {
     const tx = await client.transaction("write");
     await tx.execute("INSERT INTO author VALUES (1, 'lost')");
     await other.execute("INSERT INTO author VALUES (1, 'Ada')");
@@ -220,7 +220,7 @@ describe("Drizzle", () => {
   });
   const failure = new Error("changed my mind");
 
-  test("Drizzle creates, reads, updates and deletes, also in a batch", async () => {
+  test("Drizzle creates, reads, updates and deletes rows, including in a batch", async () => {
     const db = drizzle(client);
     expect(await db.insert(author).values({ name: "Ada" }).returning()).toEqual([
       { id: 1, name: "Ada" },

@@ -1,4 +1,4 @@
-/** The libSQL protocol as it is on the wire: batons, conditions, limits and refusals. */
+/** The libSQL wire protocol: batons, conditions, limits and rejected requests. */
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -39,7 +39,7 @@ const execute = (sql: string) => ({ type: "execute", stmt: { sql } });
 const AUTOCOMMIT = { type: "get_autocommit" };
 
 describe("streams", () => {
-  test("a transaction goes on with the baton of the last answer, and with no other", async () => {
+  test("a transaction can be continued only with the most recent baton", async () => {
     const begun = await send([
       execute("BEGIN"),
       execute("INSERT INTO a VALUES (1, 1)"),
@@ -59,19 +59,19 @@ describe("streams", () => {
     expect(ended.baton).toBeNull();
   });
 
-  test("a request that closes its stream in a transaction rolls it back", async () => {
+  test("closing a stream rolls back its open transaction", async () => {
     await send([execute("BEGIN"), execute("INSERT INTO a VALUES (2, 2)"), { type: "close" }]);
     const { results } = await send([execute("SELECT * FROM a WHERE id = 2")]);
     expect(results[0].response.result.rows).toEqual([]);
   });
 
-  test("BEGIN IMMEDIATE keeps others from writing before its first statement", async () => {
+  test("BEGIN IMMEDIATE blocks other writers even before its first statement", async () => {
     const { baton } = await send([execute("BEGIN IMMEDIATE")]);
     let isDone = false;
     const write = send([execute("INSERT INTO a VALUES (3, 3)")]).then(() => {
       isDone = true;
     });
-    // By the time of this answer the write would have been executed.
+    // If the write were not blocked, it would have run by the time this response arrives.
     const read = await send([execute("SELECT * FROM a WHERE id = 3")], baton);
     expect(read.results[0].response.result.rows).toEqual([]);
     expect(isDone).toBe(false);
@@ -79,7 +79,7 @@ describe("streams", () => {
     await write;
   });
 
-  test("a stream stores texts, and all requests run even if one fails", async () => {
+  test("a stream stores SQL, and all requests run even if one fails", async () => {
     const { results, baton } = await send([
       { type: "store_sql", sql_id: 1, sql: "SELECT 7 AS seven" },
       execute("SELEC"),
@@ -112,7 +112,7 @@ describe("streams", () => {
     expect(step_errors[0].message).toContain("no such table");
   });
 
-  test("a description has the parameters and columns of a statement, and executes nothing", async () => {
+  test("describe returns a statement's parameters and columns without executing it", async () => {
     const describeSql = async (sql: string) => {
       const { results } = await send([{ type: "describe", sql }]);
       return results[0].response?.result ?? results[0].error;
@@ -135,7 +135,7 @@ describe("streams", () => {
     expect(results[0].response.result.rows).toEqual([]);
   });
 
-  test("a description has the columns of RETURNING, also of a table that is not committed yet", async () => {
+  test("describe returns RETURNING columns, even for an uncommitted table", async () => {
     const { results } = await send([
       { type: "describe", sql: "DELETE FROM a RETURNING id;" },
       execute("BEGIN"),
@@ -185,17 +185,17 @@ describe("values", () => {
     });
   });
 
-  test("a missing value is refused, and so are two values for names that differ only in their prefix", async () => {
+  test("a missing value is rejected, as are two values whose names differ only in their prefix", async () => {
     const named_args = named([":a", 1], ["@a", 2]);
     expect((await run("SELECT :a, @a", { named_args })).message).toContain("rename one");
     expect((await run("SELECT :a, :b", { named_args })).message).toContain("parameter b");
   });
 
-  test("an insert reports the rowid 0", async () => {
+  test("an insert can report a rowid of 0", async () => {
     expect(await run("INSERT INTO a VALUES (0, 0)")).toMatchObject({ last_insert_rowid: "0" });
   });
 
-  test("JSON keeps whole numbers and negative zero as floats, and has no line break in a text", async () => {
+  test("JSON keeps whole numbers and negative zero as floats, and escapes line separators", async () => {
     const steps = [{ stmt: { sql: `SELECT -0.0, 2.0, char(133, 8232, 8233) AS "\u2028"` } }];
     const { text } = await post("/v3/cursor", { batch: { steps } });
     expect(text).toMatch(/"value":-0\.0}.*"value":2\.0}.*"value":"\\u0085\\u2028\\u2029"/);
@@ -206,7 +206,7 @@ describe("values", () => {
 describe("version 1", () => {
   const stmt = (sql: string) => ({ stmt: { sql } });
 
-  test("a batch and a statement are executed, and an error has the status 400", async () => {
+  test("version 1 executes batches and statements, and reports errors with status 400", async () => {
     const steps = ["BEGIN", "INSERT INTO a VALUES (11, 11)", "COMMIT"].map(stmt);
     const batch = await post("/v1/batch", { batch: { steps } });
     expect(JSON.parse(batch.text).result.step_errors).toEqual([null, null, null]);
@@ -229,7 +229,7 @@ describe("version 1", () => {
   });
 });
 
-describe("refusals", () => {
+describe("rejected requests", () => {
   test("web pages cannot send requests", async () => {
     const body = { requests: [execute("DELETE FROM a")] };
     expect(await post("/v2/pipeline", body, { origin: "http://localhost:4001" })).toMatchObject({
@@ -240,7 +240,7 @@ describe("refusals", () => {
     });
   });
 
-  test("a malformed request is refused with the reason", async () => {
+  test("a malformed request is rejected with a reason", async () => {
     expect(await post("/v2/pipeline", "{")).toMatchObject({
       status: 400,
       text: expect.stringContaining("not JSON"),
@@ -257,7 +257,7 @@ describe("refusals", () => {
     expect((await fetch(`${url}/v3-protobuf`)).status).toBe(404);
   });
 
-  test("a request that is too large is refused, and the node goes on", async () => {
+  test("an oversized request is rejected, and the node keeps serving", async () => {
     const large = await post("/v2/pipeline", " ".repeat(13 * 1024 * 1024)).catch(() => ({
       status: 413,
     }));

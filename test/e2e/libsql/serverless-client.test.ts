@@ -1,4 +1,4 @@
-/** The unchanged client @tursodatabase/serverless on a cluster of three nodes. */
+/** The unmodified @tursodatabase/serverless client against a three-node cluster. */
 
 import { type Connection, connect } from "@tursodatabase/serverless";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -23,7 +23,7 @@ const names = async () => {
   return rows.map((row: { name: string }) => row.name);
 };
 
-test("prepared statements write, and read rows with their columns", async () => {
+test("prepared statements write rows and read them back with their columns", async () => {
   const insert = await db.prepare("INSERT INTO city (name) VALUES (?)");
   expect(await insert.run(["Lisboa"])).toMatchObject({ changes: 1, lastInsertRowid: 1 });
   await expect(insert.run(["Lisboa"])).rejects.toMatchObject({ code: "SQLITE_CONSTRAINT_UNIQUE" });
@@ -32,7 +32,7 @@ test("prepared statements write, and read rows with their columns", async () => 
   expect(await select.get(["Lisboa"])).toMatchObject({ id: 1, name: "Lisboa" });
 });
 
-test("a transaction takes effect as a whole, and is rolled back if its function throws", async () => {
+test("a transaction is atomic and is rolled back if its callback throws", async () => {
   const add = db.transaction(async (...added: string[]) => {
     for (const name of added) await db.run("INSERT INTO city (name) VALUES (?)", [name]);
   });
