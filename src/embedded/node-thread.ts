@@ -76,7 +76,7 @@ try {
 }
 
 /** Logs which peers are missing. Otherwise an application that is waiting for its cluster would hang silently. */
-function warnWhileWaiting(waitingFor: () => string): void {
+function warnWhileWaiting(waitingFor: () => string | null): void {
   let last: string | null = null;
   let checks = 0;
   setInterval(() => {
@@ -84,7 +84,7 @@ function warnWhileWaiting(waitingFor: () => string): void {
     checks = text === last ? checks + 1 : 0;
     last = text;
     // Skip the first check, because nodes that start together need a moment to connect.
-    if (text !== "" && checks % WAITING_REPEAT === 1) logger.warn({}, text);
+    if (text !== null && checks % WAITING_REPEAT === 1) logger.warn({}, text);
   }, WAITING_MS);
 }
 

@@ -9,19 +9,25 @@ import { isSingleton } from "../raft/quorum.ts";
 
 export function notReady(reason: string, status: LocalStatus): Failure {
   if (reason !== "") return failure("NOT_SERVING", reason);
-  return failure("UNAVAILABLE", `the node is ${waitingText(status) || "starting"}`);
+  return failure("UNAVAILABLE", `the node is ${waitingText(status) ?? "starting"}`);
 }
 
-/** Describes the nodes without which this one finds no leader; empty: none is missing. */
-export function waitingText({ id, address, clusterId, leader, members }: LocalStatus): string {
-  if (leader !== NO_NODE) return "";
+/** Describes the nodes without which this one finds no leader; null: none is missing. */
+export function waitingText({
+  id,
+  address,
+  clusterId,
+  leader,
+  members,
+}: LocalStatus): string | null {
+  if (leader !== NO_NODE) return null;
   const isFormed = clusterId !== "";
   const voters = members.filter(({ role }) => role === "voter");
   if (!isFormed && voters.length === 0) {
     return `waiting until a cluster adds it: run balsa member add --id ${id} --address ${address}`;
   }
   const missing = voters.filter(({ connected }) => !connected);
-  if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return "";
+  if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return null;
   const names = missing.map((peer) => `node ${peer.id} at ${peer.address}`).join(" and ");
   const why = isFormed
     ? `a leader needs ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voters`

@@ -37,7 +37,7 @@ export class LogTimeCheck {
       Math.round((timeMs - clockMs) / 1_000),
     ];
     const message = `log time is ${time}, ${seconds} s ahead of the clocks: writes use that time for 'now' and in the backup`;
-    const fix = `correct the clocks if they are behind; otherwise this resolves itself at ${time}. Until then, restore with --index, not --at`;
+    const fix = `correct the clocks if they are behind; otherwise, restore with --index instead of --at until ${time}`;
     return [problem("LOG_TIME_AHEAD", message, fix)];
   }
 

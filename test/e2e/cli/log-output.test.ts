@@ -1,0 +1,18 @@
+/** A process must be able to exit even if its log cannot be written. */
+
+import { spawnSync } from "node:child_process";
+import { expect, test } from "vitest";
+
+const WRITER = new URL("../../../dist/server/logging/log-writer.js", import.meta.url);
+const SCRIPT = `
+  import { openSync } from "node:fs";
+  import { LogWriter } from "${WRITER}";
+  const writer = new LogWriter(openSync("/dev/full", "w"));
+  writer.write("lost");
+  await writer.flush(30_000);
+  process.exit(7);`;
+
+test("a process exits while its log is on a full disk", { tags: ["linux"] }, () => {
+  const args = ["--input-type=module", "--eval", SCRIPT];
+  expect(spawnSync(process.execPath, args, { timeout: 30_000 }).status).toBe(7);
+});
