@@ -1,11 +1,11 @@
 /**
- * Ids of clusters that `balsa recover` makes. Such an id begins with the second half of its predecessor's,
- * so nodes and clients of the old cluster recognize its successor.
+ * Ids for clusters created by `balsa recover`. Such an id begins with the second half of its predecessor's id,
+ * so that the old cluster's nodes and clients can recognize its successor.
  */
 
 const HALF = 16;
 
-/** `random`: at least 16 hexadecimal digits. */
+/** Derives the id of a cluster's successor. `random` must have at least 16 hex digits. */
 export function successorId(before: string, random: string): string {
   return before.slice(HALF) + random.slice(0, HALF);
 }

@@ -3,19 +3,19 @@
 import { BalsaError } from "./errors.ts";
 
 /**
- * `PRAGMA foreign_keys` of a connection.
- * - `default`: as the cluster's setting.
- * - `unknown`: a libSQL stream that has not set it. Its client may have turned the keys off on an earlier stream.
+ * A connection's `PRAGMA foreign_keys` state.
+ * - `default`: the cluster's setting applies.
+ * - `unknown`: a libSQL stream has not set the pragma, but its client may have turned foreign keys off on an earlier stream.
  */
 export type ConnectionKeys = "default" | "off" | "unknown";
 
 export const CONNECTION_KEYS: readonly ConnectionKeys[] = ["default", "off", "unknown"];
 
-/** As balsa.v1.ConnectionState. Null: the value is not known. */
+/** Mirrors balsa.v1.ConnectionState. A null field means that the value is unknown. */
 export interface ConnectionState {
-  /** last_insert_rowid() before the request or transaction. */
+  /** The value of last_insert_rowid() before the request or transaction. */
   readonly rowid: bigint | null;
-  /** changes() before the request or transaction. */
+  /** The value of changes() before the request or transaction. */
   readonly changes: number | null;
   readonly keys: ConnectionKeys;
 }

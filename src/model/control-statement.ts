@@ -1,4 +1,4 @@
-/** Recognizes BEGIN, COMMIT, ROLLBACK and PRAGMA foreign_keys, which clients of SQLite send as statements. */
+/** Recognizes BEGIN, COMMIT, ROLLBACK and PRAGMA foreign_keys, which SQLite drivers send as ordinary statements. */
 
 import { SqlError } from "./errors.ts";
 import { type Pragma, parsePragma, switchValueOf } from "./pragma.ts";
@@ -14,14 +14,14 @@ export type Control =
   | { readonly kind: "none" };
 
 const NONE: Control = { kind: "none" };
-/** A fast test first, because most statements are something else. */
+/** A cheap prefilter, because most statements are not control statements. */
 const CANDIDATE = /^[\s;]*(?:begin|commit|end|rollback|pragma|--|\/\*)/i;
 
-/** SQLite ignores the name of a transaction. READONLY is libSQL's. */
+/** SQLite ignores the name of a transaction. READONLY is a libSQL extension. */
 const TRANSACTION =
   /^(?:begin(?: (deferred|immediate|exclusive|readonly))?|commit|end|rollback)(?: transaction(?: (?!to$)([^ ?]+))?)?$/;
 
-/** A malformed statement is `none`, and a node refuses it. So is a text with more statements. */
+/** Classifies a statement. A malformed statement, or a text with several statements, is `none` and is left to the node. */
 export function controlOf(sql: string): Control {
   const statement = candidateOf(sql);
   if (statement === null) return NONE;
@@ -42,16 +42,16 @@ export function controlOf(sql: string): Control {
   };
 }
 
-/** Whether it is `PRAGMA foreign_keys` without a value. */
+/** Whether the statement is `PRAGMA foreign_keys` without a value. */
 export function readsKeys(sql: string): boolean {
   const statement = candidateOf(sql);
   const pragma = statement && pragmaOf(statement);
   return pragma?.name === "foreign_keys" && pragma.value === null;
 }
 
-/** Follows `PRAGMA foreign_keys` through the statements of a script. As in SQLite, it has no effect in a transaction. */
+/** Tracks `PRAGMA foreign_keys` through a script. As in SQLite, the pragma has no effect inside a transaction. */
 export class ScriptKeys {
-  /** Null: no pragma has set them. */
+  /** Whether foreign keys are off, or null if no pragma has set them. */
   isOff: boolean | null = null;
   #isInTransaction = false;
 

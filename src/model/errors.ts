@@ -1,11 +1,11 @@
 /**
- * Errors of requests. `SqlError` is SQLite's own error; `BalsaError` means that the request could not be served. No
+ * Request errors. `SqlError` is an error from SQLite, and `BalsaError` means that the request could not be served. No
  * other error reaches a caller.
  */
 
 import { messageOf } from "../std/error-message.ts";
 
-/** Outcome of a failed write. `unknown`: it may still take effect; a retry in the same session is safe. */
+/** The outcome of a failed write. With `unknown`, the write may still take effect, but a retry in the same session is safe. */
 export type Outcome = "applied" | "not-applied" | "unknown";
 
 /** Codes of `BalsaError` and their meanings. */
@@ -15,20 +15,20 @@ export const BALSA_CODES = {
   REFUSED:
     "the statement or the change of the cluster is not allowed; the message gives the reason and an alternative",
   UNAUTHENTICATED: "the node does not accept the credentials, or none were sent",
-  PERMISSION_DENIED: "the role of the user does not allow it",
+  PERMISSION_DENIED: "the user's role does not allow the request",
   LIMIT_EXCEEDED:
     "the request or its result exceeds a limit; the facts contain the limit's name and value",
   NOT_LEADER: "the node is not the leader; facts.leader is the leader's address, if known",
-  NO_LEADER: "the cluster has no known leader at the moment",
-  LEADERSHIP_LOST: "the node lost the leadership while it processed the request",
+  NO_LEADER: "the cluster currently has no known leader",
+  LEADERSHIP_LOST: "the node lost leadership while it was processing the request",
   UNAVAILABLE: "the node cannot be reached or is not ready",
   OVERLOADED: "a queue is full; facts.limit names its limit. Retry later",
   NO_SPACE:
-    "a disk is full, or too many files are open; reads still work, and DELETE and DROP make space",
+    "a disk is full, or too many files are open; reads still work, and DELETE and DROP free up space",
   PROCESS_CRASHED:
-    "the request crashed the process that executed it, repeatedly; it is not retried, and had no effect",
+    "the request repeatedly crashed the process that executed it; it had no effect and is not retried",
   DEADLINE_EXCEEDED: "the deadline has passed",
-  CANCELLED: "the caller cancelled the request, or balsa cancel did; then facts.activity is its id",
+  CANCELLED: "the request was cancelled by its caller, or by balsa cancel (see facts.activity)",
   SESSION_EXPIRED: "the session has expired; the request was not executed. Open another session",
   SEQUENCE_EXPIRED: "a late duplicate of a write whose response was already acknowledged",
   SNAPSHOT_TOO_OLD: "a streamed read held its snapshot for too long",
@@ -40,36 +40,36 @@ export const BALSA_CODES = {
     "a write through the client inside its own transaction would wait for that transaction; use its tx instead",
   CLOSED: "the client or the node is closed",
   PROTOCOL:
-    "the other side is not a Balsa node, or an incompatible version, or one with which TLS fails",
+    "the other side is not a Balsa node, runs an incompatible version, or failed the TLS handshake",
   WRONG_CLUSTER: "the node belongs to another cluster",
   NOT_SERVING:
-    "the node cannot serve: its data has diverged from the majority's, or its disk is full; try another node",
+    "the node cannot serve requests because its data has diverged or its disk is full; try another node",
   FILE_CHANGED:
-    "the database file was changed from outside, and no other node has a copy; the message gives the next step",
+    "another program changed the database file, and no other node has a copy; the message gives the next step",
   INTERNAL: "a bug in Balsa",
 } as const;
 
 export type BalsaCode = keyof typeof BALSA_CODES;
 
-/** Facts of a failure as flat text, so that they survive the wire. */
+/** Details of a failure. All values are strings, so that they can be sent over the wire unchanged. */
 export type Facts = { readonly [name: string]: string };
 
 export interface BalsaErrorOptions {
-  /** Outcome of a write. Default `not-applied`. */
+  /** The outcome of a write. Defaults to `not-applied`. */
   readonly outcome?: Outcome;
   readonly facts?: Facts;
-  /** Default 0. */
+  /** The position of the failed statement. Defaults to 0. */
   readonly statementIndex?: number;
   readonly cause?: unknown;
 }
 
-/** A request that could not be served. */
+/** The error for a request that could not be served. */
 export class BalsaError extends Error {
   override readonly name = "BalsaError";
   readonly code: BalsaCode;
   readonly outcome: Outcome;
   readonly facts: Facts;
-  /** Index of the statement that caused it, in a batch or script; else 0. */
+  /** The position of the failed statement in a batch or script, or 0 for other requests. */
   readonly statementIndex: number;
 
   constructor(code: BalsaCode, message: string, options: BalsaErrorOptions = {}) {
@@ -81,14 +81,14 @@ export class BalsaError extends Error {
   }
 }
 
-/** SQLite refused a statement. Nothing of the request took effect. */
+/** The error for a statement that SQLite rejected. No part of the request took effect. */
 export class SqlError extends Error {
   override readonly name = "SqlError";
   /** SQLite's extended result code by name, e.g. `SQLITE_CONSTRAINT_UNIQUE`. */
   readonly code: string;
-  /** Which statement of the request failed, from 0. */
+  /** The zero-based position of the failed statement in the request. */
   readonly statementIndex: number;
-  /** The text of that statement, without the values of its parameters. Undefined if the commit of a transaction has failed. */
+  /** The text of the failed statement, without parameter values. Undefined if it was a transaction's commit that failed. */
   readonly sql: string | undefined;
 
   readonly #facts: Facts;
@@ -100,13 +100,13 @@ export class SqlError extends Error {
     this.statementIndex = statementIndex;
   }
 
-  /** On a connection: `lastInsertRowid` and `changes` after the failure, if the request has set them. */
+  /** On a connection, the `lastInsertRowid` and `changes` after the failure, if the request set them. */
   get facts(): Facts {
     return this.#facts;
   }
 }
 
-/** Sets `sql` of a SqlError that has none yet, and returns the same error. */
+/** Sets `sql` on a SqlError that does not have it yet, and returns the same error. */
 export function withSql<E>(error: E, sql: string | undefined): E {
   return error instanceof SqlError && error.sql === undefined
     ? Object.assign(error, { sql })
@@ -122,7 +122,7 @@ export interface Failure {
   readonly facts: Facts;
 }
 
-/** Makes a failure without an Error: capturing a stack for each refusal would be too slow in an overload. */
+/** Creates a failure without an Error, because capturing a stack for each rejection would be too slow under overload. */
 export function failure(
   code: Failure["code"],
   message: string,
@@ -144,7 +144,7 @@ export function toError(failure: Failure): BalsaError | SqlError {
   return new SqlError(failure.code, failure.message, failure.statementIndex, failure.facts);
 }
 
-/** Converts any error; one that is neither class is a bug, and becomes INTERNAL. */
+/** Converts any error to a failure. An error of any other class indicates a bug, and becomes INTERNAL. */
 export function toFailure(reason: unknown): Failure {
   if (reason instanceof BalsaError) {
     const { code, message, outcome, facts, statementIndex } = reason;

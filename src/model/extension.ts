@@ -1,33 +1,33 @@
-/** Loadable extensions of SQLite. All nodes of a cluster use the same files (docs/decisions/extensions.md). */
+/** Loadable SQLite extensions. All nodes of a cluster use the same files (docs/decisions/extensions.md). */
 
 /** An extension in a node's options. */
 export interface ExtensionOptions {
-  /** The library's file, as SQLite loads it: `.so`, `.dylib`. */
+  /** The path of the shared library (`.so` or `.dylib`). */
   readonly path: string;
-  /** Expected SHA-256 of the file, hex. Default: not checked. */
+  /** The expected hex SHA-256 of the file. By default, the hash is not checked. */
   readonly sha256?: string;
-  /** Entry point, a C function. Default: SQLite derives it from the file's name. */
+  /** The name of the C entry point. By default, SQLite derives it from the file name. */
   readonly entry?: string;
-  /** Its functions give the same result for the same arguments everywhere. Default false: only reads may use them. */
+  /** Whether its functions return the same result for the same arguments on every node. If not, only reads may use them. */
   readonly deterministic?: boolean;
 }
 
 export interface Extension {
-  /** The file's name without its suffix; unique on a node. */
+  /** The file name without its suffix, which must be unique on a node. */
   readonly name: string;
-  /** Absolute; may differ between nodes. */
+  /** The absolute path, which may differ between nodes. */
   readonly path: string;
-  /** SHA-256 of the file, hex, lower case. */
+  /** The SHA-256 of the file in lowercase hex. */
   readonly sha256: string;
-  /** Null: SQLite's default. */
+  /** The entry point, or null for SQLite's default. */
   readonly entry: string | null;
   readonly deterministic: boolean;
 }
 
-/** An extension with the names that it defines, in lower case. */
+/** An extension together with the lowercase names that it defines. */
 export interface KnownExtension extends Extension {
   readonly functions: readonly string[];
   readonly collations: readonly string[];
-  /** Modules of virtual tables, including table-valued functions. */
+  /** Virtual table modules, including table-valued functions. */
   readonly modules: readonly string[];
 }

@@ -1,35 +1,35 @@
-/** Limits of requests, with defaults. */
+/** Request limits and their defaults. */
 
 import { BalsaError, type BalsaErrorOptions } from "./errors.ts";
 
 export interface Limits {
-  /** Bytes of one request's statements and parameters together. Below 8 MiB, the largest log entry. */
+  /** Maximum total bytes of one request's statements and parameters. It must be below 8 MiB, the largest log entry. */
   readonly requestBytes: number;
-  /** Bytes of one text or blob value. */
+  /** Maximum bytes in one text or blob value. */
   readonly valueBytes: number;
-  /** Bytes of the text of one statement or script. */
+  /** Maximum bytes in the text of one statement or script. */
   readonly statementBytes: number;
-  /** Statements in one batch or script. */
+  /** Maximum number of statements in one batch or script. */
   readonly statements: number;
-  /** Parameters of one statement. At most 32,766, which is SQLite's own bound. */
+  /** Maximum number of parameters in one statement. It cannot exceed SQLite's own limit of 32,766. */
   readonly parameters: number;
-  /** Bytes of the rows that one write may return, or one read collected by `all`. */
+  /** Maximum bytes of rows returned by one write, or collected by one call to `all`. */
   readonly resultBytes: number;
-  /** Pending writes of a node; one more is OVERLOADED. */
+  /** Maximum number of pending writes on a node. Further writes fail with OVERLOADED. */
   readonly pendingWrites: number;
-  /** Pending reads of a node; one more is OVERLOADED. */
+  /** Maximum number of pending reads on a node. Further reads fail with OVERLOADED. */
   readonly pendingReads: number;
-  /** Bytes of a node's pending requests. */
+  /** Maximum total bytes of a node's pending requests. */
   readonly pendingBytes: number;
-  /** Memory of a process that executes a write on the leader, or a read. Applying log entries has no limit. */
+  /** Maximum memory for a process that executes a read, or a write on the leader. Applying log entries has no limit. */
   readonly memoryBytes: number;
 }
 
 const MIB = 1024 * 1024;
 
-/** Highest values. */
+/** The highest values that the limits can be set to. */
 export const LIMITS_MAX: Readonly<Partial<Limits>> = {
-  // A log entry has at most 8 MiB, with the request and its metadata.
+  // A log entry, including the request and its metadata, is limited to 8 MiB.
   requestBytes: 8 * MIB - 64 * 1024,
   resultBytes: 128 * MIB,
   parameters: 32_766,
@@ -89,8 +89,8 @@ export function checkStatementText(
   });
 }
 
-/** Size of the seed of a write's random values. */
+/** The size in bytes of the seed for a write's random values. */
 export const SEED_BYTES = 32;
 
-/** The limit of a database's size while no disk is known to restrict it. */
+/** The database size limit that applies while no disk is known to restrict it. */
 export const NO_SPACE_LIMIT = { bytes: Number.MAX_SAFE_INTEGER, reason: "" };

@@ -1,11 +1,11 @@
-/** Refuses misspelt options, and suggests the right name. */
+/** Rejects misspelled options, and suggests the intended name. */
 
 import { BalsaError } from "./errors.ts";
 
 /** @throws BalsaError INVALID_ARGUMENT whose `facts.option` names an unknown option */
 export function checkNames(where: string, options: unknown, names: readonly string[]): void {
   if (typeof options !== "object" || options === null || Array.isArray(options)) {
-    throw new BalsaError("INVALID_ARGUMENT", `${where}: an object of options is needed`);
+    throw new BalsaError("INVALID_ARGUMENT", `${where}: options must be an object`);
   }
   for (const name of Object.keys(options)) {
     if (names.includes(name)) continue;
@@ -18,7 +18,7 @@ export function checkNames(where: string, options: unknown, names: readonly stri
   }
 }
 
-/** Whether two names differ by one letter, or one is the beginning of the other. */
+/** Whether two names differ by a typo, or one is a prefix of the other. */
 function isNear(given: string, known: string): boolean {
   if (given.length >= 4 && (known.startsWith(given) || given.startsWith(known))) return true;
   let from = 0;
@@ -31,12 +31,12 @@ function isNear(given: string, known: string): boolean {
   return Math.max(given.length, known.length) - from - back <= 2;
 }
 
-/** Options whose optional members may be undefined, also with `exactOptionalPropertyTypes`, as environment variables are. */
+/** Lets optional members be explicitly undefined under `exactOptionalPropertyTypes`, as environment variables can be. */
 export type OrUndefined<T> = {
   [name in keyof T]: undefined extends T[name] ? T[name] | undefined : T[name];
 };
 
-/** The options that have a value. */
+/** Returns the options whose values are defined. */
 export function definedOf<T extends object>(options: OrUndefined<T>): T {
   return Object.fromEntries(
     Object.entries(options).filter(([, value]) => value !== undefined),

@@ -1,4 +1,4 @@
-/** The parser of pragmas, which clients and nodes share. */
+/** The pragma parser, shared by clients and nodes. */
 
 import { SqlError } from "./errors.ts";
 import { foldCase, isOperator, nameAt, type Token, unquote } from "./tokenizer.ts";
@@ -7,13 +7,13 @@ import { foldCase, isOperator, nameAt, type Token, unquote } from "./tokenizer.t
 export interface Pragma {
   readonly schema: "main" | "temp" | null;
   readonly name: string;
-  /** Without quotes, in its original case. */
+  /** The value without quotes, in its original case. */
   readonly value: string | null;
-  /** `integrity_check(5)` limits the errors, `integrity_check('5')` names a table. */
+  /** Whether the value is a number: `integrity_check(5)` limits the errors, but `integrity_check('5')` names a table. */
   readonly isNumber: boolean;
 }
 
-/** Parses the tokens after the word PRAGMA. @throws SqlError for a syntax error, in SQLite's words */
+/** Parses the tokens after the word PRAGMA. @throws SqlError for a syntax error, with the same message as SQLite */
 export function parsePragma(text: string, tokens: readonly Token[]): Pragma {
   let at = 0;
   const fail = (): never => {
@@ -65,7 +65,7 @@ const SWITCH_VALUES: { readonly [word: string]: "on" | "off" } = {
   "0": "off",
 };
 
-/** The value of a pragma that turns something on or off; undefined for any other word. */
+/** Returns the value of an on/off pragma, or undefined if the value is not recognized. */
 export function switchValueOf({ value }: Pragma): "on" | "off" | undefined {
   const word = foldCase(value ?? "");
   return Object.hasOwn(SWITCH_VALUES, word) ? SWITCH_VALUES[word] : undefined;

@@ -1,7 +1,7 @@
 /**
  * The catalogue of operational problems. `balsa status`, its exit status, the metrics and the alerts are built from it.
  *
- * A part of a node reports its problems with a method `problems()`, which `Node.problems()` calls.
+ * Each part of a node reports its problems through a `problems()` method, which `Node.problems()` calls.
  * The method computes them from the part's current state, so a problem disappears with its cause.
  */
 
@@ -10,7 +10,7 @@ import type { Problem } from "../wire/generated/messages.ts";
 export type { Problem };
 
 interface ProblemKind {
-  /** `critical`: requests or backups fail now, or will with the next failure of a node. `warning`: there is time. */
+  /** `critical` means that requests or backups are failing, or will if another node fails. A `warning` is not urgent. */
   readonly severity: Problem["severity"];
   /** The title of the alert, and the heading of the runbook in docs/operating/runbooks.md. */
   readonly title: string;
@@ -58,8 +58,8 @@ export const PROBLEMS = {
 export type ProblemCode = keyof typeof PROBLEMS;
 
 /**
- * @param message what is wrong, with the facts; it names the node, such as "the disk of node 2 has 12 MiB free"
- * @param fix the command or step that ends the problem, in one line
+ * @param message what is wrong, including the node and any figures, such as "the disk of node 2 has 12 MiB free"
+ * @param fix the command or step that resolves the problem, in one line
  */
 export function problem(code: ProblemCode, message: string, fix: string): Problem {
   return { code, severity: PROBLEMS[code].severity, message, fix, runbook: runbookOf(code) };

@@ -1,4 +1,4 @@
-/** Settings of the whole cluster, which are part of the replicated state. */
+/** Cluster-wide settings, which are part of the replicated state. */
 
 import type { Setting } from "../wire/generated/messages.ts";
 import { isUsersSetting, NO_USERS, type Users, withUsersSetting } from "./users.ts";
@@ -10,7 +10,7 @@ export interface ClusterSettings {
   readonly foreignKeys: boolean;
   /** Whether a trigger may fire itself, and REPLACE fires delete triggers. */
   readonly recursiveTriggers: boolean;
-  /** The engine version whose nodes may lead; empty: none was set yet, and all may. */
+  /** The engine version that a node needs in order to lead. If it is empty, none has been set yet and any node may lead. */
   readonly engineVersion: string;
   readonly users: Users;
   /** Users whose last `PRAGMA foreign_keys` through libSQL was OFF (docs/decisions/connections.md). */
@@ -25,11 +25,11 @@ export const DEFAULT_SETTINGS: ClusterSettings = {
   users: NO_USERS,
 };
 
-/** How free pages are handled, as in SQLite's `auto_vacuum`; chosen when a database file is created. */
+/** SQLite's `auto_vacuum` modes. The mode is chosen when a database file is created. */
 export const AUTO_VACUUM = ["none", "full", "incremental"] as const;
 export type AutoVacuum = (typeof AUTO_VACUUM)[number];
 
-/** Settings that are a PRAGMA in SQLite, by its name. */
+/** The settings that correspond to an SQLite pragma, keyed by the pragma's name. */
 export const SWITCHES = {
   foreign_keys: "foreignKeys",
   recursive_triggers: "recursiveTriggers",
@@ -39,10 +39,10 @@ export type SwitchName = keyof typeof SWITCHES;
 
 export const ENGINE_VERSION = "engine_version";
 
-/** Followed by the name of a user, which is empty in a cluster without users. */
+/** A setting name prefix. It is followed by a user name, which is empty in a cluster without users. */
 export const LIBSQL_KEYS = "libsql_foreign_keys.";
 
-/** The switches that differ from the defaults: "foreign_keys off". */
+/** Lists the switches that differ from their defaults, such as "foreign_keys off". */
 export function changedSwitches(settings: ClusterSettings): string[] {
   return (Object.keys(SWITCHES) as SwitchName[]).flatMap((name) => {
     const isOn = settings[SWITCHES[name]];
@@ -54,7 +54,7 @@ export function isSwitch(name: string): name is SwitchName {
   return Object.hasOwn(SWITCHES, name);
 }
 
-/** Changes one setting. @returns why that is not possible, if this program does not know the setting or the value */
+/** Changes one setting. @returns the new settings, or an error message if this build does not know the setting or value */
 export function withSetting(
   settings: ClusterSettings,
   { name, value }: Setting,
@@ -64,7 +64,9 @@ export function withSetting(
     return typeof users === "string" ? users : { ...settings, users };
   }
   if (name === ENGINE_VERSION) {
-    return value === "" ? "an empty engine version" : { ...settings, engineVersion: value };
+    return value === ""
+      ? "the engine version must not be empty"
+      : { ...settings, engineVersion: value };
   }
   if (name.startsWith(LIBSQL_KEYS)) {
     const { libsqlKeysOff = [], ...rest } = settings;
@@ -77,14 +79,14 @@ export function withSetting(
     const names = Object.keys(SWITCHES).join(", ");
     return `the cluster has no setting ${name}; the settings are ${names}`;
   }
-  if (value !== "on" && value !== "off") return `${name} is on or off, not ${value}`;
+  if (value !== "on" && value !== "off") return `${name} must be on or off, not ${value}`;
   return { ...settings, [SWITCHES[name]]: value === "on" };
 }
 
-/** Why a leader with another engine version executes no requests. */
+/** Explains why a leader with a different engine version does not execute requests. */
 export function otherEngineText(own: string, cluster: string): string {
   return (
-    `this node runs engine version ${own}, the cluster ${cluster}: it leads only until another node can, ` +
+    `this node runs engine version ${own}, but the cluster runs ${cluster}; it leads only until another node can, ` +
     "and executes nothing; see balsa upgrade"
   );
 }

@@ -8,10 +8,10 @@ export interface StatementWithArgs {
   readonly args?: Args;
 }
 
-/** A statement of a batch. */
+/** One statement in a batch. */
 export interface StatementInput {
   readonly sql: string;
-  /** By name, any object compiles: an interface has no index signature, and so is no `Args`. */
+  /** The parameters. Any object is accepted for named parameters, because an interface is not assignable to `Args`. */
   readonly args?: Args | (object & { readonly [Symbol.iterator]?: never }) | undefined;
 }
 
@@ -19,15 +19,15 @@ export interface StatementInput {
  * Consistency of a read.
  * - `linearizable` (default): sees every write acknowledged before the read began, by any client (Raft thesis §6.4).
  * - `session`: sees every write that was acknowledged to this client, and everything that it has read.
- * - `stale`: reads what the node has; limited by `maxStalenessMs`.
+ * - `stale`: reads whatever the node has applied, subject to `maxStalenessMs`.
  */
 export type Consistency = "linearizable" | "session" | "stale";
 
 export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session", "stale"];
 
 /**
- * What happens when a statement of a batch fails. `stop` (default): the batch fails without an effect. `continue`: the
- * statement is undone, the next ones run, and all that succeeded take effect together.
+ * What happens when a statement in a batch fails. With `stop` (the default), the batch fails without any effect. With
+ * `continue`, only that statement is undone, and all the statements that succeed are committed together.
  */
 export type OnError = "stop" | "continue";
 

@@ -1,16 +1,16 @@
-/** Turns a tagged template into SQL text and parameters. Values never become text. */
+/** Turns a tagged template into SQL text and parameters. Values are never inserted into the text. */
 
 import { BalsaError } from "./errors.ts";
 import { tokenize } from "./tokenizer.ts";
 import type { BindValue } from "./value.ts";
 
-/** The text and the parameters of a template. Also a statement for `batch`, and a part for another template. */
+/** The text and parameters of a template. It can be passed to `batch`, or embedded in another template. */
 export class SqlFragment {
   /** The text, with a `?` for each value. */
   readonly sql: string;
   readonly args: readonly BindValue[];
 
-  /** Made by a tag. @throws BalsaError INVALID_ARGUMENT */
+  /** Called by the `sql` tag. @throws BalsaError INVALID_ARGUMENT */
   constructor(strings: TemplateStringsArray, values: readonly TemplateValue[]) {
     const places = placesOf(strings, values.length);
     const args: BindValue[] = [];
@@ -26,21 +26,21 @@ export class SqlFragment {
 /** What `${…}` may contain: a value, a list of values after `IN`, or another template. */
 export type TemplateValue = BindValue | readonly BindValue[] | SqlFragment;
 
-/** Where a `${…}` stands: `IN ${…}`, `IN (${…})`, as a whole term of ORDER BY or GROUP BY, or anywhere else. */
+/** The position of a `${…}`: in `IN ${…}`, in `IN (${…})`, as a whole term of ORDER BY or GROUP BY, or anywhere else. */
 type Place = "in" | "in-parentheses" | "term" | "expression";
 
 /** Words that end a list of terms. */
 const AFTER_TERMS = /^(?:;|LIMIT|HAVING|WINDOW|UNION|INTERSECT|EXCEPT|SELECT)$/;
 const AFTER_TERM = /^(?:[,)?]|ASC|DESC|COLLATE|NULLS|ORDER|ROWS|RANGE|GROUPS)$/;
 
-/** A template in the source is the same frozen array at each call. */
+/** Caches each template's analysis. A template literal passes the same frozen array on every call. */
 const known = new WeakMap<TemplateStringsArray, readonly Place[]>();
 
 /** Adds the value to `args`, and returns its text. */
 function textOf(value: TemplateValue | undefined, place: Place, number: number, args: BindValue[]) {
   if (value instanceof SqlFragment) {
     for (const arg of value.args) args.push(arg);
-    // The fragment may end in a comment, and its first token must not join the one before.
+    // The fragment may end in a comment, and its first token must not merge with the preceding one.
     return value.sql.includes("--") ? ` ${value.sql}\n` : ` ${value.sql} `;
   }
   if (place === "term") {
@@ -61,9 +61,9 @@ function textOf(value: TemplateValue | undefined, place: Place, number: number, 
   return place === "in" ? `(${list})` : list;
 }
 
-/** The encoder checks other types. */
+/** Rejects undefined. The encoder checks for other unsupported types. */
 function checked(value: unknown, number: number): BindValue {
-  if (value === undefined) throw badValue(number, "is or contains undefined; for NULL give null");
+  if (value === undefined) throw badValue(number, "is or contains undefined; pass null for NULL");
   return value as BindValue;
 }
 
@@ -78,7 +78,7 @@ function placesOf(strings: TemplateStringsArray, count: number): readonly Place[
   return places;
 }
 
-/** Checks that SQLite reads each `${…}` as a parameter, and nothing else. */
+/** Checks that SQLite parses each `${…}` as a parameter, and that there are no other parameters. */
 function findPlaces(strings: readonly (string | undefined)[]): Place[] {
   if (strings.includes(undefined)) {
     throw invalid("the template has an invalid escape sequence: write a backslash as \\\\");
@@ -111,7 +111,7 @@ function findPlaces(strings: readonly (string | undefined)[]): Place[] {
   return places;
 }
 
-/** Whether this word is all of a term in the list after a BY, apart from parentheses and its direction. */
+/** Whether this word is an entire term in the list after a BY, ignoring parentheses and its sort direction. */
 function isTerm(words: readonly string[], index: number): boolean {
   let [start, end] = [index - 1, index + 1];
   while (words[start] === "(" && words[end] === ")") [start, end] = [start - 1, end + 1];
@@ -135,8 +135,10 @@ function invalid(message: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message);
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if a method of a query was given arguments, which would have no effect */
+/** @throws BalsaError INVALID_ARGUMENT if a query method was given arguments, which would have no effect */
 export function refuseArguments(given: readonly unknown[]): void {
   if (given.length === 0) return;
-  throw invalid("a template has its values already; for options, use db.with(options).sql`…`");
+  throw invalid(
+    "a template query takes no arguments; to pass options, use db.with(options).sql`…`",
+  );
 }

@@ -5,7 +5,7 @@ import { BalsaError } from "./errors.ts";
 export type TokenKind =
   /** An unquoted identifier or keyword. */
   | "word"
-  /** "…", `…` or […]. */
+  /** An identifier quoted as "…", `…` or […]. */
   | "quoted"
   | "string"
   | "blob"
@@ -16,14 +16,14 @@ export type TokenKind =
   /** An unclosed quote or an unknown character, which SQLite refuses. */
   | "illegal";
 
-/** White space and comments are not tokens. */
+/** A token. Whitespace and comments do not produce tokens. */
 export interface Token {
   readonly kind: TokenKind;
   readonly start: number;
   readonly end: number;
 }
 
-/** A vertical tab can continue white space, but not begin it. */
+/** A vertical tab can continue a run of whitespace, but cannot start one. */
 const SPACE = /[ \t\n\f\r][ \t\n\v\f\r]*|\uFEFF/y;
 const NUMBER =
   /(?:0[xX][0-9a-fA-F_]+|(?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][+-]?[0-9][0-9_]*)?)/y;
@@ -39,7 +39,7 @@ function matchEnd(pattern: RegExp, text: string, at: number): number {
   return pattern.test(text) ? pattern.lastIndex : at;
 }
 
-/** The position after the white space and comments at `at`. An unclosed comment continues to the end. */
+/** Returns the position after any whitespace and comments at `at`. An unclosed comment extends to the end of the text. */
 function skipTrivia(text: string, at: number): number {
   let position = at;
   for (;;) {
@@ -58,7 +58,7 @@ function skipTrivia(text: string, at: number): number {
   }
 }
 
-/** All tokens of a text, which need not be valid SQL. */
+/** Tokenizes a text, which does not have to be valid SQL. */
 export function tokenize(text: string): Token[] {
   const tokens: Token[] = [];
   for (let at = skipTrivia(text, 0); at < text.length; ) {
@@ -121,7 +121,7 @@ function readPlain(text: string, start: number): Token {
   return { kind: known ? "operator" : "illegal", start, end };
 }
 
-/** A quote inside is doubled. */
+/** Reads a quoted token, in which a doubled quote stands for a literal one. */
 function readQuoted(text: string, start: number, quote: string, kind: TokenKind): Token {
   for (let at = start + 1; ; at += 2) {
     at = text.indexOf(quote, at);
@@ -130,7 +130,7 @@ function readQuoted(text: string, start: number, quote: string, kind: TokenKind)
   }
 }
 
-/** The name in an identifier or string: without quotes, in lower case. */
+/** Returns the name in an identifier or string, unquoted and in lower case. */
 export function nameOf(text: string, token: Token): string {
   return foldCase(unquote(text, token));
 }
@@ -144,7 +144,7 @@ export function unquote(text: string, token: Token): string {
   return quote === "[" ? inner : inner.replaceAll(quote + quote, quote);
 }
 
-/** A name as a quoted identifier. */
+/** Returns `name` as a quoted identifier. */
 export function quoteName(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
 }
@@ -154,17 +154,17 @@ export function quoteText(text: string): string {
   return `'${text.replaceAll("'", "''")}'`;
 }
 
-/** An unquoted word in lower case; empty for other tokens. */
+/** Returns an unquoted word in lower case, or an empty string for any other token. */
 export function wordOf(text: string, token: Token | undefined): string {
   return token?.kind === "word" ? nameOf(text, token) : "";
 }
 
-/** The name in a word, a quoted identifier or a string, all of which SQLite accepts as names; empty for other tokens. */
+/** Returns the name in a word, quoted identifier or string, all of which SQLite accepts as names, or else an empty string. */
 export function anyName(text: string, token: Token | undefined): string {
   return nameAt(text, token) ?? "";
 }
 
-/** The same, but null for other tokens: a name may be empty. */
+/** Like `anyName`, but returns null for other tokens, because a name can be empty. */
 export function nameAt(text: string, token: Token | undefined): string | null {
   const isName = token?.kind === "word" || token?.kind === "quoted" || token?.kind === "string";
   return isName ? nameOf(text, token) : null;
@@ -174,23 +174,23 @@ export function isOperator(text: string, token: Token | undefined, operator: str
   return token?.kind === "operator" && text.slice(token.start, token.end) === operator;
 }
 
-/** To lower case. SQLite folds only ASCII letters. */
+/** Converts a name to lower case. Like SQLite, it folds only ASCII letters. */
 export function foldCase(name: string): string {
   return name.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
 }
 
 export interface SplitStatement {
-  /** From its first token to its last, without the semicolon. */
+  /** The text from the statement's first token to its last, without the semicolon. */
   readonly text: string;
   readonly tokens: readonly Token[];
 }
 
-/** A script's statements. Empty ones, such as comments, are left out. */
+/** Splits a script into statements, omitting those that are empty or contain only comments. */
 export function splitStatements(text: string): SplitStatement[] {
   return [...placedStatements(text)];
 }
 
-/** The same as `splitStatements`. @throws BalsaError INVALID_ARGUMENT for a NUL character, at which SQLite would stop */
+/** Splits a script into statements. @throws BalsaError INVALID_ARGUMENT for a NUL character, at which SQLite would stop */
 export function scriptStatements(text: string): SplitStatement[] {
   if (text.includes("\0")) {
     throw new BalsaError("INVALID_ARGUMENT", "the statement contains a NUL character");
@@ -212,13 +212,13 @@ export function onlyStatement(text: string): SplitStatement {
 }
 
 export interface PlacedStatement extends SplitStatement {
-  /** Position of its first token in the script. */
+  /** The position of the statement's first token in the script. */
   readonly start: number;
-  /** Position after its semicolon; null if it has none: then it may be incomplete. */
+  /** The position after the statement's semicolon, or null if it has none and may therefore be incomplete. */
   readonly end: number | null;
 }
 
-/** Splits at semicolons; CREATE TRIGGER ends only at a semicolon after `; END`. */
+/** Splits a script at semicolons. CREATE TRIGGER ends only at the semicolon that follows `; END`. */
 export function* placedStatements(text: string): Generator<PlacedStatement, void> {
   let tokens: Token[] = [];
   for (const token of tokenize(text)) {
@@ -246,7 +246,7 @@ function cut(text: string, tokens: readonly Token[]): Omit<PlacedStatement, "end
   return { text: text.slice(start, end), tokens: moved, start };
 }
 
-/** [EXPLAIN [QUERY PLAN]] CREATE [TEMP | TEMPORARY] TRIGGER. */
+/** Whether the tokens start with [EXPLAIN [QUERY PLAN]] CREATE [TEMP | TEMPORARY] TRIGGER. */
 function isTrigger(text: string, tokens: readonly Token[]): boolean {
   let at = 0;
   const next = () => wordOf(text, tokens[at]);

@@ -1,23 +1,23 @@
-/** Users of a cluster, their roles and API tokens. They are replicated with the cluster's settings. */
+/** A cluster's users, with their roles and API tokens. They are replicated as cluster settings. */
 
 import { type Failure, failure } from "./errors.ts";
 
-/** Each role includes the ones before it. They apply to the whole database. */
+/** The roles. Each includes the permissions of the roles before it, and applies to the whole database. */
 export const ROLES = ["read", "write", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
-/** Built-in administrator, which needs no entry. A new certificate for it can always be made with the CA's key. */
+/** The built-in administrator, which needs no entry. A new certificate for it can always be issued with the CA key. */
 export const FIRST_ADMIN = "admin";
 
 export interface TokenRecord {
   readonly user: string;
-  /** Milliseconds since 1970; 0: never. */
+  /** The expiry time in milliseconds since 1970, or 0 if the token never expires. */
   readonly expiresMs: number;
 }
 
 export interface Users {
   readonly roles: { readonly [user: string]: Role };
-  /** By the SHA-256 of the token, in hex. */
+  /** Tokens keyed by their hex SHA-256. */
   readonly tokens: { readonly [sha256: string]: TokenRecord };
 }
 
@@ -42,29 +42,29 @@ export function includesRole(own: Role, needed: Role): boolean {
 }
 
 export function permissionDenied(user: string, needed: Role): Failure {
-  const message = `user ${user} may not do that: it needs the role ${needed} (balsa user add ${user} --role ${needed})`;
+  const message = `user ${user} does not have permission: this request needs the role ${needed} (balsa user add ${user} --role ${needed})`;
   return failure("PERMISSION_DENIED", message, "not-applied", { user, needed });
 }
 
-/** Null: there is no such user. */
+/** Returns a user's role, or null if there is no such user. */
 export function roleOf({ roles }: Users, user: string): Role | null {
   if (user === FIRST_ADMIN) return "admin";
   return Object.hasOwn(roles, user) ? (roles[user] as Role) : null;
 }
 
-/** The user of a valid token; null if it is unknown or has expired. */
+/** Returns a token's user, or null if the token is unknown or has expired. */
 export function userOfToken({ tokens }: Users, sha256: string, nowMs: number): string | null {
   const token = Object.hasOwn(tokens, sha256) ? tokens[sha256] : undefined;
   if (token === undefined || (token.expiresMs !== 0 && token.expiresMs <= nowMs)) return null;
   return token.user;
 }
 
-/** The setting that adds a user or changes its role. Role null: removes the user with its tokens. */
+/** Builds the setting that adds a user or changes its role. A null role removes the user and its tokens. */
 export function userSetting(user: string, role: Role | null) {
   return { name: USER_SETTING + user, value: role ?? "" };
 }
 
-/** The setting that adds a token. Token null: removes it. */
+/** Builds the setting that adds a token, or removes it if `token` is null. */
 export function tokenSetting(sha256: string, token: TokenRecord | null) {
   const value = token === null ? "" : `${token.user} ${token.expiresMs}`;
   return { name: TOKEN_SETTING + sha256, value };
@@ -74,7 +74,7 @@ export function isUsersSetting(name: string): boolean {
   return name.startsWith(USER_SETTING) || name.startsWith(TOKEN_SETTING);
 }
 
-/** Applies a setting made above. @returns why it cannot be; an error text is not part of the replicated state */
+/** Applies a user or token setting. @returns the new users, or an error message, which is never replicated */
 export function withUsersSetting(users: Users, name: string, value: string): Users | string {
   if (name.startsWith(USER_SETTING)) return withUser(users, name.slice(USER_SETTING.length), value);
   return withToken(users, name.slice(TOKEN_SETTING.length), value);
@@ -88,12 +88,13 @@ function withUser(users: Users, user: string, role: string): Users | string {
   }
   if (!isUserName(user)) {
     const rule =
-      "1 to 64 letters, digits, dots, dashes and underscores, the first a letter or digit";
-    return `"${user}" is no name for a user: use ${rule}`;
+      "1 to 64 letters, digits, dots, dashes and underscores, starting with a letter or digit";
+    return `"${user}" is not a valid user name; use ${rule}`;
   }
-  if (!isRole(role)) return `"${role}" is no role; the roles are ${ROLES.join(", ")}`;
+  if (!isRole(role)) return `"${role}" is not a role; the roles are ${ROLES.join(", ")}`;
   if (user === FIRST_ADMIN) return `${user} always exists, and is an administrator`;
-  if (Object.keys(others).length >= USERS_MAX) return `there are ${USERS_MAX} users: remove some`;
+  if (Object.keys(others).length >= USERS_MAX)
+    return `the limit of ${USERS_MAX} users has been reached; remove a user first`;
   return { ...users, roles: { ...others, [user]: role } };
 }
 
@@ -102,11 +103,11 @@ function withToken(users: Users, sha256: string, value: string): Users | string 
   if (value === "") return { ...users, tokens: others };
   const [user = "", expires = ""] = value.split(" ");
   if (!/^[0-9a-f]{64}$/.test(sha256) || !/^\d{1,15}$/.test(expires)) {
-    return "a token needs its SHA-256 and the time when it expires";
+    return "a token needs its SHA-256 and its expiry time";
   }
   if (roleOf(users, user) === null) return `there is no user ${user}: add it with balsa user add`;
   if (Object.keys(others).length >= TOKENS_MAX) {
-    return `there are ${TOKENS_MAX} tokens: remove some with balsa user token --remove`;
+    return `the limit of ${TOKENS_MAX} tokens has been reached; remove one with balsa user token --remove`;
   }
   return { ...users, tokens: { ...others, [sha256]: { user, expiresMs: Number(expires) } } };
 }

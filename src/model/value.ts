@@ -1,4 +1,4 @@
-/** Values of cells and parameters. */
+/** Types for column values and parameters. */
 
 /** A value in a result: NULL, INTEGER, REAL, TEXT or BLOB. */
 export type Value = null | number | bigint | string | Uint8Array;
@@ -18,14 +18,14 @@ export class Real {
   }
 }
 
-/** A value of a parameter. A boolean is stored as 0 or 1, a Date as its ISO 8601 text in UTC, a typed array as a blob. */
+/** A parameter value. A boolean is stored as 0 or 1, a Date as ISO 8601 text in UTC, and a typed array as a blob. */
 export type BindValue = Value | Real | boolean | Date | ArrayBufferView;
 
-/** Parameters of one statement: by position (`?`, `?1`) or by name without its prefix (`:id`, `@id`, `$id`). */
+/** The parameters of one statement, either by position (`?`, `?1`) or by name without the prefix (`:id`, `@id`, `$id`). */
 export type Args = readonly BindValue[] | { readonly [name: string]: BindValue };
 
-/** A result row, by column name. A name that occurs twice keeps the last value, as in better-sqlite3. */
+/** A result row, keyed by column name. If a name occurs twice, the last value wins, as in better-sqlite3. */
 export type Row = { [column: string]: Value };
 
-/** Type of an INTEGER in results. `auto` (default): a number if it is safe, else a bigint. `number` fails beyond 2^53. */
+/** How an INTEGER is returned. Beyond 2^53, `auto` (the default) switches from number to bigint, and `number` fails. */
 export type IntegerMode = "auto" | "number" | "bigint";

@@ -9,18 +9,18 @@ export interface EncodedSql {
   readonly bytes: Uint8Array;
 }
 
-/** One request as it is now. Valid only in the turn of the event loop in which it was listed. */
+/** A view of one request, valid only during the event loop turn in which it was listed. */
 export interface ActiveRequest extends Pick<Activity, "kind" | "state" | "ageMs" | "blocks"> {
-  /** The same for as long as the request lasts, and never that of another one. */
+  /** Returns an id that is stable for the lifetime of the request and is never reused. */
   id(): string;
-  /** Id of the request that holds the writer for which this one waits; empty: none. */
+  /** The id of the request that holds the writer that this request is waiting for, or empty if there is none. */
   readonly blockedBy: string;
-  /** Empty: no credentials were needed. */
+  /** The request's user, or empty if no credentials were needed. */
   readonly user: string;
-  /** HOST:PORT; empty: the node's own request. */
+  /** The client's HOST:PORT, or empty for the node's own requests. */
   readonly client: string;
-  /** Of a transaction: its latest statement. Null: it has none. */
+  /** The request's SQL, or null if it has none. For a transaction, this is its latest statement. */
   readonly sql: EncodedSql | null;
-  /** Ends it with this failure and without an effect. Null: that is not possible, or no longer. */
+  /** Fails the request without any effect. Null if the request cannot be cancelled at this point. */
   readonly cancel: ((why: Failure) => void) | null;
 }

@@ -1,4 +1,4 @@
-/** The replicated state machine, as a node needs it: one writer process and the readers. src/engine implements it. */
+/** A node's view of the replicated state machine: one writer process and the readers. Implemented in src/engine. */
 
 import type { Failure } from "../model/errors.ts";
 import type { ClusterSettings } from "../model/settings.ts";
@@ -12,62 +12,62 @@ export interface ExecuteJob extends WriteContext {
 }
 
 export type ExecuteOutcome =
-  /** Executed in the open transaction; `payload` (an encoded Command) must now be proposed. */
+  /** The request was executed in the open transaction, and `payload` (an encoded Command) must now be proposed. */
   | {
       readonly kind: "proposal";
       readonly payload: Uint8Array;
       readonly result: Uint8Array;
-      /** For the log of the node. */
+      /** A warning for the node to log. */
       readonly warning?: string;
     }
-  /** Nothing to log: it only read the open transaction, or repeats a write and gets its first result. */
+  /** There is nothing to log, because the request only read, or was a duplicate write that gets its original result. */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }
-  /** Result of an optimistic transaction that has not ended: it may change, so it does not wait for Raft. */
+  /** The result of an unfinished optimistic transaction. It may still change, so it does not wait for Raft. */
   | { readonly kind: "provisional"; readonly result: Uint8Array }
-  /** Refused or failed, without an effect. An error of SQLite may depend on what the open transaction holds. */
+  /** The request was refused or failed without any effect. An SQLite error may depend on uncommitted data. */
   | { readonly kind: "failure"; readonly failure: Failure }
-  /** As `failure`, but the whole open transaction was rolled back (INSERT OR ROLLBACK): the writer must be replaced. */
+  /** The request failed and rolled back the whole open transaction (INSERT OR ROLLBACK), so the writer must be replaced. */
   | { readonly kind: "broken"; readonly failure: Failure }
-  /** Not executed: send the batch again between transactions, with `foreignKeys: false`. */
+  /** The batch was not executed, and must be resent between transactions with `foreignKeys: false`. */
   | { readonly kind: "needsOwnTransaction" }
-  /** Not executed: send it again after a commit of the writes before it. */
+  /** The request was not executed, and must be resent once the earlier writes have been committed. */
   | { readonly kind: "needsCommit" };
 
 /** State of the database file when a writer opens it. */
 export interface EngineState {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
-  /** Highest log time so far. */
+  /** The highest log time so far. */
   readonly timeMs: number;
-  /** As of `appliedIndex` or a later committed entry; null: the founding one. */
+  /** The configuration as of `appliedIndex` or a later committed entry, or null for the founding configuration. */
   readonly configuration: Configuration | null;
   readonly settings: ClusterSettings;
-  /** The file was copied from another node at this index: this node has not computed earlier effects itself. */
+  /** The index at which the file was copied from another node. This node did not compute earlier effects itself. */
   readonly originIndex: LogIndex;
-  /** The last verdict under which entries were applied; null: none was. */
+  /** The last verdict under which entries were applied, or null if there was none. */
   readonly settled: Verdict | null;
-  /** How another program changed the file. The other fields describe it before; the writer does not use it. */
+  /** Set if another program changed the file, which the writer then avoids. The other fields describe its earlier state. */
   readonly changed?: string;
 }
 
 /** Result of comparing the database file with the seal that the node wrote when it closed it. */
 export type FileCheck =
-  /** The node did not close it in order, so there is no seal. */
+  /** The node did not shut down cleanly, so there is no seal. */
   | { readonly kind: "unsealed" }
   | { readonly kind: "unreadable"; readonly why: string }
   | { readonly kind: "intact" }
-  /** `state`: before the change; null: unknown. */
+  /** The file was changed. `state` is its state before the change, or null if that is unknown. */
   | { readonly kind: "changed"; readonly what: string; readonly state: EngineState | null };
 
-/** Effects of a log entry: their digest; or 0, with the reason as `detail`. */
+/** The effects of a log entry: either their digest, or 0 with the reason in `detail`. */
 export interface EntryEffect {
   readonly digest: number;
   readonly detail: string;
 }
 
 /**
- * The effects of the entry `index` according to a majority, which differ from its leader's digest. Logged as the entry
- * `at`: from `index` up to there the leader's digests do not count (docs/decisions/divergence.md).
+ * The effects of entry `index` according to a majority, where they differ from the leader's digest. The verdict is logged
+ * as entry `at`, and the leader's digests are ignored from `index` up to that entry (docs/decisions/divergence.md).
  */
 export interface Verdict extends EntryEffect {
   readonly index: LogIndex;
@@ -80,65 +80,65 @@ export interface DigestMismatch {
   readonly expected: number;
   readonly found: number;
   readonly detail: string;
-  /** This program does not know the entry's format: the data is right. */
+  /** True if this build does not know the entry's format. The data itself has not diverged. */
   readonly isUnknown?: boolean;
 }
 
-/** What a leader may store, apart from the limit of its own disk, which the writer measures itself. */
+/** A limit on what a leader may store, in addition to the limit of its own disk, which the writer measures itself. */
 export interface SpaceLimit {
-  /** Bytes of used pages that the database may have. 0: only deletions are possible. */
+  /** Maximum bytes of used pages in the database. If it is 0, only deletions are possible. */
   readonly bytes: number;
-  /** For the error, such as "the disk of node 2 is full". */
+  /** The reason to give in the error, such as "the disk of node 2 is full". */
   readonly reason: string;
 }
 
 export interface WriterEvents {
   /** The process has locked and opened the file. */
   ready(state: EngineState): void;
-  /** In the order of `execute`. */
+  /** Reports the outcome of a job. Outcomes arrive in the order of the `execute` calls. */
   executed(id: number, outcome: ExecuteOutcome): void;
-  /** SQLite has committed the entries of one `apply` up to `last`; on a mismatch, only those before it. */
+  /** SQLite has committed the entries of one `apply` up to `last`. After a mismatch, it commits only the earlier entries. */
   applied(last: EntryId, mismatch: DigestMismatch | null): void;
   committed(last: EntryId): void;
   /** The settings changed. Called before the commit that stores them. */
   settings(settings: ClusterSettings): void;
-  /** The database file alone, without its WAL, holds everything up to `index`, durably. */
+  /** The database file durably holds everything up to `index`, even without its WAL. */
   checkpointed(index: LogIndex): void;
-  /** Another program wrote to the file. Requests without an answer were not executed, and no later ones will be. */
+  /** Another program wrote to the file. Pending requests were not executed, and neither will any later ones be. */
   changed(what: string): void;
-  /** Memory of the process in bytes. Called periodically during a long request. */
+  /** Reports the process's memory use in bytes. Called periodically during a long request. */
   memoryUsed(bytes: number): void;
-  /** Bytes of the database's pages that hold data. Called about once a second. */
+  /** Reports the total size of the database pages that hold data. Called about once a second. */
   spaceUsed(bytes: number): void;
-  /** The process has ended; pending requests get no answer. Last call. */
+  /** The process has exited, and pending requests will get no response. This is the last event. */
   exited(reason: string): void;
 }
 
-/** One writer process. It answers calls in order, and is in follower mode until the first `execute`. */
+/** One writer process. It responds to calls in order, and is in follower mode until the first `execute`. */
 export interface Writer {
-  /** Leader mode: executes the job in the open transaction, and opens one if there is none. */
+  /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
-  /** Follower mode: applies and commits entries as one transaction. Not while a leader's transaction is open. */
+  /** In follower mode, applies and commits entries as one transaction. Must not be called while a leader transaction is open. */
   apply(entries: readonly Entry[]): void;
   /**
-   * Leader mode: commits the open transaction, which holds the log up to `last`. An interactive transaction that is open stays
-   * so: its steps, which were short, are executed again.
+   * In leader mode, commits the open transaction, which holds the log up to `last`. An open interactive transaction stays
+   * open, because its steps, which were all short, are executed again.
    */
   commit(last: EntryId): void;
-  /** Follower mode: applies the entries that this verdict covers without comparing their leader's digests. */
+  /** In follower mode, makes the writer apply the entries that this verdict covers without comparing their digests. */
   settle(verdict: Verdict): void;
   /** Stores the configuration with the next commit. */
   configure(configuration: Configuration): void;
-  /** Applies to the jobs that follow. */
+  /** Sets the space limit for subsequent jobs. */
   limitSpace(limit: SpaceLimit): void;
-  /** SIGKILL. `exited` follows. */
+  /** Kills the process with SIGKILL. An `exited` event follows. */
   kill(): void;
-  /** Rolls back the open transaction, checkpoints and closes the file. `exited` follows. */
+  /** Rolls back the open transaction, checkpoints and closes the file. An `exited` event follows. */
   close(): void;
 }
 
 export interface QuerySink {
-  /** Encoded balsa.v1.RowChunk. `index`: the last log entry in the snapshot that the rows come from. */
+  /** Receives an encoded balsa.v1.RowChunk. `index` is the last log entry in the snapshot that the rows come from. */
   chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void;
   failed(failure: Failure): void;
 }
@@ -146,9 +146,9 @@ export interface QuerySink {
 export interface RunningQuery {
   /** Allows `chunks` more chunks to be sent. */
   fetch(chunks: number): void;
-  /** In a snapshot: an encoded balsa.v1.Batch to read in it, answered by one chunk. */
+  /** Runs an encoded balsa.v1.Batch in the query's snapshot. The response is a single chunk. */
   step?(batch: Uint8Array): void;
-  /** The client's connection is full, or no longer. A held query does not start. */
+  /** Applies or releases backpressure from the client's connection. A held query does not start. */
   hold?(isHeld: boolean): void;
   /** Ends the query. The sink is not called again. */
   cancel(): void;
@@ -158,46 +158,46 @@ export interface RunningQuery {
 export type StepAnswer = { readonly result: Uint8Array } | { readonly failure: Failure };
 
 export interface ReaderLimits {
-  /** Execution time of each chunk, without waiting for the client. */
+  /** Maximum execution time per chunk, excluding time spent waiting for the client. */
   readonly deadlineMs: number;
-  /** Chunks before a fetch; Infinity: no limit. */
+  /** How many chunks may be sent before the first fetch, or Infinity for no limit. */
   readonly window: number;
-  /** See `hold`. Default false. */
+  /** Whether the query starts out held (see `hold`). Defaults to false. */
   readonly isHeld?: boolean;
   /** The user whose share of the readers the query counts towards. */
   readonly user?: string | undefined;
 }
 
-/** A query that the readers have not finished. */
+/** A query that is still waiting for a reader or occupying one. */
 export interface UnfinishedQuery {
   readonly sink: QuerySink;
-  /** `idle`: it keeps its reader until its client continues. */
+  /** An `idle` query keeps its reader until its client continues. */
   readonly state: "waiting" | "running" | "idle";
-  /** Queries that wait for a reader while this one occupies one. */
+  /** The number of queries that are waiting for a reader while this query occupies one. */
   readonly blocks: number;
 }
 
 export interface Readers {
   /**
-   * `statement`: encoded balsa.v1.Statement. Empty: holds a snapshot, which the first chunk confirms, until it is cancelled.
-   * The sink is not called inside this call.
+   * Runs an encoded balsa.v1.Statement. An empty statement holds a snapshot until it is cancelled, and its first chunk
+   * confirms the snapshot. The sink is never called synchronously.
    */
   query(statement: Uint8Array, limits: ReaderLimits, sink: QuerySink): RunningQuery;
-  /** Decodes the chunk that answers a step. */
+  /** Decodes the chunk that was sent in response to a step. */
   readStep?(bytes: Uint8Array): StepAnswer;
   queries?(): UnfinishedQuery[];
-  /** Bytes of the database file and its WAL. */
+  /** Returns the total size of the database file and its WAL in bytes. */
   databaseBytes(): number;
   close(done: () => void): void;
 }
 
 export interface Engine {
   openWriter(events: WriterEvents): Writer;
-  /** Usable once a writer was ready. */
+  /** The readers, which can be used once a writer has become ready. */
   readonly readers: Readers;
-  /** Replaces the database by this fetched snapshot, durably. No writer may be open; readers wait. */
+  /** Durably replaces the database with this fetched snapshot. No writer may be open, and readers wait. */
   install(mark: EntryId, done: (error: Error | null) => void): void;
-  /** The same while the log stays, which holds this entry durably. After a crash the next start completes it. */
+  /** Like `install`, but keeps the log, which must durably hold this entry. After a crash, the next startup completes it. */
   exchange(mark: EntryId, done: (error: Error | null) => void): void;
   /** Encoding of verdicts in the log. */
   readonly verdicts: VerdictCodec;
@@ -211,7 +211,7 @@ export interface VerdictCodec {
   read(entry: Entry): Verdict | null;
 }
 
-/** A step of a content check: its beginning (`index` 0), or the digest of the content before the entry `index`. */
+/** A step of a content check: either its start (`index` is 0), or the digest of the content before entry `index`. */
 export interface ContentStep {
   readonly index: LogIndex;
   readonly digest: string;

@@ -1,24 +1,24 @@
-/** Clock, random numbers, timers, logger and free disk space, as a node needs them. */
+/** The clock, random numbers, timers, logger and disk space information that a node depends on. */
 
 export interface Timer {
   cancel(): void;
 }
 
 export interface Environment {
-  /** Monotonic, in milliseconds, from any origin. */
+  /** Returns monotonic time in milliseconds, from an arbitrary origin. */
   monotonicMs(): number;
-  /** Wall clock: milliseconds since 1970. May jump. */
+  /** Returns wall-clock time in milliseconds since 1970. It may jump. */
   wallMs(): number;
-  /** A random number: 0 ≤ n < 1. Not for secrets. */
+  /** Returns a random number with 0 ≤ n < 1. It is not cryptographically secure. */
   random(): number;
   /** A cryptographically secure seed of SEED_BYTES bytes. */
   seed(): Uint8Array;
   after(delayMs: number, run: () => void): Timer;
-  /** Runs at the end of this turn of the event loop: the place to flush batches. */
+  /** Runs a callback at the end of the current event loop turn, which is the right time to flush batches. */
   defer(run: () => void): void;
 }
 
-/** Fields of a log record. `node` is reserved: each record has the id of the node that writes it. */
+/** The fields of a log record. `node` is reserved for the id of the node that writes the record. */
 export type LogFacts = object & { readonly [name: string]: unknown; readonly node?: never };
 
 /** The part of pino's interface that nodes use. */
@@ -31,27 +31,27 @@ export interface Logger {
 
 /** Reports free disk space. */
 export interface FreeSpace {
-  /** Bytes that this process may still use in the file system that holds `dir`; null: unknown. */
+  /** Reports the bytes available to this process on the file system that holds `dir`, or null if that is unknown. */
   freeBytes(dir: string, done: (bytes: number | null) => void): void;
 }
 
-/** The space of a data directory at one moment. */
+/** The disk usage of a data directory at one point in time. */
 export interface DiskUsage {
-  /** Free in the file system. */
+  /** Free bytes on the file system. */
   readonly freeBytes: number;
-  /** Size of the database file, with its free pages. */
+  /** The size of the database file, including its free pages. */
   readonly fileBytes: number;
-  /** The part of the reserve that was released, or not written yet. */
+  /** The part of the reserve that has been released or has not been written yet. */
   readonly missingBytes: number;
-  /** Bytes of used pages that the database may have. 0: only deletions are possible. */
+  /** Maximum bytes of used pages in the database. If it is 0, only deletions are possible. */
   readonly capacityBytes: number;
-  /** The WAL and the log must be kept short. */
+  /** True if space is so low that the WAL and the log must be kept short. */
   readonly isTight: boolean;
 }
 
 /** The disk of a data directory, with a reserve for deletions (docs/decisions/full-disks.md). */
 export interface DataDisk {
-  /** @returns null if it is unknown, or is not to be checked */
+  /** Measures disk usage. @returns null if usage is unknown or the check is disabled */
   measure(): DiskUsage | null;
   /** Restores the reserve in the background, if there is space for it. */
   fillReserve(usage: DiskUsage): void;

@@ -1,4 +1,4 @@
-/** The stored Raft log, as a node needs it. src/log implements it. */
+/** A node's view of the stored Raft log. Implemented in src/log. */
 
 import type { LogReader } from "../raft/effect.ts";
 import type { Entry, EntryId, HardState, LogIndex, NodeId } from "../raft/entry.ts";
@@ -8,62 +8,62 @@ export type { Phase };
 
 export interface Identity {
   readonly nodeId: NodeId;
-  /** Random, 32 hex digits, created with the directory: it changes when a node loses its disk. */
+  /** 32 random hex digits that are generated with the directory, and therefore change when a node loses its disk. */
   readonly incarnation: string;
-  /** 32 hex digits; empty while blank. */
+  /** The cluster id as 32 hex digits, or empty while the node is blank. */
   readonly clusterId: string;
   /**
-   * `blank`: never belonged to a cluster. `forming`: knows the cluster's id and members but may not vote yet.
-   * `formed`: takes part. `lost`: belonged to a cluster, and its log is damaged or gone; like a blank node it waits to be
-   * admitted, but it never joins in forming a new cluster. See docs/decisions/membership.md.
+   * A `blank` node has never belonged to a cluster. A `forming` node knows the cluster's id and members, but may not vote
+   * yet. A `formed` node participates fully. A `lost` node belonged to a cluster, but its log is damaged or gone; like a
+   * blank node it waits to be admitted, but it never helps to form a new cluster. See docs/decisions/membership.md.
    */
   readonly phase: Phase;
-  /** First voters, ascending; empty while blank. */
+  /** The initial voters in ascending order, or empty while the node is blank. */
   readonly members: readonly NodeId[];
-  /** 0 for a founder; else the node votes only once it has committed this entry. */
+  /** The node votes only once it has committed this entry. It is 0 for a founding member. */
   readonly votesFrom: LogIndex;
-  /** SHA-256, hex, of the database file with which the cluster began (balsa import); empty: none. */
+  /** The hex SHA-256 of the file that the cluster was started from (balsa import), or empty if there was none. */
   readonly seed: string;
 }
 
-/** The stored log. Readers see an append at once; `done` reports that it is durable. */
+/** The stored log. An append is visible to readers immediately, and `done` reports when it is durable. */
 export interface Log extends LogReader {
   readonly identity: Identity;
-  /** As recovered when the log was opened. */
+  /** The hard state that was recovered when the log was opened. */
   readonly hardState: HardState;
   /**
-   * Appends in order. Entries replace all that the log holds from entries[0].index on. Waiting appends share one sync.
-   * `done` runs when this append and all earlier ones are durable. After a failed write or sync, and when damage is found,
+   * Appends entries in order, replacing everything from entries[0].index onward. Pending appends share one sync. `done`
+   * runs once this append and all earlier ones are durable. If a write or sync fails, or corruption is detected,
    * `onFailure` runs instead, and the node must halt (traps F2, F3).
    */
   append(hardState: HardState | null, entries: readonly Entry[], done: () => void): void;
   /**
-   * Drops the entries up to `index`, which the database file holds durably. Index and term of the last one stay known.
+   * Drops the entries up to `index`, which must be durable in the database file. The last one's index and term are kept.
    */
   compactTo(index: LogIndex, done: () => void): void;
-  /** Drops all entries, also those after `base`; the next entry follows `base`. `done` runs when this is durable. */
+  /** Drops all entries, even those after `base`, so that the next entry follows `base`. `done` runs once this is durable. */
   restart(base: EntryId, done: () => void): void;
-  /** @returns the first index from which the log holds at most this many entries, and bytes of payload */
+  /** Returns the first index of the longest tail that has at most this many entries and payload bytes. */
   tailFrom(entries: number, bytes: number): LogIndex;
-  /** Replaces the identity, durably. */
+  /** Durably replaces the identity. */
   setIdentity(identity: Identity, done: () => void): void;
   onFailure: (error: Error) => void;
-  /** Marks the log as unusable, also after a restart. `onFailure` follows with this message. */
+  /** Marks the log as unusable, even after a restart. `onFailure` is then called with this message. */
   distrust(message: string): void;
-  /** Whether all its files are still on disk, as each sync checks. If not, `onFailure` follows. False for a failed log. */
+  /** Checks that all log files are still on disk, and calls `onFailure` if they are not. Returns false if the log has failed. */
   checkFiles(): boolean;
-  /** The file that was no longer on disk when the log failed; null: none. */
+  /** The missing file that caused the log to fail, or null if there is none. */
   readonly missingFile: string | null;
-  /** Number of durable writes of this incarnation. It never decreases, unless the directory is replaced by an older copy. */
+  /** The number of durable writes in this incarnation. It decreases only if the directory is replaced with an older copy. */
   readonly writes: number;
-  /** The disk has no space for the next segment. Appends that do not fit wait until it has. */
+  /** True if the disk has no space for the next segment. Appends that do not fit wait until space is available. */
   readonly isFull: boolean;
   /** Called when `isFull` changes. */
   onSpace: (isFull: boolean) => void;
   close(done: () => void): void;
 }
 
-/** Entries from `from` on are still needed, within this many bytes of payload. */
+/** A request to retain the entries starting at `from`, up to this many payload bytes. */
 export interface LogHold {
   readonly from: LogIndex;
   readonly bytes: number;

@@ -1,12 +1,12 @@
-/** What a node reports to operators, beyond its status. */
+/** The information that a node reports to operators in addition to its status. */
 
 import type { Failure } from "../model/errors.ts";
 import type { SlowStatement } from "../wire/generated/messages.ts";
 
 export interface Monitor {
-  /** In the text format of Prometheus. */
+  /** Returns the metrics in the Prometheus text format. */
   metrics(): Promise<string>;
-  /** At most 100, the slowest first. */
+  /** Returns up to 100 slow statements, slowest first. */
   slowStatements(): readonly SlowStatement[];
   /** Called for each failure that the node sends to a client. */
   sent(failure: Failure): void;

@@ -1,4 +1,4 @@
-/** The interface of a running node for the RPC services. */
+/** The interface that a running node offers to the RPC services. */
 
 import type { Failure } from "../model/errors.ts";
 import type { Users } from "../model/users.ts";
@@ -19,24 +19,24 @@ import type {
 import type { ActiveRequest } from "./activity.ts";
 import type { RunningQuery } from "./engine.ts";
 
-/** Who sends a write. The writer checks both again when it executes the write. */
+/** The sender of a write. The writer checks the user and the token again when it executes the write. */
 export interface Sender {
-  /** Empty: no credentials were needed. */
+  /** The user, or empty if no credentials were needed. */
   readonly user: string;
-  /** SHA-256 of the token, in hex; absent: the user has shown none. */
+  /** The hex SHA-256 of the token, if the user presented one. */
   readonly token?: string | undefined;
-  /** HOST:PORT; absent for the requests of the node itself. */
+  /** The client's HOST:PORT. It is absent for the node's own requests. */
   readonly clientAddress?: string | undefined;
 }
 
 export interface ExecuteCall extends Sender {
-  /** Callers send `batch`, `openSession` and `resolveTransaction`; the others belong to the node and its transactions. */
+  /** Callers send `batch`, `openSession` and `resolveTransaction`. The other actions are internal to the node. */
   readonly action: WriteAction;
-  /** 0: none. */
+  /** The session id, or 0 if there is no session. */
   readonly session: number;
   readonly sequence: number;
   readonly acknowledgedThrough: number;
-  /** From now; 0: the node's default. */
+  /** The timeout, measured from now. 0 selects the node's default. */
   readonly timeoutMs: number;
   readonly writeOptions?: WriteOptions | undefined;
 }
@@ -44,38 +44,38 @@ export interface ExecuteCall extends Sender {
 export interface BeginCall extends BeginRequest, Sender {}
 
 export interface QueryCall extends QueryRequest {
-  /** As in `Sender`; absent for the reads of the node itself. */
+  /** The user, as in `Sender`. It is absent for the node's own reads. */
   readonly user?: string;
   readonly clientAddress?: string | undefined;
   /** Called if the read would have to wait for a long write. */
   readonly forward?: ForwardRead;
 }
 
-/** Sends a read to the leader. @returns null if no other node is known to lead */
+/** Forwards a read to the leader. @returns null if no other node is known to be the leader */
 export type ForwardRead = (call: QueryCall, sink: QueryCallSink) => RunningQuery | null;
 
 export interface ExecuteSink {
-  /** `result`: encoded balsa.v1.BatchResult; for openSession an encoded OpenSessionResponse. */
+  /** `result` is an encoded balsa.v1.BatchResult, or an encoded OpenSessionResponse for openSession. */
   done(result: Uint8Array, index: number): void;
   failed(failure: Failure): void;
 }
 
 export interface BeginSink {
   /**
-   * The transaction has the writer, or its snapshot. `result`: of its first step, an encoded balsa.v1.BatchResult; empty if that
-   * was not executed, or failed: then it must be sent as a step of its own.
+   * The transaction has acquired the writer or its snapshot. `result` is the encoded balsa.v1.BatchResult of its first step.
+   * It is empty if that step failed or was not executed, in which case the step must be sent separately.
    */
   opened(served: ServedBy, result: Uint8Array): void;
-  /** It was refused, or was aborted. Not called after `cancel` or after a commit. */
+  /** The transaction was refused or aborted. This is not called after `cancel` or a commit. */
   failed(failure: Failure): void;
 }
 
 export type StepCall = Omit<StepRequest, "transaction">;
 
 export interface RunningTransaction {
-  /** Runs steps in order. A cancelled or late step ends the transaction; a failed one does not. */
+  /** Runs steps in order. A step that is cancelled or times out ends the transaction, but a failed step does not. */
   step(call: StepCall, sink: ExecuteSink): { cancel(): void };
-  /** Rolls it back. */
+  /** Rolls the transaction back. */
   cancel(): void;
 }
 
@@ -87,13 +87,13 @@ export interface ServedBy {
 }
 
 export interface QueryCallSink {
-  /** `rows`: encoded balsa.v1.RowChunk. */
+  /** `rows` is an encoded balsa.v1.RowChunk. */
   chunk(rows: Uint8Array, done: boolean, served: ServedBy): void;
   failed(failure: Failure): void;
 }
 
 export interface ChangeSink {
-  /** `index`: of the new configuration. */
+  /** `index` is the log index of the new configuration. */
   done(index: number): void;
   failed(failure: Failure): void;
 }
@@ -104,7 +104,7 @@ export interface TransferSink {
 }
 
 export interface VacuumSink {
-  /** Bytes of the database before and after. */
+  /** Reports the size of the database in bytes, before and after the vacuum. */
   done(before: number, after: number): void;
   failed(failure: Failure): void;
 }
@@ -112,54 +112,54 @@ export interface VacuumSink {
 export interface UpgradeCall extends UpgradeEngineRequest, Sender {}
 
 export interface UpgradeSink {
-  /** The cluster's engine version now and before; before empty: none was set. */
+  /** Reports the cluster's new and previous engine versions. `before` is empty if no version was set. */
   done(version: string, before: string): void;
   failed(failure: Failure): void;
 }
 
 export interface SetCall extends SetSettingRequest, Sender {}
 
-/** The part of the status that the node itself knows. A negative `lagMs` is unknown. */
+/** The part of the status that the node itself provides. A negative `lagMs` means that the lag is unknown. */
 export type LocalStatus = Omit<
   StatusResponse,
   "version" | "pid" | "problems" | "archiveProblem" | "archive"
 >;
 
-/** Callbacks run once (chunks: until done), after the call that causes them has returned. */
+/** A running node. Sinks are always called asynchronously, and only once, except that `chunk` repeats until done. */
 export interface NodeService {
-  /** `cancel` withdraws a request that has not started; one that runs is completed, and its answer dropped. */
+  /** Executes a write. `cancel` withdraws it if it has not started; otherwise it completes and its response is dropped. */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
-  /** Begins an interactive transaction, which has the writer to itself until it ends. */
+  /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;
   /**
-   * @returns why another request would be refused because of too many pending ones; null: it would be served, or refused
-   * for another reason. The same object while this lasts. Cheap.
+   * Returns the failure that another request would get because too many are pending, or null if the node is not overloaded.
+   * This check is cheap, and returns the same object for as long as the overload lasts.
    */
   overloaded(kind: "write" | "read", user: string): Failure | null;
   /**
-   * @returns the leader's HOST:PORT, if this node would refuse a write with NOT_LEADER; else null. Cheap.
+   * Returns the leader's HOST:PORT if this node would refuse a write with NOT_LEADER, or null otherwise. This check is cheap.
    */
   leaderElsewhere(): string | null;
   status(): LocalStatus;
-  /** The requests that this node is processing. `find`: null if there is no such request, or it has ended. */
+  /** The requests that this node is processing. `find` returns null if the request does not exist or has finished. */
   readonly activity: { list(): ActiveRequest[]; find(id: string): ActiveRequest | null };
-  /** What this node finds wrong now. */
+  /** Returns this node's current problems. */
   problems(): Problem[];
-  /** As this node has applied them; null: it has no database yet. */
+  /** Returns the users as of this node's applied index, or null if it has no database yet. */
   users(): Users | null;
-  /** By this node's configuration. This node itself counts as a member until it learns of its removal. */
+  /** Whether `id` is in this node's configuration. This node counts itself as a member until it learns of its removal. */
   isMember(id: NodeId): boolean;
   readonly isRemoved: boolean;
-  /** Adds, promotes or removes members. Only on the leader, like the next three. */
+  /** Adds, promotes or removes members. Only the leader accepts this call. */
   changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void;
-  /** Hands the leadership over. The next leader executes the waiting requests. */
+  /** Transfers leadership. The next leader executes the pending requests. */
   transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void;
   /** Sets the cluster's engine version. */
   upgrade(call: UpgradeCall, sink: UpgradeSink): void;
   /** Changes a setting of the whole cluster. */
   set(call: SetCall, sink: ExecuteSink): void;
-  /** Returns the free space of this node's database to the disk. Not on the leader. */
+  /** Returns the free space in this node's database to the file system. The leader refuses this call. */
   vacuum(sink: VacuumSink): void;
   /** Reports each change of the leader or of `unavailableReason`. @returns a function that unsubscribes */
   watch(changed: (status: LocalStatus) => void): () => void;

@@ -1,19 +1,19 @@
-/** Snapshots: files of the database, and how nodes fetch them from each other. */
+/** Interfaces for database snapshots, and for transferring them between nodes. */
 
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
 import type { LocalStatus } from "./node-service.ts";
 
 /** Describes a database file as of one entry, with checksums of its parts. */
 export interface SnapshotManifest extends EntryId {
-  /** SHA-256 of all the rest, hex. */
+  /** The hex SHA-256 of all the other fields. */
   readonly id: string;
   readonly configuration: Configuration | null;
   readonly bytes: number;
-  /** CRC-32 of each chunk of 1 MiB. */
+  /** The CRC-32 of each 1 MiB chunk. */
   readonly chunks: readonly number[];
-  /** SHA-256 of the file, hex. */
+  /** The hex SHA-256 of the file. */
   readonly digest: string;
-  /** Log time of the entry, ms since 1970. Only of this node's own copies. */
+  /** The entry's log time in milliseconds since 1970. It is set only for this node's own copies. */
   readonly timeMs?: number;
 }
 
@@ -25,26 +25,26 @@ export interface OutgoingSnapshot {
   read(offset: number, bytes: number, done: Completion<Uint8Array>): void;
   /** Concatenated hashes of the pages of a chunk. */
   pageHashes(chunk: number, done: Completion<Uint8Array>): void;
-  /** Called once. The copy is kept for a while, so that a broken transfer can resume. */
+  /** Must be called exactly once. The copy is kept for a while, so that an interrupted transfer can resume. */
   release(): void;
 }
 
-/** A snapshot that is being fetched. It starts with the data of an earlier attempt, or with this node's own pages. */
+/** A snapshot that is being fetched. It starts out with the data from an earlier attempt, or with this node's own pages. */
 export interface IncomingSnapshot {
-  /** Reads the present data: fewer bytes, or none, at the end of the file. */
+  /** Reads the current data. At the end of the file, it returns fewer bytes than requested. */
   read(offset: number, bytes: number, done: Completion<Uint8Array>): void;
   write(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void;
-  /** Verifies the file and makes it durable, so that it can be installed. Removes parts that are wrong. */
+  /** Verifies the file and makes it durable, so that it can be installed. Discards any parts that fail verification. */
   finish(done: (error: Error | null) => void): void;
-  /** Ends the attempt; the stored data stays for the next one. */
+  /** Ends the attempt, but keeps the stored data for the next one. */
   abandon(): void;
 }
 
-/** SHA-256, hex, of the whole content of a database. */
+/** Hex SHA-256 digests of the whole content of a database. */
 export interface ContentDigests {
-  /** Of what users put in; the same for a plain copy (src/engine/content/content-digest.ts). Empty: something is unreadable. */
+  /** The digest of the user data, which is the same for a plain copy of the file. Empty if some of the data is unreadable. */
   readonly content: string;
-  /** Also of shadow tables and sessions, which are the same on all nodes. */
+  /** A digest that also covers shadow tables and sessions, which are identical on all nodes. */
   readonly all: string;
 }
 
@@ -54,17 +54,17 @@ export interface SnapshotDigests extends ContentDigests {
 }
 
 export interface DigestEvents {
-  /** Its process has the file open, and waits for `open`. */
+  /** The digest process has opened the file, and is waiting for `open`. */
   ready(): void;
-  /** The snapshot is taken, as of this entry. */
+  /** The snapshot has been taken as of this entry. */
   opened(at: EntryId): void;
-  /** Rows of a table that were read so far. Called every second, also without progress. */
+  /** Reports how many rows of a table have been read so far. Called every second, even without progress. */
   progress(table: string, rows: number): void;
-  /** In an order that is the same on all nodes. `hash`: SHA-256, hex; or why it cannot be read. */
+  /** Reports a table, in the same order on all nodes. `hash` is a hex SHA-256, or the reason that the table is unreadable. */
   table(table: { readonly name: string; readonly rows: number; readonly hash: string }): void;
-  /** A line of SQLite's own check. */
+  /** Reports one line of output from SQLite's integrity check. */
   damage(line: string): void;
-  /** Last call. `digests` is null if there is an error. */
+  /** This is the last event. `digests` is null if there is an error. */
   ended(error: Error | null, digests: SnapshotDigests | null): void;
 }
 
@@ -76,54 +76,54 @@ export interface RunningDigest {
 }
 
 export interface SnapshotFiles {
-  /** @returns the copy with this id if it still exists; else one as of `atLeast` or later, which may take long */
+  /** Provides the copy with this id if it still exists. Otherwise makes one as of `atLeast` or later, which may be slow. */
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
   /** Id of a partly fetched snapshot, or null if there is none. */
   begun(): string | null;
-  /** One at a time. */
+  /** Starts receiving a snapshot. Only one can be received at a time. */
   receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void;
   /**
-   * Reads the whole content, table by table; `deep`: with SQLite's own check of the file. It fails when the WAL, which it holds
-   * back, has `walBytesMax`; default 4 GiB.
+   * Reads the whole content, table by table. With `deep`, it also runs SQLite's integrity check. Reading blocks WAL
+   * checkpoints, so it fails if the WAL grows to `walBytesMax`, which defaults to 4 GiB.
    */
   digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest;
 }
 
 /** The result of checking a copy of the database. */
 export type CopyCheck =
-  /** `damage`: the first line of SQLite's integrity check. */
+  /** `damage` is the first line of output from SQLite's integrity check. */
   | { readonly kind: "damaged"; readonly damage: string }
   | {
       readonly kind: "intact";
-      /** As `ContentDigests.content`. */
+      /** The same digest as `ContentDigests.content`. */
       readonly contentDigest: string;
-      /** The cluster's engine version; empty: none was set yet. */
+      /** The cluster's engine version, or empty if none has been set yet. */
       readonly engineVersion: string;
     };
 
 export interface CopyChecker {
-  /** Runs SQLite's integrity check on a copy from `offer` that is not released yet. */
+  /** Runs SQLite's integrity check on a copy from `offer` that has not been released yet. */
   checkCopy(id: string, done: Completion<CopyCheck>): void;
 }
 
-/** Reads the whole content of a node's database while the node goes on. */
+/** Reads the whole content of a node's database while the node keeps running. */
 export type ContentReader = Pick<SnapshotFiles, "digest">;
 
-/** Copies this node's database without free pages. `Machine.exchange` can replace the database by the copy. */
+/** Copies this node's database without its free pages. `Engine.exchange` can then replace the database with the copy. */
 export interface Compactor {
-  /** Called while no writer is open. The copy is complete and durable. */
+  /** Makes a complete, durable copy. No writer may be open. */
   compact(done: Completion<EntryId>): { cancel(): void };
 }
 
 export interface FetchEvents {
-  /** The snapshot is fetched, verified and durable: it can be installed. */
+  /** The snapshot has been fetched, verified and made durable, so it can be installed. */
   ready(mark: EntryId, configuration: Configuration | null): void;
   failed(reason: string): void;
 }
 
-/** Fetches snapshots from other nodes. One at a time. */
+/** Fetches snapshots from other nodes, one at a time. */
 export interface SnapshotFetcher {
-  /** Fetches a snapshot as of `atLeast` or later. One event follows, unless the fetch is cancelled. */
+  /** Fetches a snapshot as of `atLeast` or later. Exactly one event follows, unless the fetch is cancelled. */
   fetch(from: NodeId, atLeast: LogIndex, events: FetchEvents): { cancel(): void };
 }
 

@@ -1,4 +1,4 @@
-/** Messages between the nodes of a cluster. src/rpc/peer implements it. */
+/** The transport for messages between the nodes of a cluster. Implemented in src/rpc/peer. */
 
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
@@ -25,38 +25,38 @@ export type DiskFacts = Pick<RaftMessages, "lowSpace" | "logWrites" | "capacityB
 export interface MessageFacts extends DiskFacts {
   /** The sender's wall clock. */
   readonly clockMs: number;
-  /** The same as in the hello of the connection. */
+  /** The sender's incarnation, as given in the connection's hello. */
   readonly incarnation: string;
 }
 
 export interface TransportEvents {
-  /** `route`: the address that this node has dialed; undefined: the peer has connected to this node. */
+  /** A peer has said hello. `route` is the address that this node dialed, or undefined if the peer initiated the connection. */
   hello(peer: PeerHello, route?: string): void;
   messages(from: NodeId, messages: readonly Message[], about: MessageFacts): void;
   form(from: NodeId, request: FormRequest): void;
   formResult(from: NodeId, answer: FormResult): void;
   finding(from: NodeId, finding: Finding, incarnation: string): void;
   /**
-   * An established connection to or from this peer has ended. `crashed`: without a goodbye.
+   * An established connection to or from this peer has closed. `crashed` means that the peer did not send a goodbye.
    * Called once for each connection.
    */
   disconnected(peer: NodeId, how: "crashed" | "goodbye"): void;
-  /** Connecting failed. `refused`: nothing listens there, so the process is not running. */
+  /** A connection attempt failed. `refused` means that nothing is listening, so the peer's process is not running. */
   unreachable(peer: NodeId, how: "refused" | "other"): void;
-  /** Whether this process replaces a connected one with the same id and the directory `incarnation`. */
+  /** Whether this peer should replace an already connected process that has the same id and the given `incarnation`. */
   outranks(peer: PeerHello, incarnation: string): boolean;
-  /** A peer refuses this process: another running process with the same id is connected to it. */
+  /** A peer has refused this process, because another running process with the same id is connected to it. */
   taken(from: NodeId, holder: Taken): void;
   /**
    * A peer with a revoked certificate is being refused.
-   * @returns the entry since which it is not a member, to be sent to it; 0: it belongs to another cluster
+   * @returns the index of the entry that removed the peer, which is sent to it, or 0 if it belongs to another cluster
    */
   revoked(peer: PeerHello): LogIndex;
-  /** A peer refuses this node, which is not a member since this entry. */
+  /** A peer has refused this node, because the entry at `index` removed it from the cluster. */
   removed(from: NodeId, index: LogIndex): void;
 }
 
-/** Sends messages with best effort: they may be lost, repeated or reordered. Queues are bounded, and drop the rest. */
+/** Sends messages on a best-effort basis, so they may be lost, duplicated or reordered. Full queues drop new messages. */
 export interface Transport {
   start(events: TransportEvents, hello: () => PeerHello): void;
   /** Keeps a connection to each of these peers. Their addresses, HOST:PORT, are tried in turn. */
@@ -67,6 +67,6 @@ export interface Transport {
   sendForm(to: NodeId, request: FormRequest): void;
   sendFormResult(to: NodeId, answer: FormResult): void;
   sendFinding(to: NodeId, finding: Finding): void;
-  /** Says goodbye and closes. */
+  /** Sends a goodbye to each peer and closes the connections. */
   stop(done: () => void): void;
 }

@@ -235,7 +235,7 @@ test("a writer with another engine version executes nothing, but applies entries
   expect(leader.fail("INSERT INTO parent VALUES (2)")).toMatchObject({
     code: "NO_LEADER",
     outcome: "not-applied",
-    message: expect.stringContaining("engine 2, the cluster engine 1"),
+    message: expect.stringContaining("engine 2, but the cluster runs engine 1"),
   });
   expect(failureOf(leader.transact("begin")).code).toBe("NO_LEADER");
   leader.set("engine_version", "engine 2");

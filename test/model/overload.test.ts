@@ -10,7 +10,7 @@ const read = (path: string) => readFileSync(new URL(path, ROOT), "utf8");
 test("each limit is named in its error and has a row in the runbook", () => {
   const runbooks = read("docs/operating/runbooks.md");
   for (const limit of OVERLOAD_LIMITS) {
-    const message = expect.stringContaining(`${limit} is reached (7 `);
+    const message = expect.stringContaining(`${limit} limit has been reached (7 `);
     expect(overloaded(limit, 7)).toMatchObject({ message, facts: { limit, value: "7" } });
     expect(runbooks).toContain(`\`${limit}\``);
   }

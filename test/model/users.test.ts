@@ -43,8 +43,8 @@ describe("users", () => {
     expect(roleOf(apply(userSetting("constructor", "read")), "constructor")).toBe("read");
   });
 
-  test.each(["", "-a", "a b", "a/b", "ä", "a\n", "x".repeat(65)])("%j is no name", (name) => {
-    expect(() => apply(userSetting(name, "read"))).toThrow(/is no name for a user/);
+  test.each(["", "-a", "a b", "a/b", "ä", "a\n", "x".repeat(65)])("%j is rejected as a user name", (name) => {
+    expect(() => apply(userSetting(name, "read"))).toThrow(/is not a valid user name/);
   });
 
   test("one user more than the limit is refused, a change of an existing one is not", () => {

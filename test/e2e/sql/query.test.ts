@@ -41,7 +41,7 @@ test("templates bind their values in all methods, in batches and in transactions
   for await (const { id } of query.iterate()) ids.push(id);
   expect(ids).toEqual([2, 4]);
   await expect(sql`SELECT ${{ a: 1 } as never}`.get()).rejects.toThrow(/unsupported type/);
-  expect(() => query.all(1 as never)).toThrow(/has its values already/);
+  expect(() => query.all(1 as never)).toThrow(/takes no arguments/);
 });
 
 test("an awaited template is executed once, and is recorded", async () => {
