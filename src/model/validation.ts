@@ -29,12 +29,14 @@ export function withMessage<T>(schema: v.GenericSchema<T>, message: string) {
   return v.custom<T>((value) => v.is(schema, value), message);
 }
 
+type Parsed<T extends v.ObjectEntries> = v.InferOutput<v.ObjectSchema<T, undefined>>;
+
 /**
  * Validates options and fills in their defaults.
  *
  * @throws BalsaError INVALID_ARGUMENT, with the name of the first invalid option in `facts.option`
  */
-export function parseOptions<T extends v.ObjectEntries>(entries: T, options: object) {
+export function parseOptions<T extends v.ObjectEntries>(entries: T, options: object): Parsed<T> {
   const result = v.safeParse(v.object(entries, "is required"), options, { abortEarly: true });
   if (result.success) return result.output;
   const [issue] = result.issues;
@@ -50,7 +52,7 @@ export function parseStrictOptions<T extends v.ObjectEntries>(
   caller: string,
   entries: T,
   options: object,
-) {
+): Parsed<T> {
   checkNames(caller, options, Object.keys(entries));
   return parseOptions(entries, options);
 }
