@@ -43,7 +43,7 @@ const PROGRAMS: Record<string, (source: DataSource) => Promise<unknown>> = {
     await source.query("ROLLBACK");
     return inside;
   },
-  "a transaction in the function of another one is a savepoint": (source) =>
+  "a nested transaction is a savepoint": (source) =>
     source.transaction("SERIALIZABLE", async () => {
       await add(source, "Faro");
       const nested = source.transaction(async () => [
