@@ -203,14 +203,14 @@ describe("docs/API.md", () => {
   test("the defaults and ranges of a node's options in docs/API.md are those of the program", () => {
     const base = { id: 1, dir: "data", advertise: "n1:1", peers: new Map([[1, "n1:1"]]) };
     const check = (name: string, value: number) => {
-      return checkOptions({ ...base, [name]: value } as NodeOptions);
+      return checkOptions({ ...base, [name]: value } as NodeOptions, "test");
     };
     const rows = [
       ...page.matchAll(/^\| `(\w+)` \| \w+ \| (\d[^|]*) \| ([^|]+) \| (\d[^|]*) \|$/gm),
     ];
     expect(rows.length).toBe(19);
     for (const [, name = "", byDefault = "", from = "", to = ""] of rows) {
-      expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base));
+      expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base, "test"));
       const least = { "3 heartbeats": 300, "`readersMin`": 1 }[from] ?? amountOf(from);
       for (const value of [least, amountOf(to)]) expect(() => check(name, value)).not.toThrow();
       for (const value of [least - 1, amountOf(to) + 1]) {

@@ -111,7 +111,6 @@ export interface NodeConfig {
   };
   readonly extensions: readonly Extension[];
   readonly autoVacuum: AutoVacuum;
-  /** Empty: this node can lead whatever the cluster's version is. */
   readonly engineVersion: string;
 }
 
@@ -165,7 +164,7 @@ export const NODE_OPTIONS = {
 };
 
 /** Validates a node's options and fills in the defaults. @throws BalsaError INVALID_ARGUMENT naming the invalid option */
-export function checkOptions(options: NodeOptions): NodeConfig {
+export function checkOptions(options: NodeOptions, ownEngineVersion: string): NodeConfig {
   const parsed = parseOptions(NODE_OPTIONS, options);
   const { id, heartbeatMs, readersMin } = parsed;
   const dependent = {
@@ -200,7 +199,7 @@ export function checkOptions(options: NodeOptions): NodeConfig {
       keepMs: parsed.archiveKeepDays * DAY_MS,
     },
     extensions: options.extensions ?? [],
-    engineVersion: options.engineVersion ?? "",
+    engineVersion: options.engineVersion ?? ownEngineVersion,
   };
 }
 

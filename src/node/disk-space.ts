@@ -98,9 +98,9 @@ export class DiskSpace {
     return { lowSpace: this.isLow, capacityBytes, logWrites: log.writes };
   }
 
-  /** For the node's status; empty while the writer works. */
-  get unavailableReason(): string {
-    return this.#writerFailure?.message ?? "";
+  /** Why the writer is down, or null if it is running. */
+  get unavailableReason(): string | null {
+    return this.#writerFailure?.message ?? null;
   }
 
   problems(): Problem[] {

@@ -26,7 +26,7 @@ export interface NodeState {
   readonly peers: PeerDirectory;
   readonly progress: readonly ProgressView[];
   readonly stuck: Pick<StuckFollowers, "has">;
-  readonly unavailableReason: string;
+  readonly unavailableReason: string | null;
   readonly settings: ClusterSettings;
 }
 
@@ -38,7 +38,7 @@ export function describeNode(state: NodeState): LocalStatus {
     role: roleOf(state),
     term: raft.currentTerm,
     leader: raft.leader,
-    leaderAddress: peers.addressOf(raft.leader),
+    leaderAddress: peers.addressOf(raft.leader) ?? "",
     lastIndex: raft.lastIndex,
     commitIndex: raft.commitIndex,
     appliedIndex,
@@ -49,7 +49,7 @@ export function describeNode(state: NodeState): LocalStatus {
     address: config.advertise,
     members: membersOf(state),
     configurationIndex: raft.configuration.index,
-    unavailableReason,
+    unavailableReason: unavailableReason ?? "",
     engineVersion: settings.engineVersion,
     ownEngineVersion: config.engineVersion,
     settings: changedSwitches(settings),
@@ -81,7 +81,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
     const isIn = phase === "waiting" || voters.includes(id);
     return {
       id,
-      address: peers.addressOf(id),
+      address: peers.addressOf(id) ?? "",
       role: isIn ? "voter" : isVoter(configuration, id) ? "leaving" : "learner",
       awaitsVote: records.find((record) => record.id === id)?.awaitsVote === true,
       // The peers of a new cluster are not formed either.
@@ -90,7 +90,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       matchIndex: peer?.matchIndex ?? 0,
       caughtUp: peer?.isCaughtUp === true,
       stuck: stuck.has(id),
-      engineVersion: id === config.id ? config.engineVersion : peers.versionOf(id),
+      engineVersion: id === config.id ? config.engineVersion : (peers.versionOf(id) ?? ""),
     };
   });
 }

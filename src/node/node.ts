@@ -101,11 +101,11 @@ export class Node implements NodeService {
   /** The term in which this node leads; null while it does not. */
   #leadingTerm: number | null = null;
   /** Role, leader and term at the last notification of the subscribers. */
-  #leadership = "";
-  /** Why this node does not serve; empty: it does. */
-  #unavailableReason = "";
-  /** Why this node has left Raft until its next start; empty: it has not. */
-  #withdrawnReason = "";
+  #leadership: string | null = null;
+  /** Why this node is not serving, or null if it is. */
+  #unavailableReason: string | null = null;
+  /** Why this node has left Raft until its next start, or null if it has not. */
+  #withdrawnReason: string | null = null;
   #halted = false;
   #stopped = false;
   /** By the function that they repeat. */
@@ -209,7 +209,7 @@ export class Node implements NodeService {
           this.#settings = settings;
           // Calls of a removed user must end before any read sees later data.
           if (settings.users !== before) this.#notify();
-          this.#versions.applied(settings.engineVersion);
+          this.#versions.applied(settings.engineVersion || null);
         },
         opened: (state) => this.#repair.opened(state),
         diverged: (mismatch) => {
@@ -279,12 +279,12 @@ export class Node implements NodeService {
   #createOtherClusters(): OtherClusters {
     return new OtherClusters({
       id: this.#config.id,
-      clusterId: () => (this.#identity.phase === "formed" ? this.#identity.clusterId : ""),
+      clusterId: () => (this.#identity.phase === "formed" ? this.#identity.clusterId : null),
       isMember: (id) => this.isMember(id),
       knowsMembers: () => this.#raft.isStarted,
       changed: () => {
         const reason = this.#others.unavailableReason;
-        if (reason !== "") this.#parts.logger.error({}, reason);
+        if (reason !== null) this.#parts.logger.error({}, reason);
         this.#notify();
       },
     });
@@ -445,7 +445,7 @@ export class Node implements NodeService {
     const shared = { peers: this.#peers, raft: this.#raft, rollbacks: this.#rollbacks };
     const received = incomingMessages(this.#parts, {
       ...{ ...shared, disk: this.#disk, clock: this.#clock, lag: this.#lag, driver: this.#driver },
-      hasLeftRaft: () => this.#stopped || this.#withdrawnReason !== "",
+      hasLeftRaft: () => this.#stopped || this.#withdrawnReason !== null,
       withdraw: this.#withdraw,
     });
     const handlers = transportHandlers({
@@ -605,7 +605,7 @@ export class Node implements NodeService {
     const { leader } = this.#raft.status();
     const { id, advertise } = this.#config;
     const address = leader === NO_NODE || leader === id ? null : this.#peers.addressOf(leader);
-    return address === advertise ? null : address || null;
+    return address === advertise ? null : address;
   };
 
   /** @returns why this node takes no writes now; null: it does */
@@ -622,16 +622,16 @@ export class Node implements NodeService {
   }
 
   get #isOutOfService(): boolean {
-    const isExcluded = this.#withdrawnReason !== "" || this.#others.unavailableReason !== "";
+    const isExcluded = this.#withdrawnReason !== null || this.#others.unavailableReason !== null;
     return this.#repair.isDiverged || this.#stopped || isExcluded;
   }
 
-  /** Why this node does not serve; empty: it does. */
-  get #reason(): string {
+  /** Why this node is not serving, or null if it is. */
+  get #reason(): string | null {
     return (
-      this.#others.unavailableReason ||
-      this.#withdrawnReason ||
-      this.#unavailableReason ||
+      this.#others.unavailableReason ??
+      this.#withdrawnReason ??
+      this.#unavailableReason ??
       this.#disk.unavailableReason
     );
   }
@@ -653,7 +653,7 @@ export class Node implements NodeService {
     return describeNode({
       config: this.#config,
       identity: this.#identity,
-      raft: this.#withdrawnReason === "" ? raft : { ...raft, role: "follower", leader: NO_NODE },
+      raft: this.#withdrawnReason === null ? raft : { ...raft, role: "follower", leader: NO_NODE },
       phase: this.#halted ? "halted" : this.#raft.isStarted ? "running" : "waiting",
       appliedIndex: this.#driver.applied,
       lagMs: this.#leadingTerm !== null ? 0 : this.#lag.lagMs(nowMs),
@@ -669,10 +669,10 @@ export class Node implements NodeService {
   problems(): Problem[] {
     const { id } = this.#config;
     if (this.#parts.log.missingFile !== null) return this.#disk.problems();
-    const reason = this.#reason === this.#disk.unavailableReason ? "" : this.#reason;
+    const reason = this.#reason === this.#disk.unavailableReason ? null : this.#reason;
     const nowMs = this.#parts.environment.monotonicMs();
     return [
-      ...(reason === "" ? [] : [notServingProblem(id, reason)]),
+      ...(reason === null ? [] : [notServingProblem(id, reason)]),
       ...this.#others.problems(),
       ...this.#clock.problems(nowMs),
       ...this.#disk.problems(),
@@ -705,8 +705,8 @@ export class Node implements NodeService {
     return { pending: this.#admission.pending, clockOffsetMs: this.#clock.offsetMs(nowMs) };
   }
 
-  /** HOST:PORT at which this node reaches that one; empty: unknown. */
-  readonly routeTo = (id: NodeId): string => this.#peers.routeTo(id);
+  /** Returns the HOST:PORT that this node uses to reach a peer, or null if it is unknown. */
+  readonly routeTo = (id: NodeId): string | null => this.#peers.routeTo(id);
 
   readonly watch: NodeService["watch"] = (changed) => {
     this.#subscribers.add(changed);
@@ -719,10 +719,10 @@ export class Node implements NodeService {
     for (const changed of this.#subscribers) changed(status);
   }
 
-  #setUnavailable(reason: string): void {
+  #setUnavailable(reason: string | null): void {
     if (reason === this.#unavailableReason) return;
     this.#unavailableReason = reason;
-    if (reason !== "") this.#parts.logger.error({}, reason);
+    if (reason !== null) this.#parts.logger.error({}, reason);
     this.#notify();
   }
 
@@ -739,7 +739,7 @@ export class Node implements NodeService {
 
   /** Leaves Raft and stops serving. The process stays to report the reason, and the files stay as they are. */
   readonly #withdraw = (reason: string): void => {
-    if (this.#stopped || this.#withdrawnReason !== "") return;
+    if (this.#stopped || this.#withdrawnReason !== null) return;
     this.#withdrawnReason = reason;
     this.#leadingTerm = null;
     this.#stopParts();
@@ -750,12 +750,13 @@ export class Node implements NodeService {
 
   #halt(error: Error): void {
     if (this.#halted || this.#stopped) return;
-    this.#withdrawnReason = "";
+    this.#withdrawnReason = null;
     this.#halted = true;
     this.#stopped = true;
     this.#stopParts();
-    this.#setUnavailable(`halted: ${error.message}`);
-    this.#refuseAll(failure("NOT_SERVING", this.#unavailableReason));
+    const reason = `halted: ${error.message}`;
+    this.#setUnavailable(reason);
+    this.#refuseAll(failure("NOT_SERVING", reason));
     if (this.#parts.log.missingFile !== null) {
       // The process stays, to report the problem. A writer that closes would write into whatever is at its path now.
       this.#driver.kill();
@@ -774,7 +775,7 @@ export class Node implements NodeService {
 
   /** Hands the leadership over, fails what waits, says goodbye to the peers, and closes machine and log. */
   stop(done: () => void): void {
-    if (this.#stopped || this.#withdrawnReason !== "") this.#end(done);
+    if (this.#stopped || this.#withdrawnReason !== null) this.#end(done);
     else this.#handover.start(() => this.#end(done));
   }
 

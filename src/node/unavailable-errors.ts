@@ -7,12 +7,12 @@ import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId } from "../raft/entry.ts";
 import { isSingleton } from "../raft/quorum.ts";
 
-export function notReady(reason: string, status: LocalStatus): Failure {
-  if (reason !== "") return failure("NOT_SERVING", reason);
+export function notReady(reason: string | null, status: LocalStatus): Failure {
+  if (reason !== null) return failure("NOT_SERVING", reason);
   return failure("UNAVAILABLE", `the node is ${waitingText(status) ?? "starting"}`);
 }
 
-/** Describes the nodes without which this one finds no leader; null: none is missing. */
+/** Describes the missing nodes that prevent an election, or returns null if there are none. */
 export function waitingText({
   id,
   address,
@@ -35,15 +35,20 @@ export function waitingText({
   return `waiting for ${names}: ${why}`;
 }
 
-export function notServing(reason: string, isStopping: boolean): Failure {
-  return isStopping ? failure("CLOSED", "the node is stopping") : failure("NOT_SERVING", reason);
+export function notServing(reason: string | null, isStopping: boolean): Failure {
+  return isStopping
+    ? failure("CLOSED", "the node is stopping")
+    : failure("NOT_SERVING", reason ?? "the node is not serving");
 }
 
-export function notLeader({ id, leader }: RaftStatus, addressOf: (id: NodeId) => string): Failure {
+export function notLeader(
+  { id, leader }: RaftStatus,
+  addressOf: (id: NodeId) => string | null,
+): Failure {
   if (leader === NO_NODE || leader === id) {
     return failure("NO_LEADER", "no leader is known to this node at the moment");
   }
-  const address = addressOf(leader);
+  const address = addressOf(leader) ?? "";
   const facts = { leader: address, leaderId: String(leader) };
   const message = `node ${leader} at ${address} leads, not this one`;
   return failure("NOT_LEADER", message, "not-applied", facts);

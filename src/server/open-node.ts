@@ -52,7 +52,7 @@ export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges
   /** Null if no archive is configured. */
   readonly archiver: Pick<Archiver, "state" | "archived"> | null;
   /** Returns the HOST:PORT that this node uses to reach the given node, if it is known. */
-  routeTo(id: NodeId): string;
+  routeTo(id: NodeId): string | null;
   /** Called when the node halts after a fatal error. The process should then exit. */
   onHalt: (error: Error) => void;
   stop(): Promise<void>;
@@ -76,7 +76,7 @@ export async function openNode(
   parts: NetworkParts,
 ): Promise<RunningNode> {
   const limits = { memoryBytes: defaultMemoryBytes(), ...options.limits };
-  const config = checkOptions({ engineVersion: ownEngineVersion(), ...options, limits });
+  const config = checkOptions({ ...options, limits }, ownEngineVersion());
   const store =
     config.archive.url === null ? null : openStore(config.archive.url, options.archiveCredentials);
   makeDirectory(config.dir);

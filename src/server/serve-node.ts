@@ -96,7 +96,7 @@ export async function serveNode(
   const listener = await Listener.bind({ listen, logger, tls });
   const platform = ownPlatform(describeExtensions(extensions));
   const transport = new PeerTransport({ id, peers, logger, platform, tls });
-  const addressOf = (peer: number) => node?.routeTo(peer) ?? "";
+  const addressOf = (peer: number) => node?.routeTo(peer) ?? null;
   const snapshots = new SnapshotTransfer({ id, addressOf, logger, tls });
   let node: RunningNode | null = null;
   try {

@@ -110,7 +110,7 @@ async function main(): Promise<void> {
     fill(join(dirs[0], "main.db"), Number(values.mib));
     const facts = { role: "follower", clusterId: "c", appliedIndex: 9, unavailableReason: "" };
     const status = (id: number) => () => ({ id, ...facts }) as LocalStatus;
-    const source = new SnapshotTransfer({ id: 1, addressOf: () => "", logger });
+    const source = new SnapshotTransfer({ id: 1, addressOf: () => null, logger });
     source.start(from.snapshots, status(1));
     server.on("connection", (socket) => {
       socket.once("data", (chunk: Buffer) => {

@@ -33,7 +33,7 @@ beforeEach(() => {
   const { readers } = engine;
   const address = "127.0.0.1:1";
   const peers = new Map([[1, address]]);
-  const config = checkOptions({ id: 1, dir: "unused", peers, advertise: address });
+  const config = checkOptions({ id: 1, dir: "unused", peers, advertise: address }, "test");
   const metrics = new NodeMetrics(environment);
   const propose = () => {
     const at = { index: log.terms.push(2) - 1, term: 2 };

@@ -220,7 +220,7 @@ describe("a node with little space", () => {
     expect(disk.hasReserve).toBe(false);
     low.writerPaused(null);
     expect(setFree(10 * MIN)).toEqual([]);
-    expect([low.refusal(), low.unavailableReason, disk.hasReserve]).toEqual([null, "", true]);
+    expect([low.refusal(), low.unavailableReason, disk.hasReserve]).toEqual([null, null, true]);
   });
 
   it("a leader whose writer cannot run refuses writes with the reason, and hands over", () => {

@@ -96,7 +96,7 @@ describe("a node whose effects differ", () => {
       stopServing: () => calls.push("stop serving"),
       restore: (sources, atLeast) => calls.push(`restore from ${sources.join()} at ${atLeast}`),
       setUnavailable: (reason) => {
-        unavailable = reason;
+        unavailable = reason ?? "";
       },
       halt: (error) => calls.push(`halt: ${error.message}`),
     });

@@ -53,7 +53,7 @@ describe("a node whose file was changed", () => {
       stopServing: () => calls.push("stop serving"),
       restore: (sources, atLeast) => calls.push(`restore from ${sources.join()} at ${atLeast}`),
       setUnavailable: (reason) => {
-        unavailable = reason;
+        unavailable = reason ?? "";
       },
       halt: (error) => calls.push(`halt: ${(error as { code?: string }).code}: ${error.message}`),
     });

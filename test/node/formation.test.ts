@@ -74,7 +74,7 @@ describe("forming a cluster", () => {
         peer.formed += 1;
       },
       setUnavailable: (reason) => {
-        peer.unavailable = reason;
+        peer.unavailable = reason ?? "";
       },
       log: {
         distrust: (message) => {

@@ -93,7 +93,7 @@ beforeEach(() => {
     },
     driver: { configure: (configuration) => configured.push(configuration) },
     setUnavailable: (reason) => {
-      unavailable = reason;
+      unavailable = reason ?? "";
     },
   });
   membership.changed(status);

@@ -23,7 +23,7 @@ function meeting(
 test("an unrelated cluster at a member's address is reported while it runs, and stops nothing", () => {
   const others = meeting("e".repeat(32));
   expect(others.problems()).toMatchObject([{ code: "TWO_CLUSTERS" }]);
-  expect(others.unavailableReason).toBe("");
+  expect(others.unavailableReason).toBeNull();
   others.gone(1);
   expect(others.problems()).toEqual([]);
 });
@@ -33,11 +33,11 @@ test("a node stops serving from when it meets a recovered member until that one 
   others.gone(1);
   expect(others.unavailableReason).toMatch(/balsa recover has replaced this cluster/);
   others.reached({ id: 1, clusterId: "", phase: "blank" } as PeerHello);
-  expect([others.unavailableReason, others.problems()]).toEqual(["", []]);
+  expect([others.unavailableReason, others.problems()]).toEqual([null, []]);
 });
 
 test("a node that was removed and then recovered does not stop its former cluster", () => {
-  expect(meeting(SUCCESSOR, 4).unavailableReason).toBe("");
+  expect(meeting(SUCCESSOR, 4).unavailableReason).toBeNull();
 });
 
 test.each([true, false])(
@@ -48,6 +48,6 @@ test.each([true, false])(
     const others = meeting(SUCCESSOR, 3, { knowsMembers: () => isStarted, isMember });
     isStarted = true;
     others.sweep();
-    expect(others.unavailableReason !== "").toBe(isStillMember);
+    expect(others.unavailableReason !== null).toBe(isStillMember);
   },
 );

@@ -73,7 +73,10 @@ function aNode() {
     sendFormResult: () => {},
     stop: (done: () => void) => done(),
   };
-  const config = checkOptions({ id: 1, dir: "-", peers: MEMBERS, advertise: "127.0.0.1:4001" });
+  const config = checkOptions(
+    { id: 1, dir: "-", peers: MEMBERS, advertise: "127.0.0.1:4001" },
+    "test",
+  );
   const parts = {
     log: new FormedLog(),
     engine,

@@ -8,12 +8,15 @@ import type { Identity } from "../../src/ports/log.ts";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
 import { Clock, EMPTY_STATE, FakeLog } from "./fakes.ts";
 
-const config = checkOptions({
-  id: 1,
-  dir: "-",
-  peers: new Map([1, 2, 3].map((id) => [id, `n${id}:1`])),
-  advertise: "n1:1",
-});
+const config = checkOptions(
+  {
+    id: 1,
+    dir: "-",
+    peers: new Map([1, 2, 3].map((id) => [id, `n${id}:1`])),
+    advertise: "n1:1",
+  },
+  "test",
+);
 
 /** Entries 1 to 3, all of term 1. */
 class ShortLog extends FakeLog {

@@ -47,14 +47,17 @@ describe("an interactive transaction", () => {
     committing = [];
     holdsObserved = false;
     answered = 0;
-    const config = checkOptions({
-      id: 1,
-      dir: "unused",
-      peers: new Map([[1, "127.0.0.1:1"]]),
-      advertise: "127.0.0.1:1",
-      transactionIdleMs: 1_000,
-      transactionTotalMs: 5_000,
-    });
+    const config = checkOptions(
+      {
+        id: 1,
+        dir: "unused",
+        peers: new Map([[1, "127.0.0.1:1"]]),
+        advertise: "127.0.0.1:1",
+        transactionIdleMs: 1_000,
+        transactionTotalMs: 5_000,
+      },
+      "test",
+    );
     driver = makeDriver(
       { engine, log, clock },
       {

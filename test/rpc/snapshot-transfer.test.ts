@@ -138,7 +138,7 @@ function statusOf(id: number, changes: Partial<LocalStatus>): LocalStatus {
 async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2) {
   const files = new MemoryFiles();
   files.gives = content();
-  const transfer = new SnapshotTransfer({ id: 2, addressOf: () => "", logger: silent, sendsMax });
+  const transfer = new SnapshotTransfer({ id: 2, addressOf: () => null, logger: silent, sendsMax });
   transfer.start(files, () => statusOf(2, changes));
   transfers.push(transfer);
   const sockets: Socket[] = [];
@@ -161,7 +161,7 @@ async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2) {
   return { ...end, address: `127.0.0.1:${port}` };
 }
 
-function receiver(address: string) {
+function receiver(address: string | null) {
   const files = new MemoryFiles();
   const transfer = new SnapshotTransfer({ id: 1, addressOf: () => address, logger: silent });
   transfer.start(files, () => statusOf(1, { appliedIndex: 3 }));
@@ -268,7 +268,7 @@ describe("a transfer", () => {
 
   it("a transfer fails at once if the source does not listen", async () => {
     expect(await receiver("127.0.0.1:1").fetch()).toMatch(/ECONNREFUSED/);
-    expect(await receiver("").fetch()).toMatch(/not known/);
+    expect(await receiver(null).fetch()).toMatch(/not known/);
   });
 });
 

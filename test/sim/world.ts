@@ -285,18 +285,20 @@ export class World {
   }
 
   #configOf({ id, joins, engineVersion }: Host) {
-    return checkOptions({
-      id,
-      dir: "simulated",
-      peers: new Map(this.#founders.map((founder) => [founder, `node${founder}:1`])),
-      join: joins,
-      advertise: `node${id}:1`,
+    return checkOptions(
+      {
+        id,
+        dir: "simulated",
+        peers: new Map(this.#founders.map((founder) => [founder, `node${founder}:1`])),
+        join: joins,
+        advertise: `node${id}:1`,
+        // Small, so that a node that was down for a while needs a snapshot.
+        logTailEntries: this.tailEntries,
+        // Several in each run.
+        contentCheckHours: 1_500 / 3_600_000,
+      },
       engineVersion,
-      // Small, so that a node that was down for a while needs a snapshot.
-      logTailEntries: this.tailEntries,
-      // Several in each run.
-      contentCheckHours: 1_500 / 3_600_000,
-    });
+    );
   }
 
   #startLater(host: Host, delayMs: number): void {

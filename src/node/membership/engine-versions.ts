@@ -19,7 +19,7 @@ import type { PeerDirectory } from "./peer-directory.ts";
 
 export interface EngineVersionsParts {
   readonly id: NodeId;
-  /** Version of this node; empty: any version of the cluster fits. */
+  /** This node's engine version. */
   readonly engineVersion: string;
   readonly electionMs: number;
   readonly environment: Environment;
@@ -44,8 +44,8 @@ const RAISE_MS_MAX = 10_000;
 
 export class EngineVersions {
   readonly #parts: EngineVersionsParts;
-  /** The cluster's version as this node has applied it; empty: none was set yet. */
-  #cluster = "";
+  /** The cluster's version as this node has applied it, or null if none has been set. */
+  #cluster: string | null = null;
   #isEligible = true;
   /** Since when no leader of the cluster's version is known; null: one is known. */
   #unledSinceMs: number | null = null;
@@ -59,12 +59,8 @@ export class EngineVersions {
     this.#parts = parts;
   }
 
-  get cluster(): string {
-    return this.#cluster;
-  }
-
   /** The cluster's version as the database has it. */
-  applied(version: string): void {
+  applied(version: string | null): void {
     if (version === this.#cluster) return;
     this.#cluster = version;
     const { logger, engineVersion: own } = this.#parts;
@@ -76,7 +72,7 @@ export class EngineVersions {
 
   /** Whether `peer` runs the cluster's version. */
   fits(peer: NodeId): boolean {
-    return this.#cluster === "" || this.#versionOf(peer) === this.#cluster;
+    return this.#cluster === null || this.#versionOf(peer) === this.#cluster;
   }
 
   /** Whether this node may start an election at once when a leader dies. */
@@ -86,13 +82,13 @@ export class EngineVersions {
 
   /** @returns why this node executes no requests; null: it does */
   refusal(): Failure | null {
-    if (this.#isFit) return null;
+    if (this.#cluster === null || this.#isFit) return null;
     return failure("NO_LEADER", otherEngineText(this.#parts.engineVersion, this.#cluster));
   }
 
   /** Called regularly, and when Raft's status or a version has changed. */
   sweep(): void {
-    const { raft, environment, electionMs, engineVersion: own } = this.#parts;
+    const { raft, environment, electionMs } = this.#parts;
     const { role, leader, configuration } = raft.status();
     const nowMs = environment.monotonicMs();
     if (this.#isFit || (leader !== NO_NODE && this.fits(leader))) this.#unledSinceMs = null;
@@ -107,8 +103,8 @@ export class EngineVersions {
       this.#isEligible = isEligible;
       raft.step({ kind: "eligible", mayLead: isEligible });
     }
-    if (role !== "leader" || own === "") return;
-    if (this.#cluster === "") this.#setFirst(configuration);
+    if (role !== "leader") return;
+    if (this.#cluster === null) this.#setFirst(configuration);
     else if (!this.#isFit) this.#leadUnfit(nowMs, waited);
   }
 
@@ -120,7 +116,7 @@ export class EngineVersions {
 
   /** Sets the first version once all voters have reported theirs: older programs could not apply that entry. */
   #setFirst({ voters, outgoing }: Configuration): void {
-    const isKnown = [...voters, ...outgoing].every((id) => this.#versionOf(id) !== "");
+    const isKnown = [...voters, ...outgoing].every((id) => this.#versionOf(id) !== null);
     if (isKnown) this.#raise();
   }
 
@@ -170,11 +166,10 @@ export class EngineVersions {
   upgrade({ version, majority, timeoutMs, user, token }: UpgradeCall, sink: UpgradeSink): void {
     const { environment, writes, logger } = this.#parts;
     const chosen = version === "" ? this.#candidate() : version;
-    const no = typeof chosen === "string" ? this.#upgradeProblem(chosen, majority) : chosen;
-    if (no !== null || typeof chosen !== "string") {
-      return environment.defer(() => sink.failed(no ?? failure("INTERNAL", "no version")));
-    }
-    const before = this.#cluster;
+    if (typeof chosen !== "string") return environment.defer(() => sink.failed(chosen));
+    const problem = this.#upgradeProblem(chosen, majority);
+    if (problem !== null) return environment.defer(() => sink.failed(problem));
+    const before = this.#cluster ?? "";
     if (chosen === before) return environment.defer(() => sink.done(chosen, before));
     logger.info({ from: before, to: chosen }, "an operator sets the cluster's engine version");
     writes.set(
@@ -191,16 +186,16 @@ export class EngineVersions {
     const others = new Set(
       this.#voters().flatMap((id) => {
         const version = this.#connectedVersion(id);
-        return version === "" || version === this.#cluster ? [] : [version];
+        return version === null || version === this.#cluster ? [] : [version];
       }),
     );
     const [first = this.#cluster, second] = others;
+    if (first === null) return failure("REFUSED", `no voter reports its version: ${this.#list()}`);
     if (second === undefined) return first;
     return failure("REFUSED", `voters run several versions: ${this.#list()}; name one with --to`);
   }
 
   #upgradeProblem(version: string, majority: boolean): Failure | null {
-    if (version === "") return failure("REFUSED", `no voter reports its version: ${this.#list()}`);
     const isMet = this.#voters().every((id) => this.#connectedVersion(id) === version);
     if (isMet || (majority && this.#isMajority(version))) return null;
     const lacking = majority ? "no majority of the voters runs" : "not every voter runs";
@@ -212,7 +207,7 @@ export class EngineVersions {
 
   #list(): string {
     const voters = this.#voters().map((id) => {
-      const version = this.#versionOf(id) || "a program that reports no version";
+      const version = this.#versionOf(id) ?? "a program that reports no version";
       return this.#isConnected(id) ? `node ${id} runs ${version}` : `node ${id} is not connected`;
     });
     return voters.join(", ");
@@ -222,7 +217,7 @@ export class EngineVersions {
 
   get #isFit(): boolean {
     const own = this.#parts.engineVersion;
-    return own === "" || this.#cluster === "" || this.#cluster === own;
+    return this.#cluster === null || this.#cluster === own;
   }
 
   #voters(): readonly NodeId[] {
@@ -233,14 +228,14 @@ export class EngineVersions {
     return id === this.#parts.id || this.#parts.peers.view(id) !== null;
   }
 
-  /** Its last known version; empty: unknown. */
-  #versionOf(id: NodeId): string {
+  /** Returns a node's last known version, or null if it is unknown. */
+  #versionOf(id: NodeId): string | null {
     return id === this.#parts.id ? this.#parts.engineVersion : this.#parts.peers.versionOf(id);
   }
 
-  /** The version of a connected node; else empty. */
-  #connectedVersion(id: NodeId): string {
-    return this.#isConnected(id) ? this.#versionOf(id) : "";
+  /** Returns a node's version, or null if the node is not connected. */
+  #connectedVersion(id: NodeId): string | null {
+    return this.#isConnected(id) ? this.#versionOf(id) : null;
   }
 
   /** True if all voters run this version. Disconnected ones count with their last known version. */

@@ -25,7 +25,7 @@ export interface FormationParts {
   /** This node is formed, and Raft can start. Called once. */
   formed(): void;
   /** `reason`: why this node cannot take part; empty: it can. */
-  setUnavailable(reason: string): void;
+  setUnavailable(reason: string | null): void;
   readonly log: Pick<Log, "distrust">;
 }
 
@@ -198,7 +198,7 @@ export class Formation {
     this.#hasLeader = isKnown;
     if (!isKnown || !this.#hasMetOtherCluster) return;
     this.#hasMetOtherCluster = false;
-    this.#parts.setUnavailable("");
+    this.#parts.setUnavailable(null);
   }
 
   #advance(): void {
@@ -286,7 +286,7 @@ export class Formation {
     this.#announced = true;
     // The peers still have the old phase from the hello: a leader would assume that this node lost its disk.
     for (const peer of this.#peers.keys()) this.#answer(peer);
-    this.#parts.setUnavailable("");
+    this.#parts.setUnavailable(null);
     this.#parts.formed();
   }
 

@@ -32,7 +32,7 @@ export interface MembershipParts {
   identity(): Identity;
   notLeader(): Failure;
   /** `reason`: why this node does not serve; empty: it does. */
-  setUnavailable(reason: string): void;
+  setUnavailable(reason: string | null): void;
 }
 
 /** A change that an operator has requested. */
@@ -87,7 +87,7 @@ export class Membership {
     const isBack = this.isRemoved && !this.#isOut && configuration.index >= this.#removedAt;
     if (this.#isOut && commitIndex >= this.#parts.identity().votesFrom) {
       if (!this.isRemoved) this.#setRemoved(configuration.index, removedText(configuration.index));
-    } else if (isBack) this.#setRemoved(0, "");
+    } else if (isBack) this.#setRemoved(0, null);
     // This runs for each commit, so it must be cheap.
     if (isNew || this.#pending !== null) this.sweep();
   }
@@ -102,7 +102,7 @@ export class Membership {
     return this.#removedAt > 0;
   }
 
-  #setRemoved(at: LogIndex, reason: string): void {
+  #setRemoved(at: LogIndex, reason: string | null): void {
     this.#removedAt = at;
     this.#parts.setUnavailable(reason);
   }

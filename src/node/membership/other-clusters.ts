@@ -10,8 +10,8 @@ import type { NodeId } from "../../raft/entry.ts";
 
 export interface OtherClustersParts {
   readonly id: NodeId;
-  /** Empty until this node's cluster is formed. */
-  clusterId(): string;
+  /** Returns null until this node's cluster is formed. */
+  clusterId(): string | null;
   isMember(id: NodeId): boolean;
   /** False before Raft has started: until then `isMember` names the founders, which may have been removed. */
   knowsMembers(): boolean;
@@ -23,8 +23,8 @@ export class OtherClusters {
   readonly #parts: OtherClustersParts;
   /** The last hello of each. A successor stays after it disconnects, because it may still take writes. */
   readonly #foreign = new Map<NodeId, PeerHello>();
-  /** Empty unless this cluster has a successor. */
-  unavailableReason = "";
+  /** Null unless this cluster has a successor. */
+  unavailableReason: string | null = null;
 
   constructor(parts: OtherClustersParts) {
     this.#parts = parts;
@@ -33,7 +33,7 @@ export class OtherClusters {
   /** Only for connections that this node has opened: a copy of a node on another machine must not stop the cluster. */
   reached(peer: PeerHello): void {
     const own = this.#parts.clusterId();
-    if (own === "" || peer.phase !== "formed" || peer.clusterId === own) {
+    if (own === null || peer.phase !== "formed" || peer.clusterId === own) {
       this.#foreign.delete(peer.id);
     } else this.#foreign.set(peer.id, peer);
     this.sweep();
@@ -41,14 +41,13 @@ export class OtherClusters {
 
   /** Called when Raft starts, and regularly: only current members count. */
   sweep(): void {
-    const { knowsMembers, isMember, clusterId } = this.#parts;
+    const { knowsMembers, isMember } = this.#parts;
     if (!knowsMembers()) return;
     for (const id of this.#foreign.keys()) if (!isMember(id)) this.#foreign.delete(id);
-    const own = clusterId();
-    const successor = [...this.#foreign.values()].find((one) => isSuccessor(one.clusterId, own));
+    const successor = [...this.#foreign.values()].find((one) => this.#isSuccessor(one));
     const reason =
       successor === undefined
-        ? ""
+        ? null
         : `WRONG_CLUSTER: balsa recover has replaced this cluster by the one of node ${successor.id} at ` +
           `${successor.address}. Stop this node, and restart its clients`;
     if (reason === this.unavailableReason) return;
@@ -57,8 +56,12 @@ export class OtherClusters {
   }
 
   gone(peer: NodeId): void {
-    const clusterId = this.#foreign.get(peer)?.clusterId ?? "";
-    if (!isSuccessor(clusterId, this.#parts.clusterId())) this.#foreign.delete(peer);
+    if (!this.#isSuccessor(this.#foreign.get(peer))) this.#foreign.delete(peer);
+  }
+
+  #isSuccessor(peer: PeerHello | undefined): boolean {
+    const own = this.#parts.clusterId();
+    return peer !== undefined && own !== null && isSuccessor(peer.clusterId, own);
   }
 
   problems(): Problem[] {

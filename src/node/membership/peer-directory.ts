@@ -41,13 +41,13 @@ export class PeerDirectory {
   /** By dialed address: the address that the node there advertises. They differ behind a proxy. */
   readonly #advertisedAt = new Map<string, string>();
   /** Engine version. */
-  readonly #engineVersions = new Map<NodeId, string>();
+  readonly #engineVersions = new Map<NodeId, string | null>();
   /** Nodes that an operator adds: they are connected before they are members. */
   readonly #invited = new Map<NodeId, string>();
   /** On the leader: members that no longer answer. */
   silent: ReadonlySet<NodeId> = new Set();
   #configuration: Configuration | null = null;
-  #dialed = "";
+  #dialed: string | null = null;
 
   /** `setPeers`: receives the addresses of all nodes to connect to, when they change. */
   constructor(
@@ -69,7 +69,7 @@ export class PeerDirectory {
     this.#views.set(peer.id, { phase, clusterId, incarnation, address });
     this.#addresses.set(peer.id, address);
     this.#memoryBytes.set(peer.id, peer.memoryBytes || Number.POSITIVE_INFINITY);
-    this.#engineVersions.set(peer.id, peer.engineVersion);
+    this.#engineVersions.set(peer.id, peer.engineVersion || null);
     this.#dial();
     return before !== undefined && before !== incarnation;
   }
@@ -177,9 +177,9 @@ export class PeerDirectory {
     this.#latest.set(peer, Math.max(votesFrom, this.#latest.get(peer) ?? 0));
   }
 
-  /** Its last known engine version; empty: none. */
-  versionOf(id: NodeId): string {
-    return this.#engineVersions.get(id) ?? "";
+  /** Returns a peer's last known engine version, or null if it has not reported one. */
+  versionOf(id: NodeId): string | null {
+    return this.#engineVersions.get(id) ?? null;
   }
 
   /** Memory that a request may use: the lowest limit of all members, so that each can apply what the leader executes. */
@@ -189,15 +189,15 @@ export class PeerDirectory {
     return Math.min(own, ...limits);
   }
 
-  /** Its address for clients; empty: unknown. */
-  addressOf(id: NodeId): string {
+  /** Returns a node's address for clients, or null if it is unknown. */
+  addressOf(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id);
-    return this.#addresses.get(id) ?? record?.address ?? this.#options.peers.get(id) ?? "";
+    return (this.#addresses.get(id) ?? record?.address ?? this.#options.peers.get(id)) || null;
   }
 
-  /** The address at which this node reaches it; empty: unknown. */
-  routeTo(id: NodeId): string {
-    return this.#routesTo(id)[0] ?? "";
+  /** Returns the address that this node uses to reach a peer, or null if it is unknown. */
+  routeTo(id: NodeId): string | null {
+    return this.#routesTo(id)[0] ?? null;
   }
 
   /**
@@ -216,7 +216,8 @@ export class PeerDirectory {
   /** @returns its new address, if this node reaches it only there; null: it has not moved */
   movedTo(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
-    const own = this.#addresses.get(id) ?? "";
+    const own = this.#addresses.get(id);
+    if (own === undefined) return null;
     const known = record ?? this.#options.peers.get(id);
     const isReached = this.#advertisedAt.get(own) === own && this.routeTo(id) === own;
     return known !== own && isReached ? own : null;

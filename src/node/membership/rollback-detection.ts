@@ -28,8 +28,8 @@ export interface RollbackDetectionParts {
 /** A hello that has no effect until its sender is known to be a member. */
 interface PendingHello {
   readonly peer: PeerHello;
-  /** Why this node is an older copy; empty: the hello does not claim that. */
-  readonly claim: string;
+  /** The peer's evidence that this node is an older copy, or null if it has none. */
+  readonly claim: string | null;
   isLogged: boolean;
 }
 
@@ -40,8 +40,8 @@ export class RollbackDetection {
   readonly #parts: RollbackDetectionParts;
   readonly #known = new Map<NodeId, KnownLog>();
   readonly #pending = new Map<NodeId, PendingHello>();
-  /** The claim of a member; empty: there is none. */
-  #proof = "";
+  /** The first such claim from a member, or null if there is none. */
+  #proof: string | null = null;
   /** The current series of heartbeats since the proof. */
   #heartbeats = { term: 0, firstMs: 0, lastMs: 0 };
 
@@ -80,8 +80,8 @@ export class RollbackDetection {
     for (const { peer, claim } of this.#pending.values()) {
       if (!this.#parts.peers.isMember(peer.id, peer.incarnation)) continue;
       this.#pending.delete(peer.id);
-      if (claim === "") this.#adopt(peer);
-      else if (this.#proof === "") this.#withdraw(claim, peer);
+      if (claim === null) this.#adopt(peer);
+      else if (this.#proof === null) this.#withdraw(claim, peer);
     }
   }
 
@@ -99,7 +99,7 @@ export class RollbackDetection {
 
   /** Called with the messages of members after this node has withdrawn. A lasting leader shows a majority without it. */
   received({ kind, term }: Message, nowMs: number): void {
-    if (this.#proof === "" || kind !== "Heartbeat") return;
+    if (this.#proof === null || kind !== "Heartbeat") return;
     const { electionMs, log } = this.#parts;
     const before = this.#heartbeats;
     const isSeries = term === before.term && nowMs - before.lastMs < electionMs;
@@ -111,11 +111,11 @@ export class RollbackDetection {
     );
   }
 
-  #claimOf(peer: PeerHello): string {
+  #claimOf(peer: PeerHello): string | null {
     const { identity, writes } = this.#parts.log;
     const { nodeId, incarnation } = identity;
     const own = peer.known?.logs.find((one) => one.id === nodeId);
-    if (own?.incarnation !== incarnation || own.writes <= writes) return "";
+    if (own?.incarnation !== incarnation || own.writes <= writes) return null;
     const why = `its log has ${writes} writes, but node ${peer.id} knows of ${own.writes}`;
     return `the directory of node ${nodeId} is an older copy: ${why}`;
   }

@@ -48,7 +48,7 @@ export interface DivergenceRepairParts {
   /** Replaces the database by a copy from one of these nodes, as of `atLeast` or later. */
   restore(sources: readonly NodeId[], atLeast: LogIndex): void;
   /** `reason`: why this node does not serve; empty: it does. */
-  setUnavailable(reason: string): void;
+  setUnavailable(reason: string | null): void;
   halt(error: Error): void;
 }
 
@@ -513,7 +513,7 @@ export class DivergenceRepair {
 
   #recover(): void {
     this.#current = null;
-    this.#parts.setUnavailable("");
+    this.#parts.setUnavailable(null);
     this.#letLead(true);
   }
 

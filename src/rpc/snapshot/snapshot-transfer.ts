@@ -22,8 +22,8 @@ import { SnapshotSource } from "./snapshot-source.ts";
 
 export interface SnapshotTransferOptions {
   readonly id: NodeId;
-  /** HOST:PORT; empty if it is not known. */
-  addressOf(peer: NodeId): string;
+  /** Returns a peer's HOST:PORT, or null if it is unknown. */
+  addressOf(peer: NodeId): string | null;
   readonly logger: Logger;
   /** Snapshots sent at a time. Default 2. */
   readonly sendsMax?: number;
@@ -95,7 +95,7 @@ export class SnapshotTransfer implements SnapshotTransport {
     this.#fetching = fetch;
     const started = this.#started;
     const address = this.#options.addressOf(from);
-    if (started === null || address === "") {
+    if (started === null || address === null) {
       setImmediate(() => fetch.fail(`where node ${from} is, is not known`));
       return fetch;
     }
