@@ -1,10 +1,10 @@
 /**
  * Group commit for the log: writes batches durably, one at a time.
  *
- * While one batch is written, the next collects all new records, so that they share one sync. The next segment is
- * prepared ahead. After a failed write or sync nothing more is written: the kernel may have marked the pages clean, so
- * that a second sync would succeed without storing them (trap F2). If there is no space for the next segment, the
- * writer waits and tries again.
+ * While one batch is being written, the next one collects all new records so that they share one sync. The next segment
+ * is preallocated. After a failed write or sync, nothing more is written, because the kernel may have marked the pages
+ * clean and a second sync would succeed without storing them (trap F2). If there is no space for the next segment, the
+ * writer waits and retries.
  */
 
 import type { Entry, EntryId, HardState } from "../raft/entry.ts";
@@ -32,10 +32,10 @@ import type { RecentEntries } from "./recent-entries.ts";
 import { prepareSegment, type Segment } from "./segment.ts";
 import { hasThinSector, maskOf } from "./torn.ts";
 
-/** Between attempts to prepare a segment on a full disk. */
+/** The delay between attempts to prepare a segment on a full disk. */
 const SPACE_RETRY_MS = 1_000;
 
-/** Most that a segment contains before the records of its first batch. */
+/** Maximum bytes in a segment before the records of its first batch. */
 const HEAD_BYTES_MAX = SEGMENT_HEADER_BYTES + HARD_STATE_BYTES + RECORD_HEADER_BYTES;
 
 export interface WriterOptions {
@@ -49,11 +49,11 @@ export interface WriterOptions {
 
 /** The end of the log, where writing continues. */
 export interface BatchWriterState {
-  /** null: the log is new. */
+  /** The segment being written, or null if the log is new. */
   readonly active: Segment | null;
   /** Offset of the next batch in the active segment. */
   readonly position: number;
-  /** The next segment, full of zeros. */
+  /** The next segment, already filled with zeros. */
   readonly spare: Segment | null;
   /** Sequence and header CRC of the last batch. */
   readonly sequence: number;
@@ -66,20 +66,20 @@ export interface BatchWriterState {
 export interface BatchWriterEvents {
   /** The first batch of a segment is being written. */
   begun(segment: Segment): void;
-  /** A write to this segment has completed. @returns false if it must not be acknowledged; the writer has failed then */
+  /** A write to this segment has completed. @returns false if it must not be acknowledged because the writer has failed */
   confirm(segment: Segment): boolean;
   /** The batch is durable. Its entry i is at `at` + entryOffsets[i] in the segment. Its callbacks run afterwards. */
   durable(batch: Batch, segment: Segment, at: number): void;
   /** Whether the disk has no space for the next segment. */
   full(isFull: boolean): void;
-  /** Called once; no other event follows. */
+  /** The writer has failed. This is called once, and no other events follow. */
   failed(error: Error): void;
 }
 
 interface Write {
   readonly batch: Batch;
   readonly segment: Segment;
-  /** Offsets of the write and of the batch's own records. */
+  /** The file offset of the write. `recordsAt` is the offset of the batch's own records. */
   readonly at: number;
   readonly recordsAt: number;
   readonly bytes: Buffer;
@@ -96,25 +96,25 @@ export class BatchWriter {
   #position: number;
   #spare: Segment | null;
   #preparing = false;
-  /** Whether the disk was full in the last report. */
+  /** Whether the disk was last reported as full. */
   #isFull = false;
-  /** Waiting to retry on a full disk; #preparing is true meanwhile. */
+  /** True while waiting to retry on a full disk. #preparing stays true during the wait. */
   #isPausing = false;
   #sequence: number;
   #durableSequence: number;
   #previous: number;
-  /** Last index of the log, with everything added. */
+  /** The last index of the log, including entries that have not been written yet. */
   #lastIndex: number;
-  /** Last index, hard state and base as of the last batch given to the disk. */
+  /** The last index, hard state and base as of the last batch that was submitted to the disk. */
   #writtenLast: number;
   #hardState: HardState;
   #base: EntryId;
   /** Full batches, oldest first. */
   readonly #full: Batch[] = [];
-  /** Collects new records. */
+  /** The batch that is collecting new records. */
   #gathering: Batch | null = null;
   #writing: Batch | null = null;
-  /** Callbacks of flushes with nothing to write. They are deferred, because callbacks never run inside the call. */
+  /** Callbacks of flushes that had nothing to write. They are deferred, because callbacks must never run synchronously. */
   readonly #idleCallbacks: (() => void)[] = [];
   #state: "open" | "failed" | "closing" | "closed" = "open";
   #onClosed: (() => void) | null = null;
@@ -162,7 +162,7 @@ export class BatchWriter {
     return this.#durableSequence;
   }
 
-  /** The lowest index that is not durable; Infinity: all are. */
+  /** The lowest index that is not durable yet, or Infinity if all entries are durable. */
   get pinnedFrom(): number {
     let lowest = this.#writing?.firstIndex ?? Number.POSITIVE_INFINITY;
     for (const batch of this.#full) lowest = Math.min(lowest, batch.firstIndex);
@@ -185,7 +185,7 @@ export class BatchWriter {
     this.#lastIndex = base.index;
   }
 
-  /** Copies the payload; `recent` refers to the copy. */
+  /** Adds an entry by copying its payload, and makes `recent` refer to the copy. */
   addEntry(entry: Entry, recent: RecentEntries): void {
     this.#lastIndex = entry.index;
     const batch = this.#batchFor(recordBytes(entry.payload.length));
@@ -206,16 +206,16 @@ export class BatchWriter {
     this.#writeNext();
   }
 
-  /** `done` runs when everything is durable, or writing has failed, and no operation is pending. */
+  /** Closes the writer. `done` runs once no operation is pending, and either everything is durable or writing has failed. */
   close(done: () => void): void {
-    invariant(this.#state === "open" || this.#state === "failed", "the log is closed twice");
+    invariant(this.#state === "open" || this.#state === "failed", "the log was closed twice");
     this.#onClosed = done;
     if (this.#state === "open") this.#state = "closing";
     this.#writeNext();
     this.#finishClosing();
   }
 
-  /** Gives up the prepared segment, so that the caller can close it. */
+  /** Releases ownership of the prepared segment, so that the caller can close it. */
   takeSpare(): Segment | null {
     const spare = this.#spare;
     this.#spare = null;
@@ -275,7 +275,7 @@ export class BatchWriter {
     this.#runIdleCallbacks();
     this.#events.durable(batch, segment, write.recordsAt - BATCH_HEADER_BYTES);
     batch.release();
-    // First the next write, so that the disk works while the callbacks run.
+    // Start the next write first, so that the disk is busy while the callbacks run.
     this.#writeNext();
     for (const done of batch.callbacks) done();
     if (write.begins && this.#state === "open") this.start();
@@ -353,7 +353,7 @@ export class BatchWriter {
       this.#prepare(Math.max(bytes, this.#options.segmentBytes));
       return false;
     }
-    // A single entry is larger than a segment: it gets a segment of its own size.
+    // An entry that is larger than a segment gets a segment of its own, sized to fit.
     const spare = this.#spare;
     this.#spare = null;
     this.#preparing = true;
@@ -380,7 +380,7 @@ export class BatchWriter {
     });
   }
 
-  /** Retries later. Meanwhile the active segment takes batches that fit. */
+  /** Schedules a retry. In the meantime, the active segment still accepts batches that fit. */
   #waitForSpace(bytes: number): void {
     this.#preparing = true;
     this.#isPausing = true;
@@ -392,7 +392,7 @@ export class BatchWriter {
     });
   }
 
-  /** A larger batch may be waiting by now. */
+  /** Returns the segment size to retry with, which is larger if a larger batch has arrived since. */
   #bytesWanted(bytes: number): number {
     const waiting = this.#full[0] ?? this.#gathering;
     if (waiting === null) return bytes;
@@ -407,7 +407,7 @@ export class BatchWriter {
 
   #finishClosing(): void {
     const idle = this.#writing === null && (this.#isPausing || !this.#preparing);
-    // Records that wait for space were never acknowledged: closing drops them.
+    // Records that are waiting for space were never acknowledged, so closing can drop them.
     const empty = this.#isPausing || (this.#full.length === 0 && this.#gathering === null);
     const onClosed = this.#onClosed;
     if (onClosed === null || !idle || !(empty || this.#state === "failed")) return;
@@ -417,9 +417,9 @@ export class BatchWriter {
 }
 
 /**
- * Masks payloads if a sector would otherwise contain almost only zeros (torn.ts).
+ * Masks the payloads if a sector would otherwise consist almost entirely of zeros (see torn.ts).
  *
- * @returns the same bytes, or a copy, because recent entries refer to the original
+ * @returns the same bytes if no mask is needed, or else a copy, because recent entries refer to the original
  */
 function masked(
   bytes: Buffer,
@@ -428,7 +428,7 @@ function masked(
   segmentId: number,
   from = 0,
 ): Buffer {
-  // The headers are written later, and contain enough other bytes.
+  // Skip the headers, which are written later and always contain enough nonzero bytes.
   const body = from + BATCH_HEADER_BYTES;
   const firstEnd = body + ((512 - ((fileOffset + body) % 512)) % 512);
   const checkFrom = Math.min(firstEnd, bytes.length);

@@ -1,4 +1,4 @@
-/** A batch of records in memory, and the memory that batches are made of. */
+/** An in-memory batch of records, and the allocator for its memory. */
 
 import type { Entry, EntryId, HardState } from "../raft/entry.ts";
 import {
@@ -17,10 +17,10 @@ import {
 
 const CHUNK_BYTES = 1024 * 1024;
 
-/** Free chunks kept for reuse. */
+/** Maximum number of free chunks that are kept for reuse. */
 const SPARES_MAX = 2;
 
-/** A reference-counted piece of memory. Batches and recent entries hold it; the arena reuses it when none does. */
+/** A reference-counted buffer. Batches and recent entries hold references, and the arena reuses it once none remain. */
 export class PooledBuffer {
   readonly bytes: Buffer;
   readonly #arena: Arena | null;
@@ -46,8 +46,8 @@ export class PooledBuffer {
 }
 
 /**
- * Allocates consecutive memory for batches, and reuses it. With new buffers for each batch, megabytes of garbage that
- * lived for a second made V8 collect the whole heap every other second.
+ * Allocates contiguous memory for batches, and reuses it. Allocating a new buffer for each batch produced megabytes of
+ * garbage that lived for a second, which made V8 run a full collection every other second.
  */
 export class Arena {
   #chunk = new PooledBuffer(Buffer.alloc(0));
@@ -55,10 +55,10 @@ export class Arena {
   readonly #spares: PooledBuffer[] = [];
 
   /**
-   * Extends the `keep` bytes at `start` in `from` by `bytes`, and moves them if there is no space after them. Holds the
-   * new chunk and releases the old one if they differ.
+   * Grows the region of `keep` bytes at `start` in `from` by `bytes`, moving it if there is no room after it. If the region
+   * moves to another chunk, the new chunk is held and the old one is released.
    *
-   * @returns the chunk, in which they start at `reservedAt`
+   * @returns the chunk that contains the region, which starts at `reservedAt`
    */
   reserve(bytes: number, from: PooledBuffer | null, start: number, keep: number): PooledBuffer {
     let chunk = this.#chunk;
@@ -76,7 +76,7 @@ export class Arena {
     return chunk;
   }
 
-  /** Second result of `reserve`: returning an object would double its cost, for each entry. */
+  /** The second result of `reserve`. Returning an object instead would double its per-entry cost. */
   reservedAt = 0;
 
   #next(bytes: number): PooledBuffer {
@@ -106,7 +106,7 @@ export class Batch {
   readonly entryIndexes: number[] = [];
   readonly entryOffsets: number[] = [];
   readonly callbacks: (() => void)[] = [];
-  /** The lowest index of an entry; Infinity: none. */
+  /** The lowest entry index in the batch, or Infinity if it has no entries. */
   firstIndex = Number.POSITIVE_INFINITY;
   /** The log's last index once this batch is stored. */
   lastIndex: number;
@@ -125,12 +125,12 @@ export class Batch {
     return this.#records;
   }
 
-  /** Size on the disk, with header and padding. */
+  /** The batch's size on disk, including its header and padding. */
   get length(): number {
     return alignUp(this.#end - this.#start, BATCH_ALIGNMENT);
   }
 
-  /** Adds the padding. Nothing may be added afterwards. @returns space for the header, then records and padding */
+  /** Adds the padding, after which nothing may be added. @returns space for the header, followed by the records and padding */
   close(): Buffer {
     const filling = this.length - (this.#end - this.#start);
     if (filling > 0) {
@@ -140,7 +140,7 @@ export class Batch {
     return this.#chunk.bytes.subarray(this.#start, this.#end);
   }
 
-  /** Releases the memory, once the batch is stored. */
+  /** Releases the batch's memory once it has been stored. */
   release(): void {
     this.#chunk.release();
   }
@@ -167,12 +167,12 @@ export class Batch {
     this.lastIndex = base.index;
   }
 
-  /** The memory of the last record. */
+  /** The chunk that holds the last record. */
   get chunk(): PooledBuffer {
     return this.#chunk;
   }
 
-  /** Copies the payload. @returns its offset in `chunk` */
+  /** Adds an entry by copying its payload. @returns the payload's offset in `chunk` */
   addEntry(entry: Entry): number {
     const { index, payload } = entry;
     const at = this.#grow(recordBytes(payload.length));

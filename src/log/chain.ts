@@ -1,7 +1,7 @@
 /**
  * Checks the chain of headers through segments and batches.
  *
- * recovery.ts uses its rules when a log is opened. ChainCheck reads whole segments piece by piece, for the scrub and
+ * recovery.ts applies these rules when a log is opened. ChainCheck reads whole segments incrementally, for the scrub and
  * `balsa log`.
  */
 
@@ -30,12 +30,12 @@ export interface ExpectedSegment {
   readonly incarnation: string;
 }
 
-/** @returns what is wrong with a segment header, or null */
+/** Validates a segment header. @returns a description of the fault, or null if there is none */
 export function segmentFault(header: SegmentHeader, expected: ExpectedSegment): string | null {
   const { number, bytes, nodeId, incarnation } = expected;
-  if (header.number !== number) return `it is segment ${header.number} by its header`;
+  if (header.number !== number) return `its header says that it is segment ${header.number}`;
   if (header.bytes !== bytes) {
-    return `the file has ${bytes} bytes where its header says ${header.bytes}`;
+    return `the file has ${bytes} bytes, but its header says ${header.bytes}`;
   }
   const ours = header.nodeId === nodeId && header.incarnation === incarnation.slice(0, 16);
   return ours ? null : `it belongs to node ${header.nodeId}, incarnation ${header.incarnation}…`;
@@ -43,7 +43,7 @@ export function segmentFault(header: SegmentHeader, expected: ExpectedSegment): 
 
 export interface ExpectedBatch {
   readonly segmentId: number;
-  /** null: the previous batch is not known. */
+  /** The expected sequence number, or null if the previous batch is unknown. */
   readonly sequence: number | null;
   /** CRC of the previous header. */
   readonly previous: number;
@@ -51,12 +51,12 @@ export interface ExpectedBatch {
   readonly room: number;
 }
 
-/** @returns what is wrong with a batch header, or null */
+/** Validates a batch header. @returns a description of the fault, or null if there is none */
 export function batchFault(header: BatchHeader, expected: ExpectedBatch): string | null {
   const { length, sequence, segmentId, previous } = header;
   if (segmentId !== expected.segmentId) return "the batch belongs to another segment";
   if (expected.sequence !== null && sequence !== expected.sequence) {
-    return `batch ${sequence} where ${expected.sequence} should be`;
+    return `found batch ${sequence} instead of batch ${expected.sequence}`;
   }
   if (previous !== expected.previous) return "the batch does not follow the one before it";
   const sane =
@@ -73,11 +73,11 @@ export class ChainCheck {
   #segmentId = 0;
   /** Offset in the segment of the next byte. */
   #at = 0;
-  /** Sequence of the last batch; null: not known. */
+  /** The sequence number of the last batch, or null if it is unknown. */
   #sequence: number | null = null;
-  /** CRC of the last header; null: not known. */
+  /** The CRC of the last header, or null if it is unknown. */
   #previous: number | null = null;
-  /** The current batch, its offset, and how many of its bytes are still to come. */
+  /** The current batch, its offset, and how many of its bytes remain to be read. */
   #header: BatchHeader | null = null;
   #headerAt = 0;
   #left = 0;
@@ -97,9 +97,9 @@ export class ChainCheck {
   }
 
   /**
-   * Checks the next bytes of the segment, a multiple of 64, so that no header is split.
+   * Checks the next piece of the segment. Its length must be a multiple of 64, so that no header is split.
    *
-   * @returns true at the end of the written part
+   * @returns true once the end of the written data has been reached
    * @throws LogCorruptionError
    */
   take(piece: Buffer): boolean {
@@ -166,8 +166,8 @@ export class ChainCheck {
     const end = Math.min(piece.length, at + this.#left);
     this.#crc = checksum(piece, at, end, this.#crc);
     this.#left -= end - at;
-    const isWhole = this.#left > 0 || this.#crc === this.#header?.bodyCrc;
-    this.#expect(isWhole, this.#headerAt, "the batch's bytes do not match its checksum");
+    const isIntact = this.#left > 0 || this.#crc === this.#header?.bodyCrc;
+    this.#expect(isIntact, this.#headerAt, "the batch's bytes do not match its checksum");
     return end;
   }
 

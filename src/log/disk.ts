@@ -1,69 +1,69 @@
 /**
  * The file operations that the log needs. The simulator implements them too.
  *
- * Calls that end in `Now` block and throw. They are for opening a log, and for reading and checking a running one. The
- * others call `done` once, later, never inside the call.
+ * Methods whose names end in `Now` block, and throw on errors. They are used to open a log, and to read and check a running
+ * one. The other methods call `done` exactly once, and never synchronously.
  */
 
 export type DiskCallback = (error: Error | null) => void;
 
 export interface DiskFile {
   readonly path: string;
-  /** Bytes. */
+  /** Returns the file size in bytes. */
   size(): number;
-  /** Reads from `offset`. @returns the number of bytes, fewer than requested only at the end of the file */
+  /** Reads from `offset`. @returns the number of bytes read, which is less than requested only at the end of the file */
   readNow(target: Uint8Array, offset: number): number;
   writeNow(bytes: Uint8Array, offset: number): void;
-  /** Makes content and size durable, but not the name (see Disk.syncDirectoryNow). */
+  /** Makes the content and size durable, but not the directory entry (see Disk.syncDirectoryNow). */
   syncNow(): void;
   closeNow(): void;
-  /** Whether `path` still leads to this file, and no other program has truncated it or undone its last durable writes. */
+  /** Whether `path` still refers to this file, and no other program has truncated it or undone its last durable writes. */
   isInPlaceNow(): boolean;
 
-  /** The same as `readNow`, in the background. */
+  /** The asynchronous version of `readNow`. */
   read(
     target: Uint8Array,
     offset: number,
     done: (error: Error | null, count: number) => void,
   ): void;
-  /** Not yet durable. The bytes may not be changed until `done`. */
+  /** Writes without syncing. The bytes must not be modified until `done` runs. */
   write(bytes: Uint8Array, offset: number, done: DiskCallback): void;
-  /** Durable when `done` runs. Within the file's size only. The bytes may not be changed until `done`. */
+  /** Writes and syncs, without growing the file. The bytes must not be modified until `done` runs. */
   writeDurably(bytes: Uint8Array, offset: number, done: DiskCallback): void;
   sync(done: DiskCallback): void;
   close(done: DiskCallback): void;
 }
 
 export interface Disk {
-  /** Creates it and its parents if they are missing. @throws LogOpenError NOT_A_DIRECTORY or UNUSABLE_DIRECTORY */
+  /** Creates a directory and any missing parents. @throws LogOpenError NOT_A_DIRECTORY or UNUSABLE_DIRECTORY */
   makeDirectoryNow(directory: string): void;
-  /** File names, in any order. */
+  /** Returns the names of the files in a directory, in any order. */
   listNow(directory: string): string[];
-  /** A value that changes when the directory is moved, or its names change. It may miss a change that closely follows another. */
+  /** Returns a value that changes when the directory is moved or its entries change. It may miss changes in quick succession. */
   directoryVersionNow(directory: string): number;
   /** Creates or truncates a file. */
   createNow(path: string): DiskFile;
   openNow(path: string): DiskFile;
   removeNow(path: string): void;
   renameNow(from: string, to: string): void;
-  /** Makes created, renamed and removed names durable. */
+  /** Makes the creation, renaming and removal of the directory's entries durable. */
   syncDirectoryNow(directory: string): void;
 
   create(path: string, done: (error: Error | null, file: DiskFile | null) => void): void;
   remove(path: string, done: DiskCallback): void;
   rename(from: string, to: string, done: DiskCallback): void;
   syncDirectory(directory: string, done: DiskCallback): void;
-  /** Calls `run` after the present call has returned. */
+  /** Calls `run` after the current call has returned. */
   defer(run: () => void): void;
   /** Calls `run` after a delay. Does not keep the process alive. */
   after(delayMs: number, run: () => void): void;
-  /** Milliseconds since 1970; only for texts that people read. */
+  /** Returns milliseconds since 1970. This is used only in human-readable messages. */
   wallMs(): number;
-  /** Changes with each boot of the machine, which empties the page cache; null: not known. */
+  /** Returns an id that changes on each reboot, which empties the page cache, or null if it is unavailable. */
   bootIdNow(): string | null;
 }
 
-/** Reads a file from its start, blocking. */
+/** Synchronously reads a file from the beginning. */
 export function readFileNow(disk: Disk, path: string, bytesMax = Infinity): Buffer {
   const file = disk.openNow(path);
   try {

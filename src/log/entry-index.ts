@@ -1,4 +1,4 @@
-/** Term, length and position of each log entry, in 20 bytes per entry. */
+/** An in-memory index of each log entry's term, length and position, using 20 bytes per entry. */
 
 import type { EntryId } from "../raft/entry.ts";
 import { invariant } from "../std/invariant.ts";
@@ -40,7 +40,7 @@ export class EntryIndex {
     return this.#last;
   }
 
-  /** Adds an entry, and removes those from its index on. `place` sets its position once it is written. */
+  /** Adds an entry, replacing any entries from its index onward. `place` sets its position once it has been written. */
   put(index: number, term: number, payloadBytes: number): void {
     invariant(index > this.#base.index, "an entry at or below the log's base");
     invariant(index <= this.#last + 1, "an entry beyond the end of the log");
@@ -73,22 +73,22 @@ export class EntryIndex {
     return this.#block(index).payloadBytes[index % BLOCK_ENTRIES] as number;
   }
 
-  /** Number of the entry's segment. Valid after `place`. */
+  /** Returns the number of the entry's segment. Valid only after `place`. */
   segment(index: number): number {
     return this.#block(index).segments[index % BLOCK_ENTRIES] as number;
   }
 
-  /** Offset of its record in the segment. Valid after `place`. */
+  /** Returns the offset of the entry's record in its segment. Valid only after `place`. */
   offset(index: number): number {
     return this.#block(index).offsets[index % BLOCK_ENTRIES] as number;
   }
 
-  /** @returns the first index from which the log holds at most this many entries, and bytes of payload */
+  /** Returns the first index of the longest tail that has at most this many entries and payload bytes. */
   tailFrom(entries: number, bytes: number): number {
     const lowest = Math.max(this.#base.index + 1, this.#last + 1 - Math.floor(entries));
     let from = this.#last + 1;
     let left = bytes;
-    // Block by block for speed: this may visit a hundred thousand entries.
+    // Scan block by block for speed, because this may visit a hundred thousand entries.
     while (from > lowest) {
       const number = Math.floor((from - 1) / BLOCK_ENTRIES);
       const { payloadBytes } = this.#block(from - 1);

@@ -1,10 +1,10 @@
-/** Errors of opening and writing the log. After each the node must halt. */
+/** Errors that can occur while opening or writing the log. The node must halt after any of them. */
 
 import { isError } from "../std/error-message.ts";
 
 /**
- * The log may lack entries that were acknowledged: voting with it could lose committed data (traps F2, F3). The next
- * start sets the log aside, and the cluster readmits the node.
+ * The log may be missing acknowledged entries, so voting with it could lose committed data (traps F2, F3). The next
+ * startup sets the log aside, and the cluster readmits the node.
  */
 export abstract class LogUntrustedError extends Error {
   abstract readonly code: "LOG_CORRUPTED" | "LOG_POISONED" | "LOG_COPIED";
@@ -16,7 +16,7 @@ export abstract class LogUntrustedError extends Error {
   }
 }
 
-/** Acknowledged bytes are missing or changed. Never repaired by truncation (trap F3). */
+/** Acknowledged bytes are missing or have changed. This is never repaired by truncation (trap F3). */
 export class LogCorruptionError extends LogUntrustedError {
   override readonly name = "LogCorruptionError";
   readonly code = "LOG_CORRUPTED";
@@ -28,7 +28,7 @@ export class LogCorruptionError extends LogUntrustedError {
   constructor(file: string, offset: number, reason: string, cause?: unknown) {
     super(
       `LOG_CORRUPTED: ${file} at byte ${offset}: ${reason}. Nothing was changed. The other ` +
-        "nodes go on without this one; keep its directory, and see docs/operating/runbooks.md#a-disk-fails",
+        "nodes continue without this one; keep its directory, and see docs/operating/runbooks.md#a-disk-fails",
       reason,
       cause,
     );
@@ -38,8 +38,8 @@ export class LogCorruptionError extends LogUntrustedError {
 }
 
 /**
- * A write or a sync failed. It is not repeated. Until the machine restarts, reads may return data from the page cache
- * that is not on the disk (trap F2).
+ * A write or sync failed. It is never retried, because until the machine restarts, reads may return cached data that is
+ * not on the disk (trap F2).
  */
 export class LogPoisonedError extends LogUntrustedError {
   override readonly name = "LogPoisonedError";
@@ -48,8 +48,8 @@ export class LogPoisonedError extends LogUntrustedError {
 
   constructor(directory: string, reason: string, cause?: unknown) {
     super(
-      `LOG_POISONED: a write or sync of the log in ${directory} failed: ${reason}. It is not repeated, and what ` +
-        "is on the disk is not known before the machine restarts. The other nodes go on without this " +
+      `LOG_POISONED: a write or sync of the log in ${directory} failed: ${reason}. It is not retried, and the ` +
+        "state of the disk is unknown until the machine restarts. The other nodes continue without this " +
         "one; check the disk, and see docs/operating/runbooks.md#a-disk-fails",
       reason,
       cause,
@@ -58,7 +58,7 @@ export class LogPoisonedError extends LogUntrustedError {
   }
 }
 
-/** The log is a copy: the original has acknowledged entries or given votes that this one lacks, or still does. */
+/** The log is a copy, and the original has acknowledged entries or cast votes that this copy lacks, or is still running. */
 export class LogCopiedError extends LogUntrustedError {
   override readonly name = "LogCopiedError";
   readonly code = "LOG_COPIED";
@@ -68,7 +68,7 @@ export class LogCopiedError extends LogUntrustedError {
   }
 }
 
-/** A file of the running log was deleted, moved or replaced. The next start checks what is left, so no marker is written. */
+/** A file of the running log was deleted, moved or replaced. No marker is written, because the next startup checks the rest. */
 export class LogMissingError extends Error {
   override readonly name = "LogMissingError";
   readonly file: string;
@@ -80,13 +80,13 @@ export class LogMissingError extends Error {
 }
 
 export type LogOpenCode =
-  /** A part of the path is a file. */
+  /** A component of the path is a file. */
   | "NOT_A_DIRECTORY"
-  /** It cannot be created, read or written. */
+  /** The directory cannot be created, read or written. */
   | "UNUSABLE_DIRECTORY"
-  /** Written by another version of Balsa. */
+  /** The log was written by another version of Balsa. */
   | "UNKNOWN_VERSION"
-  /** It belongs to another node id. */
+  /** The log belongs to another node id. */
   | "OTHER_NODE";
 
 export class LogOpenError extends Error {
@@ -99,23 +99,23 @@ export class LogOpenError extends Error {
   }
 }
 
-/** Turns an I/O error of a read into corruption. Other errors are returned as they are. */
+/** Converts an I/O error from a read into a corruption error. Other errors are returned unchanged. */
 export function unreadable(error: unknown, file: string, offset: number): unknown {
   if (codeOf(error) !== "EIO") return error;
   return new LogCorruptionError(file, offset, "the disk cannot read it (EIO)", error);
 }
 
-/** Temporary: no disk space, no quota, or too many open files. */
+/** Temporary errors: the disk is full, the quota is exceeded, or too many files are open. */
 const TEMPORARY = new Set(["ENOSPC", "EDQUOT", "EMFILE", "ENFILE"]);
 
 export function isOutOfSpace(error: unknown): boolean {
   return TEMPORARY.has(codeOf(error));
 }
 
-/** System calls that write no data: after their failure the log can still be trusted. */
+/** System calls that write no data, so the log can still be trusted after they fail. */
 const HARMLESS_CALLS = new Set(["open", "rename", "unlink", "close", "mkdir", "scandir"]);
 
-/** Classifies the error of a running log: LogPoisonedError if a write may be lost, otherwise the same error. */
+/** Classifies an error in a running log. Returns LogPoisonedError if a write may have been lost, or else the same error. */
 export function classifyFailure(error: Error, directory: string): Error {
   if (error instanceof LogUntrustedError || error instanceof LogMissingError) return error;
   const { syscall } = error as NodeJS.ErrnoException;

@@ -1,7 +1,7 @@
 /**
- * The format of a log segment. Numbers are little-endian, 64-bit ones safe integers; a CRC is CRC-32 (IEEE).
+ * The format of a log segment. Numbers are little-endian, 64-bit numbers are safe integers, and CRCs are CRC-32 (IEEE).
  *
- * A segment is a file of fixed size. It is filled with zeros before it gets its name, and written once:
+ * A segment is a fixed-size file. It is filled with zeros before it is renamed into place, and each byte is written once:
  *
  *   | segment header 64 | batch | batch | … | zeros to the end |
  *
@@ -11,7 +11,7 @@
  *    8  2  version, 1                         (magic, version and CRC have the same place in all versions)
  *   10  2  zero
  *   12  4  number of the segment, from 1, as in the file's name
- *   16  8  segment id, random: tells its batches from those of any other segment
+ *   16  8  segment id, random: distinguishes its batches from those of any other segment
  *   24  8  node id
  *   32  8  first 8 bytes of the node's incarnation
  *   40  8  index of the next entry when the segment was started
@@ -20,7 +20,7 @@
  *   56  4  zero
  *   60  4  CRC of bytes 0..60
  *
- * A batch is written and synced at once. It starts and ends on a multiple of 64, so that its header lies in one sector:
+ * A batch is written and synced as a unit. It is aligned to 64 bytes, so that its header never spans two sectors:
  *
  *   | batch header 64 | record | record | … | 0xA5 up to a multiple of 64 |
  *
@@ -40,7 +40,7 @@
  *
  * The header comes first, because it gives the length of a torn batch (see torn.ts).
  *
- * Record, on a multiple of 8:
+ * Record, aligned to 8 bytes:
  *
  *    0  4  length of the payload
  *    4  1  type: 1 Entry, 2 HardState, 3 Base, 4 Restart
@@ -54,8 +54,8 @@
  *   32  n  payload. HardState: votedFor, 8 bytes. Base, Restart: none.
  *       …  0xA5 up to a multiple of 8
  *
- * An Entry replaces all entries from its index on; durable bytes are never overwritten. A Base drops the entries up to
- * its index (compaction). A Restart drops all entries, and the next one follows its index (a snapshot replaces the log).
+ * An Entry replaces all entries from its index onward, but durable bytes are never overwritten. A Base drops the entries
+ * up to its index (compaction). A Restart drops all entries, and the next entry follows its index (snapshot installation).
  * The first batch of a segment begins with copies of the latest HardState and Base, so that older segments can be
  * deleted.
  */
@@ -107,7 +107,7 @@ export interface BatchHeader {
   readonly bodyCrc: number;
 }
 
-/** `version`: the header is intact, but has an unknown version. */
+/** `version` means that the header is intact but has an unknown version. */
 export type HeaderFault = "damaged" | "version" | null;
 
 export function alignUp(value: number, alignment: number): number {
@@ -149,7 +149,7 @@ export function segmentHeaderFault(source: Buffer, at: number): HeaderFault {
   return source.readUInt16LE(at + 8) === FORMAT_VERSION ? null : "version";
 }
 
-/** For a header without fault. */
+/** Decodes a segment header that has already been validated. */
 export function decodeSegmentHeader(source: Buffer, at: number): SegmentHeader {
   return {
     number: source.readUInt32LE(at + 12),
@@ -183,7 +183,7 @@ export function batchHeaderFault(source: Buffer, at: number): HeaderFault {
   return source.readUInt16LE(at + 4) === FORMAT_VERSION ? null : "version";
 }
 
-/** For a header without fault. */
+/** Decodes a batch header that has already been validated. */
 export function decodeBatchHeader(source: Buffer, at: number): BatchHeader {
   return {
     segmentId: readU64(source, at + 8),
@@ -197,7 +197,7 @@ export function decodeBatchHeader(source: Buffer, at: number): BatchHeader {
   };
 }
 
-/** The CRC of a header without fault. */
+/** Returns the CRC of a header that has already been validated. */
 export function headerCrc(source: Buffer, at: number): number {
   return source.readUInt32LE(at + HEADER_CRC_AT);
 }
@@ -212,7 +212,7 @@ function isSealed(source: Buffer, at: number): boolean {
   return headerCrc(source, at) === checksum(source, at, at + HEADER_CRC_AT);
 }
 
-/** Writes padding and header around a payload that is in place. @returns the end of the record */
+/** Writes the header and padding around a payload that is already in place. @returns the end of the record */
 function finishRecord(
   target: Buffer,
   at: number,
@@ -263,7 +263,7 @@ export function encodeRestart(target: Buffer, at: number, base: EntryId): number
   return finishRecord(target, at, recordWord(RecordType.Restart, 0, 0), base.index, base.term, 0);
 }
 
-/** XORs the payload of an encoded Entry with `mask`, which repeats. */
+/** XORs the payload of an encoded Entry with a repeating `mask`. */
 export function maskRecord(target: Buffer, at: number, number: number, mask: Uint8Array): void {
   const length = target.readUInt32LE(at);
   const from = at + RECORD_HEADER_BYTES;
@@ -304,7 +304,7 @@ export function readRecord(source: Buffer, at: number, limit: number): RecordVie
   };
 }
 
-export function payloadIsWhole(source: Buffer, at: number, record: RecordView): boolean {
+export function isPayloadIntact(source: Buffer, at: number, record: RecordView): boolean {
   const { payloadAt, payloadBytes } = record;
   return source.readUInt32LE(at + 24) === checksum(source, payloadAt, payloadAt + payloadBytes);
 }

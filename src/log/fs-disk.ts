@@ -1,4 +1,4 @@
-/** Disk operations with node:fs. */
+/** Implements the Disk interface with node:fs. */
 
 import * as fs from "node:fs";
 import { dirname, resolve } from "node:path";
@@ -9,10 +9,10 @@ import { LogOpenError } from "./errors.ts";
 
 export class FsDisk implements Disk {
   readonly #flags: number;
-  /** Files are opened with O_DSYNC: a durable write needs one call instead of two. */
+  /** True if files are opened with O_DSYNC, so that a durable write needs one system call instead of two. */
   readonly #isDsync: boolean;
 
-  /** Durations of durable writes. */
+  /** The durations of durable writes. */
   readonly syncs = new Histogram();
 
   constructor(options: { readonly readOnly?: boolean } = {}) {
@@ -124,8 +124,8 @@ export class FsDisk implements Disk {
 }
 
 /**
- * Creates a directory with its parents, and syncs all names. Also if it exists, because an earlier process may have
- * been killed before it synced them.
+ * Creates a directory and its parents, and syncs each directory entry. It syncs them even if the directory exists, because
+ * an earlier process may have been killed before doing so.
  */
 export function makeDirectoryDurably(directory: string): void {
   makeWithParents(directory);
@@ -134,7 +134,7 @@ export function makeDirectoryDurably(directory: string): void {
   }
 }
 
-/** Not mkdirSync with `recursive`: that never returns if a parent fails with ENOENT, as in /proc. */
+/** Avoids mkdirSync with `recursive`, which never returns if a parent fails with ENOENT, as happens in /proc. */
 function makeWithParents(directory: string): void {
   try {
     fs.mkdirSync(directory, PRIVATE_DIRECTORY);
@@ -148,7 +148,7 @@ function makeWithParents(directory: string): void {
   }
 }
 
-/** Errors of directories in which this process cannot have created anything. */
+/** Errors that indicate a directory in which this process cannot have created anything. */
 const NOT_WRITABLE = new Set(["EACCES", "EPERM", "EROFS", "EINVAL"]);
 
 function syncNames(directory: string): void {
@@ -163,7 +163,7 @@ function syncNames(directory: string): void {
   }
 }
 
-/** The start of a durable write, which is read back to notice that another program has overwritten the file. */
+/** The first bytes of a durable write, which are read back to detect that another program has overwritten the file. */
 interface WriteMark {
   readonly offset: number;
   readonly bytes: Buffer;
@@ -177,10 +177,10 @@ class NodeFile implements DiskFile {
   readonly #fd: number;
   readonly #isDsync: boolean;
   readonly #syncs: Histogram;
-  /** Independent of later changes of the working directory. */
+  /** The absolute path, which is unaffected by later changes of the working directory. */
   readonly #absolutePath: string;
   readonly #opened: fs.Stats;
-  /** The last two durable writes: the last one may have come after the file was overwritten. */
+  /** The last two durable writes. Two are needed because the last one may have happened after the file was overwritten. */
   #marks: readonly WriteMark[] = [];
 
   constructor(path: string, fd: number, isDsync: boolean, syncs: Histogram) {

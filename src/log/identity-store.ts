@@ -1,14 +1,14 @@
 /**
  * The node's identity, stored in two files of one sector each, `meta.a` and `meta.b`.
  *
- * A change is written to one, synced, then written to the other, and acknowledged after its sync. So if either file is
- * lost or damaged, the other contains the last acknowledged identity.
+ * A change is written and synced to one file, then to the other, and only then acknowledged. If either file is lost or
+ * damaged, the other therefore still contains the last acknowledged identity.
  *
  *    0   8  "BALSAMET"
  *    8   2  version, 1                        (magic, version and CRC have the same place in all versions)
  *   10   2  zero
  *   12   4  number of members, at most 49
- *   16   8  sequence, from 1: the file with the higher one counts
+ *   16   8  sequence, from 1: the file with the higher one wins
  *   24   8  node id
  *   32  16  incarnation
  *   48  16  cluster id; zeros while blank
@@ -74,7 +74,7 @@ export interface StoredIdentity {
   readonly sequence: number;
 }
 
-/** @returns null if it is damaged. @throws LogOpenError UNKNOWN_VERSION */
+/** Decodes an identity file. @returns null if it is damaged. @throws LogOpenError UNKNOWN_VERSION */
 export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | null {
   if (bytes.length !== META_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   if (bytes.readUInt32LE(CRC_AT) !== checksum(bytes, 0, CRC_AT)) return null;
@@ -109,7 +109,7 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
     if (!names.has(name)) continue;
     const path = join(directory, name);
     const bytes = readFileNow(disk, path, META_BYTES + 1);
-    // A power cut came while the file was created: it has no content yet.
+    // A power cut interrupted the creation of this file, so it has no content yet.
     if (isZero(bytes, 0, bytes.length)) continue;
     const stored = decodeIdentity(bytes, path);
     if (stored === null) damaged = path;
@@ -121,10 +121,10 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
   return newest;
 }
 
-/** Checks one of the two files. @returns null if it is intact */
+/** Checks one of the two identity files. @returns a description of the fault, or null if the file is intact */
 export function faultOfIdentityFile(disk: Disk, path: string): string | null {
   const bytes = readFileNow(disk, path, META_BYTES + 1);
-  if (isZero(bytes, 0, bytes.length)) return "it is empty, or zeros";
+  if (isZero(bytes, 0, bytes.length)) return "it is empty or contains only zeros";
   try {
     return decodeIdentity(bytes, path) === null ? "its bytes do not match its checksum" : null;
   } catch (error) {
@@ -136,7 +136,7 @@ export function faultOfIdentityFile(disk: Disk, path: string): string | null {
 export class IdentityStore {
   readonly #files: readonly DiskFile[];
   #sequence: number;
-  /** Changes, the first of which is being written. */
+  /** Pending changes. The first one is being written. */
   readonly #waiting: { readonly bytes: Buffer; readonly done: (error: Error | null) => void }[] =
     [];
 
@@ -145,14 +145,14 @@ export class IdentityStore {
     this.#sequence = sequence;
   }
 
-  /** Writes `stored` to the files that do not contain it. */
+  /** Opens the store, and writes `stored` to any file that does not already contain it. */
   static openNow(disk: Disk, directory: string, stored: StoredIdentity): IdentityStore {
     const bytes = encodeIdentity(stored.identity, stored.sequence);
     const names = new Set(disk.listNow(directory));
     const files = IDENTITY_NAMES.map((name) => {
       const path = join(directory, name);
       if (names.has(name) && readFileNow(disk, path, META_BYTES + 1).equals(bytes)) {
-        // It may only be in the page cache.
+        // The content may exist only in the page cache, so sync it.
         const file = disk.openNow(path);
         file.syncNow();
         return file;
@@ -168,7 +168,7 @@ export class IdentityStore {
     return new IdentityStore(files, stored.sequence);
   }
 
-  /** After an error nothing more is written, and no other `done` is called. */
+  /** Stores a new identity. After an error, nothing more is written and no further callbacks run. */
   set(identity: Identity, done: (error: Error | null) => void): void {
     this.#sequence += 1;
     this.#waiting.push({ bytes: encodeIdentity(identity, this.#sequence), done });

@@ -1,7 +1,7 @@
 /**
- * Reads the log of a stopped node for `balsa log`: its files, its entries, and whether a start would accept it.
+ * Reads the log of a stopped node for `balsa log`, and reports its files, its entries, and whether the node would start.
  *
- * It changes nothing. Each segment is read by itself, so that damage in one does not hide the others.
+ * Nothing is modified. Each segment is read separately, so that damage in one does not hide the others.
  */
 
 import { join } from "node:path";
@@ -29,7 +29,7 @@ import { recover } from "./recovery.ts";
 import { segmentName, segmentNumber } from "./segment.ts";
 import { applyMask, isZero, maskOf } from "./torn.ts";
 
-/** `torn`: it ends in an incomplete write, never acknowledged. `prepared`: not used yet. */
+/** A `torn` segment ends in an incomplete write that was never acknowledged. A `prepared` segment has not been used yet. */
 export type SegmentState = "sealed" | "active" | "prepared" | "torn" | "damaged";
 
 export interface Damage {
@@ -46,7 +46,7 @@ export interface SegmentReport {
   readonly bytes: number;
   readonly usedBytes: number;
   readonly batches: number;
-  /** Of all its entries, also those that were replaced later; 0: none. */
+  /** The range of the segment's entries, including those that were replaced later. The fields are 0 if it has none. */
   readonly firstIndex: number;
   readonly lastIndex: number;
   readonly firstTerm: number;
@@ -56,12 +56,12 @@ export interface SegmentReport {
 export interface LogReport {
   readonly identity: Identity | null;
   readonly segments: readonly SegmentReport[];
-  /** The first damage in each file. */
+  /** The first damage found in each file. */
   readonly damages: readonly Damage[];
   readonly start: StartReport;
 }
 
-/** What a start of the node would do. */
+/** What would happen if the node were started. */
 export type StartReport =
   | {
       readonly kind: "opens";
@@ -70,9 +70,9 @@ export type StartReport =
       readonly currentTerm: number;
       readonly votedFor: number;
       readonly commitIndex: number;
-      /** Bytes of incomplete writes that it would remove. */
+      /** The size of the incomplete writes that startup would remove, in bytes. */
       readonly cutBytes: number;
-      /** It would remove the marker of a failed write, because the machine has restarted since. */
+      /** True if startup would remove the marker of a failed write, because the machine has restarted since. */
       readonly removesMarker: boolean;
     }
   | { readonly kind: "refuses"; readonly reason: string };
@@ -82,7 +82,7 @@ interface Scan {
   readonly damage: Damage | null;
 }
 
-/** @throws the file system's error; damage is part of the report */
+/** Inspects a log. Damage is included in the report rather than thrown. @throws any file system error */
 export function inspectLog(directory: string, disk: Disk = readOnlyDisk()): LogReport {
   const names = disk.listNow(directory).sort();
   const damages: Damage[] = [];
@@ -95,7 +95,7 @@ export function inspectLog(directory: string, disk: Disk = readOnlyDisk()): LogR
   let check = new ChainCheck();
   const scans = segmentsOf(names).map((number) => {
     const found = scan(disk, directory, number, identity, check);
-    // The chain is broken by damage: the next segment starts a new one.
+    // Damage breaks the chain, so the next segment starts a new one.
     if (found.damage !== null) check = new ChainCheck();
     return found;
   });
@@ -129,7 +129,7 @@ function identityOf(directory: string, disk: Disk): Identity | null {
   }
 }
 
-/** `cuts`: numbers of the segments with an incomplete write. */
+/** Simulates a startup. `cuts` holds the numbers of the segments that have an incomplete write. */
 function startOf(
   directory: string,
   disk: Disk,
@@ -195,22 +195,23 @@ function scan(
   }
 }
 
-/** Without an identity, the owner named in the segment's own header. */
+/** Returns the owner named in the segment's own header, for use when the identity is missing. */
 function ownerOf(content: Buffer): { readonly nodeId?: number; readonly incarnation?: string } {
-  const isWhole = content.length >= SEGMENT_HEADER_BYTES && segmentHeaderFault(content, 0) === null;
-  return isWhole ? decodeSegmentHeader(content, 0) : {};
+  const isIntact =
+    content.length >= SEGMENT_HEADER_BYTES && segmentHeaderFault(content, 0) === null;
+  return isIntact ? decodeSegmentHeader(content, 0) : {};
 }
 
 interface FoundRecord {
   readonly record: RecordView;
   readonly at: number;
   readonly segmentId: number;
-  /** Number of batches so far, and the end of the last one. */
+  /** The number of batches so far. `end` is the end of the last one. */
   readonly batches: number;
   readonly end: number;
 }
 
-/** The records of a segment, up to the first damaged batch. */
+/** Yields the records of a segment, up to the first damaged batch. */
 function* records(content: Buffer): Generator<FoundRecord> {
   if (content.length < SEGMENT_HEADER_BYTES || segmentHeaderFault(content, 0) !== null) return;
   const { segmentId } = decodeSegmentHeader(content, 0);
@@ -220,8 +221,8 @@ function* records(content: Buffer): Generator<FoundRecord> {
     const header = decodeBatchHeader(content, at);
     const end = at + header.length;
     const body = at + BATCH_HEADER_BYTES;
-    const isWhole = end <= content.length && header.bodyCrc === checksum(content, body, end);
-    if (!isWhole || header.segmentId !== segmentId) return;
+    const isIntact = end <= content.length && header.bodyCrc === checksum(content, body, end);
+    if (!isIntact || header.segmentId !== segmentId) return;
     batches += 1;
     let recordAt = body;
     for (let count = 0; count < header.records; count += 1) {
@@ -240,7 +241,7 @@ interface Loaded {
   readonly segmentId: number;
 }
 
-/** The current entries from `from` to `to`, in order, without those after damage in a segment. */
+/** Yields the current entries from `from` to `to` in order, omitting any that follow damage in their segment. */
 export function* readEntries(
   directory: string,
   from: number,

@@ -1,5 +1,5 @@
 /**
- * The marker of a failed log: `poisoned.json`, beside the segments. A start reads it before anything else.
+ * The marker for a failed log, stored as `poisoned.json` next to the segments. Startup reads it before anything else.
  *
  *   failed    a write or sync failed. The page cache may contain data that the disk lacks, so the log is not trusted
  *             until the machine has restarted (another boot id).
@@ -17,9 +17,9 @@ interface Marker {
   readonly version: 1;
   readonly kind: "failed" | "damaged";
   readonly reason: string;
-  /** ISO 8601; only for messages. */
+  /** An ISO 8601 timestamp, used only in messages. */
   readonly time: string;
-  /** Empty: not known. */
+  /** The boot id when the marker was written, or empty if it was unavailable. */
   readonly bootId: string;
   /** Position of the damage, if known. */
   readonly file?: string;
@@ -39,7 +39,7 @@ function encodeMarker(disk: Disk, error: LogUntrustedError): Buffer {
   return Buffer.from(`${JSON.stringify(marker, null, 2)}\n`);
 }
 
-/** `done` runs when the marker is durable, or cannot be written: the disk has just failed. */
+/** Writes the marker. `done` runs once it is durable, or has failed, which is likely because the disk has just failed. */
 export function writeMarker(
   disk: Disk,
   directory: string,
@@ -57,7 +57,7 @@ export function writeMarker(
   });
 }
 
-/** The same, while a log is opened. */
+/** Writes the marker synchronously, while a log is being opened. */
 export function writeMarkerNow(disk: Disk, directory: string, error: LogUntrustedError): void {
   try {
     const file = disk.createNow(join(directory, MARKER_NAME));
@@ -70,7 +70,7 @@ export function writeMarkerNow(disk: Disk, directory: string, error: LogUntruste
   }
 }
 
-/** Reads the marker. `isPast`: the machine has restarted since. @returns null if there is none */
+/** Reads the marker, or returns null if there is none. `isPast` is true if the machine has restarted since it was written. */
 export function readMarkerNow(
   disk: Disk,
   directory: string,
@@ -92,7 +92,7 @@ export function readMarkerNow(
   return { error: new LogPoisonedError(directory, `${reason} (${time})`), isPast };
 }
 
-/** Removes a marker that is past. @throws LogUntrustedError if it still holds */
+/** Removes a marker from before the last reboot. @throws LogUntrustedError if the marker still applies */
 export function checkMarkerNow(disk: Disk, directory: string): void {
   const found = readMarkerNow(disk, directory);
   if (found === null) return;
@@ -101,7 +101,7 @@ export function checkMarkerNow(disk: Disk, directory: string): void {
   disk.syncDirectoryNow(directory);
 }
 
-/** @returns null if it is incomplete, or of another version */
+/** Decodes a marker. @returns null if it is incomplete or has another version */
 function decodeMarker(text: string): Marker | null {
   try {
     const marker = JSON.parse(text) as Marker;

@@ -1,4 +1,4 @@
-/** Opens or creates the log of a directory, and removes an incomplete last write. Blocks. */
+/** Synchronously opens or creates the log in a directory, and removes an incomplete last write. */
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
@@ -22,27 +22,27 @@ import {
 import { SegmentedLog } from "./segmented-log.ts";
 
 export interface OpenLogOptions {
-  /** Created if it is missing. The caller must hold the directory's lock. */
+  /** The log directory, which is created if it is missing. The caller must hold the directory's lock. */
   readonly dir: string;
   readonly nodeId: NodeId;
-  /** Default: FsDisk. */
+  /** The disk implementation. Defaults to FsDisk. */
   readonly disk?: Disk;
-  /** 0 ≤ n < 1, for ids. Default: the system's random bytes. */
+  /** Returns a number with 0 ≤ n < 1, for generating ids. Defaults to the system's random bytes. */
   readonly random?: () => number;
   /**
-   * Size of a segment, a multiple of 64, 1 KiB to 1 GiB. Default 16 MiB, which takes 20 to 40 ms to fill with zeros at a
-   * node's first start.
+   * The segment size, which must be a multiple of 64 between 1 KiB and 1 GiB. Defaults to 16 MiB, which takes 20 to 40 ms
+   * to fill with zeros when a node first starts.
    */
   readonly segmentBytes?: number;
-  /** Memory for the newest entries. Default 8 MiB: one second at the highest rate. */
+  /** The cache size for the newest entries. Defaults to 8 MiB, about one second of writes at the highest rate. */
   readonly cacheBytes?: number;
-  /** Pause between two scrubs, in milliseconds, up to a day. Default 0: none. */
+  /** The pause between scrubs in milliseconds, up to a day. Defaults to 0, which disables scrubbing. */
   readonly scrubIntervalMs?: number;
-  /** Largest write, unless a single entry is larger. Default 4 MiB. */
+  /** The maximum size of a write, unless a single entry is larger. Defaults to 4 MiB. */
   readonly batchBytesMax?: number;
 }
 
-/** @throws LogOpenError, LogUntrustedError, or an error of the file system */
+/** Opens the log. @throws LogOpenError, LogUntrustedError, or a file system error */
 export function openLog(options: OpenLogOptions): SegmentedLog {
   const { dir, disk = new FsDisk() } = options;
   try {
@@ -50,7 +50,7 @@ export function openLog(options: OpenLogOptions): SegmentedLog {
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     if (!(error instanceof Error) || code !== "EIO") throw error;
-    // A repeated sync would succeed without storing anything: the next start must not trust the log.
+    // A retried sync would succeed without storing anything, so the next startup must not trust the log.
     const poisoned = new LogPoisonedError(dir, error.message, error);
     writeMarkerNow(disk, dir, poisoned);
     throw poisoned;
@@ -83,13 +83,13 @@ function open(options: OpenLogOptions, disk: Disk): SegmentedLog {
   }
   for (const name of disk.listNow(dir)) if (isUnfinished(name)) disk.removeNow(join(dir, name));
   for (const cut of recovered.cuts) cutNow(disk, dir, cut);
-  // After a kill the last write may only be in the page cache. From now on it counts as durable.
+  // After a kill, the last write may exist only in the page cache. Sync it, because it counts as durable from now on.
   segments.at(-1)?.file.syncNow();
   disk.syncDirectoryNow(dir);
   const stored: StoredIdentity = found ?? { identity: newIdentity(nodeId, random), sequence: 1 };
   for (const unneeded of spares.slice(1)) unneeded.file.closeNow();
   let spare: Segment | null = spares[0] ?? null;
-  // Before the identity is written: an identity without segments means that they were lost.
+  // Create the first segment before writing the identity, because an identity without segments means that they were lost.
   if (spare === null && segments.length === 0) {
     spare = prepareSegmentNow(disk, dir, 1, segmentBytes);
   }
@@ -127,7 +127,7 @@ function newIdentity(nodeId: NodeId, random: () => number): Identity {
   };
 }
 
-/** Saves the rest of a torn write in a file, and overwrites it with zeros. */
+/** Saves the remains of a torn write to a separate file, and overwrites them with zeros. */
 function cutNow(disk: Disk, dir: string, cut: Cut): void {
   const { segment, from, to } = cut;
   const bytes = Buffer.alloc(to - from);
@@ -135,7 +135,7 @@ function cutNow(disk: Disk, dir: string, cut: Cut): void {
   try {
     keepNow(disk, dir, `${segment.number.toString(16)}-${from.toString(16)}`, bytes);
   } catch (error) {
-    // The copy is only for people. A node must start on a full disk.
+    // The copy is only for diagnosis, and a node must be able to start on a full disk.
     if (!isOutOfSpace(error)) throw error;
   }
   writeZerosNow(segment.file, from, to);
@@ -153,7 +153,7 @@ function keepNow(disk: Disk, dir: string, place: string, bytes: Buffer): void {
   disk.syncDirectoryNow(dir);
 }
 
-/** A free name, or the last one if all 16 are taken. */
+/** Returns an unused file name, or the last one if all 16 are taken. */
 function brokenPath(disk: Disk, dir: string, place: string): string {
   const names = new Set(disk.listNow(dir));
   for (let count = 0; count < 16; count += 1) {

@@ -1,20 +1,20 @@
 /**
- * Cache of the newest entries, for followers that lag a little.
+ * A cache of the newest entries, which serves followers that are lagging slightly.
  *
- * Payloads stay in the memory of the batches that wrote them. There is no object per entry: tens of thousands that lived
- * for seconds kept V8's garbage collector busier than everything else.
+ * Payloads stay in the memory of the batches that wrote them. The cache avoids allocating an object per entry, because
+ * tens of thousands of objects that lived for seconds dominated V8's garbage collection time.
  */
 
 import type { Entry, EntryKind } from "../raft/entry.ts";
 import type { PooledBuffer } from "./batch.ts";
 
-/** Approximate memory of an entry beside its payload. */
+/** The approximate memory used by an entry in addition to its payload. */
 const ENTRY_OVERHEAD_BYTES = 96;
 const BLOCK_ENTRIES = 1024;
-/** Payloads are copied together if no more than this lies between them, such as headers and padding. */
+/** Payloads are copied in one operation if at most this many bytes, such as headers and padding, lie between them. */
 const GAP_BYTES_MAX = 512;
 
-/** Columns of consecutive entries. Of fixed size, because growing arrays leave garbage. */
+/** Consecutive entries in columnar form. A block has a fixed size, because growing arrays produces garbage. */
 class Block {
   readonly chunks: (PooledBuffer | null)[] = new Array(BLOCK_ENTRIES).fill(null);
   readonly kinds: EntryKind[] = new Array(BLOCK_ENTRIES).fill("noop");
@@ -32,7 +32,7 @@ export class RecentEntries {
   #head = 0;
   #count = 0;
   #bytes = 0;
-  /** Index of the first entry, or of the next one if it is empty. */
+  /** The index of the first entry, or of the next entry if the cache is empty. */
   #first: number;
 
   constructor(bytesMax: number, nextIndex: number) {
@@ -66,7 +66,7 @@ export class RecentEntries {
       if (!isNext || gap > GAP_BYTES_MAX) break;
       end = this.#offset(at) + this.#length(at);
     }
-    // Never empty: in Node, crc32() of a view of empty memory ignores its initial value.
+    // Allocate at least one byte, because Node's crc32() ignores its initial value for a view of an empty buffer.
     const copy = Buffer.allocUnsafeSlow(Math.max(1, end - start));
     chunk.bytes.copy(copy, 0, start, end);
     for (let place = first; place < at; place += 1) {
@@ -91,7 +91,7 @@ export class RecentEntries {
     return this.#blockOf(at).lengths[at % BLOCK_ENTRIES] as number;
   }
 
-  /** Adds an entry whose payload is at `offset` in `chunk`, and removes those from its index on. */
+  /** Adds an entry whose payload is at `offset` in `chunk`, replacing any entries from its index onward. */
   put(entry: Entry, chunk: PooledBuffer, offset: number): void {
     if (entry.index < this.#first) this.clear(entry.index);
     while (this.#count > entry.index - this.#first) this.#pop();
@@ -125,7 +125,7 @@ export class RecentEntries {
     block.chunks[place] = null;
   }
 
-  /** Removes the oldest entries until the rest fits; none from `pinnedFrom` on, which may not be stored yet. */
+  /** Evicts the oldest entries until the rest fit. Entries from `pinnedFrom` onward may not be stored yet, so they stay. */
   evict(pinnedFrom: number): void {
     while (this.#bytes > this.#bytesMax && this.#first < pinnedFrom && this.#count > 0) {
       this.#forget(this.#head);
@@ -138,7 +138,7 @@ export class RecentEntries {
     }
   }
 
-  /** Removes all entries. The next one has this index. */
+  /** Removes all entries. The next entry will have the given index. */
   clear(nextIndex: number): void {
     while (this.#count > 0) this.#pop();
     this.#blocks.length = 0;

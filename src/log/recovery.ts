@@ -1,7 +1,7 @@
 /**
  * Reads and checks all segments when a log is opened.
  *
- * It finds the position of each entry, and tells an incomplete last write from damage (torn.ts). It changes nothing.
+ * Recovery finds the position of each entry, and distinguishes a torn last write from corruption (torn.ts). It never writes.
  */
 
 import { join } from "node:path";
@@ -21,7 +21,7 @@ import {
   decodeSegmentHeader,
   type HeaderFault,
   headerCrc,
-  payloadIsWhole,
+  isPayloadIntact,
   RecordType,
   type RecordView,
   readRecord,
@@ -32,7 +32,7 @@ import {
 import { type Segment, segmentName, segmentNumber } from "./segment.ts";
 import { hasZeroSector, isZero, lastNonZero } from "./torn.ts";
 
-/** The rest of a torn write, bytes [from .. to) of a segment, to be overwritten with zeros. */
+/** The remains of a torn write, in bytes [from .. to) of a segment, which must be overwritten with zeros. */
 export interface Cut {
   readonly segment: Segment;
   readonly from: number;
@@ -42,9 +42,9 @@ export interface Cut {
 export interface Recovered {
   readonly index: EntryIndex;
   readonly hardState: HardState;
-  /** Segments in use, ascending. */
+  /** The segments in use, in ascending order. */
   readonly segments: readonly Segment[];
-  /** Unused segments, once the cuts are zeroed. */
+  /** The segments that will be unused once the cuts have been zeroed. */
   readonly spares: readonly Segment[];
   /** Offset of the next batch in the last segment. */
   readonly position: number;
@@ -59,7 +59,7 @@ export interface LogOwner {
   readonly incarnation: string;
 }
 
-/** @param owner null if the directory has no identity. @throws LogCorruptionError, LogOpenError, or a disk error */
+/** Recovers a log. `owner` is null if it has no identity. @throws LogCorruptionError, LogOpenError, or a disk error */
 export function recover(disk: Disk, directory: string, owner: LogOwner | null): Recovered {
   const numbers = disk
     .listNow(directory)
@@ -68,7 +68,7 @@ export function recover(disk: Disk, directory: string, owner: LogOwner | null): 
   return new Recovery(disk, directory, owner).run(numbers);
 }
 
-/** The end of the valid batches in a segment. `torn`: an incomplete batch follows. */
+/** The end of the valid batches in a segment. `torn` is true if an incomplete batch follows. */
 interface SegmentEnd {
   readonly at: number;
   readonly torn: boolean;
@@ -160,7 +160,7 @@ class Recovery {
     } catch (error) {
       throw unreadable(error, this.#path, 0);
     }
-    if (count !== segment.bytes) this.#corrupt(count, "the file ends here");
+    if (count !== segment.bytes) this.#corrupt(count, "the file ends unexpectedly");
   }
 
   #corrupt(offset: number, reason: string): never {
@@ -210,7 +210,7 @@ class Recovery {
   #checkOwner(segment: Segment, isFirst: boolean): void {
     const header = decodeSegmentHeader(this.#bytes, 0);
     const owner = this.#owner;
-    if (owner === null) this.#corrupt(0, "the log is there but the identity of its node is not");
+    if (owner === null) this.#corrupt(0, "the log exists, but its node identity is missing");
     const fault = segmentFault(header, { ...owner, number: segment.number, bytes: segment.bytes });
     if (fault !== null) this.#corrupt(0, fault);
     const chained = isFirst
@@ -218,7 +218,7 @@ class Recovery {
       : header.previous === this.#previous && header.nextIndex === this.#index.last + 1;
     this.#check(chained, 0, "the end of the segment before it is missing");
     segment.segmentId = header.segmentId;
-    // Earlier entries may have been dropped. #finish checks it against the base.
+    // Earlier entries may have been dropped, which #finish verifies against the base.
     if (isFirst) this.#index.restart({ index: header.nextIndex - 1, term: 0 });
   }
 
@@ -239,19 +239,19 @@ class Recovery {
     this.#checkNoLater(end, header.segmentId, header.sequence);
   }
 
-  /** Checks that no batch after `from` is later than `sequence`: otherwise the bytes at `from` were durable. */
+  /** Checks that no batch after `from` has a higher `sequence`, which would prove that the bytes at `from` were durable. */
   #checkNoLater(from: number, segmentId: number | null, sequence: number): void {
     const bytes = this.#bytes;
     for (let at = from; at + BATCH_HEADER_BYTES <= bytes.length; at += BATCH_ALIGNMENT) {
       if (batchHeaderFault(bytes, at) !== null) continue;
       const later = decodeBatchHeader(bytes, at);
       const ours = segmentId === null || later.segmentId === segmentId;
-      const proof = `batch ${later.sequence} at byte ${at} is whole: what stood here was durable`;
+      const proof = `batch ${later.sequence} at byte ${at} is intact, so these bytes were durable`;
       this.#check(!(ours && later.sequence > sequence), from, proof);
     }
   }
 
-  /** Cuts after the end of the last segment in use, which is in #bytes, and in the unused ones. */
+  /** Finds the cuts after the end of the last segment in use, which is loaded in #bytes, and in the unused segments. */
   #cutsAfter(segment: Segment, end: SegmentEnd, spares: readonly Segment[]): Cut[] {
     const from = end.torn && end.at === SEGMENT_HEADER_BYTES ? 0 : end.at;
     const to = lastNonZero(this.#bytes, end.at, segment.bytes);
@@ -263,7 +263,7 @@ class Recovery {
     return cuts;
   }
 
-  /** Cuts in a segment without a header: it is empty, or contains the rest of a torn first batch. */
+  /** Finds the cuts in a segment without a header, which is either empty or contains the remains of a torn first batch. */
   #cutsOfUnused(spare: Segment, before: readonly Cut[]): Cut[] {
     this.#read(spare);
     const to = lastNonZero(this.#bytes, 0, spare.bytes);
@@ -277,7 +277,7 @@ class Recovery {
     return [{ segment: spare, from: 0, to }];
   }
 
-  /** Cuts of stray bytes after the end of a segment that becomes the last one again. */
+  /** Finds the cuts for stray bytes after the end of a segment that becomes the last segment again. */
   #leftovers(segment: Segment | undefined, end: number): Cut[] {
     if (segment === undefined) return [];
     this.#read(segment);
@@ -291,19 +291,19 @@ class Recovery {
     for (let count = 0; count < header.records; count += 1) {
       const record = readRecord(this.#bytes, at, limit);
       if (record === null) this.#corrupt(at, "the record's header is damaged");
-      this.#check(payloadIsWhole(this.#bytes, at, record), at, "the record's payload is damaged");
+      this.#check(isPayloadIntact(this.#bytes, at, record), at, "the record's payload is damaged");
       this.#replayRecord(segment, at, record);
       at = record.end;
     }
     const last = this.#index.last;
-    const message = `the log should end at ${header.lastIndex} here, and ends at ${last}`;
+    const message = `the log should end at ${header.lastIndex} here, but ends at ${last}`;
     this.#check(header.lastIndex === last, batchAt, message);
   }
 
   #replayRecord(segment: Segment, at: number, record: RecordView): void {
     const { type, index, term } = record;
     if (type === RecordType.HardState) {
-      this.#check(record.payloadBytes === 8, at, "the hard state has another length");
+      this.#check(record.payloadBytes === 8, at, "the hard state has the wrong length");
       const votedFor = readVote(this.#bytes, record);
       this.#check(term >= this.#hardState.currentTerm, at, "the term goes backwards");
       this.#hardState = { currentTerm: term, votedFor, commitIndex: index };

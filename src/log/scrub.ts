@@ -1,7 +1,7 @@
 /**
- * Background scrub: periodically re-reads the sealed segments of a running log, slowly, to find corruption.
+ * The background scrub, which periodically and slowly rereads the sealed segments of a running log to detect corruption.
  *
- * It reads through the page cache, so damage on the disk is found only once its pages have left the cache.
+ * It reads through the page cache, so damage on the disk is found only once the affected pages have been evicted.
  */
 
 import { ChainCheck } from "./chain.ts";
@@ -9,9 +9,9 @@ import type { Disk } from "./disk.ts";
 import { LogCorruptionError, unreadable } from "./errors.ts";
 import type { Segment } from "./segment.ts";
 
-/** A multiple of 64, so that no header is split. */
+/** The size of each read. It is a multiple of 64, so that no header is split. */
 const PIECE_BYTES = 256 * 1024;
-/** Limits the scrub to 5 MiB a second. */
+/** The pause between reads, which limits the scrub to 5 MiB per second. */
 const PAUSE_MS = 50;
 
 export interface ScrubOptions {
@@ -23,9 +23,9 @@ export interface ScrubOptions {
 
 export interface ScrubParts {
   readonly disk: Disk;
-  /** Complete segments that are not being removed, ascending. */
+  /** Returns the complete segments that are not being removed, in ascending order. */
   sealed(): readonly Segment[];
-  /** Called once; the scrub stops. */
+  /** Reports corruption. This is called once, and the scrub then stops. */
   damaged(error: Error): void;
 }
 
@@ -43,7 +43,7 @@ export class Scrub {
   #reading: Reading | null = null;
   /** The last segment that was read. */
   #number = 0;
-  /** A read is under way. */
+  /** True while a read is in progress. */
   #busy = false;
   #stopped = false;
   #onIdle: (() => void) | null = null;
@@ -61,7 +61,7 @@ export class Scrub {
     });
   }
 
-  /** `done` runs when this segment is no longer read, perhaps inside the call. */
+  /** Stops reading a segment. `done` runs once it is no longer being read, which may be synchronously. */
   release(number: number, done: () => void): void {
     if (this.#reading?.segment.number !== number) return done();
     this.#reading = null;
@@ -71,7 +71,7 @@ export class Scrub {
     else done();
   }
 
-  /** The same for all segments. */
+  /** Stops the scrub. `done` runs once no segment is being read. */
   stop(done: () => void): void {
     this.#stopped = true;
     this.#reading = null;
@@ -120,7 +120,7 @@ export class Scrub {
     try {
       if (error !== null) throw unreadable(error, path, at);
       if (count < piece.length) {
-        throw new LogCorruptionError(path, at + count, "the file ends here");
+        throw new LogCorruptionError(path, at + count, "the file ends unexpectedly");
       }
       const isEnd = this.#check.take(piece);
       reading.at += count;

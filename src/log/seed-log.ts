@@ -1,7 +1,7 @@
 /**
  * Creates the log for an imported database.
  *
- * The log is empty and starts after the entry that stands for the import. So a node without the file needs a snapshot.
+ * The log is empty and starts after the entry that represents the import, so a node without the file needs a snapshot.
  */
 
 import { join } from "node:path";
@@ -10,10 +10,10 @@ import { type EntryId, NO_NODE, type NodeId } from "../raft/entry.ts";
 import { openLog } from "./open-log.ts";
 
 /**
- * @param dataDir a directory without a log
- * @param seed SHA-256 of the imported file, hex
- * @param at the entry that stands for the import
- * @throws LogOpenError, LogUntrustedError, or an error of the file system
+ * @param dataDir a data directory that has no log yet
+ * @param seed the hex SHA-256 of the imported file
+ * @param at the entry that represents the import
+ * @throws LogOpenError, LogUntrustedError, or a file system error
  */
 export async function seedLog(
   dataDir: string,

@@ -1,4 +1,4 @@
-/** Names and preparation of segment files. */
+/** Names and preallocates segment files. */
 
 import { join } from "node:path";
 import type { Disk, DiskCallback, DiskFile } from "./disk.ts";
@@ -12,7 +12,7 @@ export interface Segment {
   readonly number: number;
   readonly file: DiskFile;
   readonly bytes: number;
-  /** 0 while it is unused. */
+  /** The segment's random id, or 0 while it is unused. */
   segmentId: number;
 }
 
@@ -20,13 +20,13 @@ export function segmentName(number: number): string {
   return `${number.toString(16).padStart(8, "0")}.wal`;
 }
 
-/** @returns null if it is no segment's name */
+/** Parses a segment's file name. @returns null if the file is not a segment */
 export function segmentNumber(name: string): number | null {
   const match = SEGMENT_NAME.exec(name);
   return match === null ? null : Number.parseInt(match[1] as string, 16);
 }
 
-/** A segment that was being filled with zeros when the node crashed. */
+/** Whether the file is a segment that was still being filled with zeros when the node crashed. */
 export function isUnfinished(name: string): boolean {
   return name.endsWith(".new");
 }
@@ -58,7 +58,7 @@ export function prepareSegmentNow(
   return { number, file: disk.openNow(path), bytes, segmentId: 0 };
 }
 
-/** The same in the background. If it fails, the file is removed, so that the caller can retry on a full disk. */
+/** Prepares a segment asynchronously. On failure the file is removed, so that the caller can retry on a full disk. */
 export function prepareSegment(
   disk: Disk,
   directory: string,

@@ -1,8 +1,8 @@
 /**
- * The log of a running node. Reads new entries from memory and older ones from their segments.
+ * The log of a running node. It reads recent entries from memory and older entries from their segments.
  *
- * After a damaged entry or a failed write the log ends, and leaves a marker, so that the next start does not trust it.
- * It also ends when one of its files is no longer on disk: writes to a deleted file succeed, but store nothing.
+ * After a damaged entry or a failed write, the log fails and leaves a marker so that the next startup does not trust it.
+ * It also fails if one of its files is no longer on disk, because writes to a deleted file succeed but store nothing.
  */
 
 import { dirname } from "node:path";
@@ -23,7 +23,7 @@ import {
   unreadable,
 } from "./errors.ts";
 import {
-  payloadIsWhole,
+  isPayloadIntact,
   RECORD_HEADER_BYTES,
   RecordType,
   readRecord,
@@ -36,9 +36,9 @@ import { Scrub } from "./scrub.ts";
 import type { Segment } from "./segment.ts";
 import { applyMask, maskOf } from "./torn.ts";
 
-/** Most that is read at once for consecutive entries. */
+/** Maximum bytes in a single read of consecutive entries. */
 const READ_SPAN_BYTES_MAX = 1024 * 1024;
-/** Between attempts to sync the directory while too many files are open. */
+/** The delay between attempts to sync the directory while too many files are open. */
 const SYNC_RETRY_MS = 1_000;
 
 export interface OpenedState {
@@ -55,7 +55,7 @@ export interface OpenedState {
 
 export interface SegmentedLogOptions extends WriterOptions {
   readonly cacheBytes: number;
-  /** 0: never. */
+  /** The pause between scrubs, or 0 to disable them. */
   readonly scrubIntervalMs: number;
 }
 
@@ -80,7 +80,7 @@ export class SegmentedLog implements Log {
   #isDropping = false;
   #isMarking = false;
   #isFull = false;
-  /** At the last check of all files. */
+  /** The directory's version when all files were last checked. */
   #directoryVersion = Number.NaN;
   readonly #scrub: Scrub | null;
 
@@ -192,7 +192,7 @@ export class SegmentedLog implements Log {
     this.#writer.flush(done);
   }
 
-  /** Segments without other entries are deleted in the background. */
+  /** Drops the entries up to `index`. Segments that hold no later entries are deleted in the background. */
   compactTo(index: number, done: () => void): void {
     invariant(this.#closing === null, "compaction of a closed log");
     invariant(index >= this.#index.base.index, `entries up to ${index} were dropped before`);
@@ -209,8 +209,8 @@ export class SegmentedLog implements Log {
   }
 
   restart(base: EntryId, done: () => void): void {
-    invariant(this.#closing === null, "a restart of a closed log");
-    invariant(base.index >= this.#index.base.index, "the log's base goes forward");
+    invariant(this.#closing === null, "restart of a closed log");
+    invariant(base.index >= this.#index.base.index, "the log's base must not go backwards");
     if (this.#failed) return;
     this.#index.restart(base);
     this.#recent.clear(base.index + 1);
@@ -225,7 +225,7 @@ export class SegmentedLog implements Log {
     return this.#index.tailFrom(entries, bytes);
   }
 
-  /** `identity` changes once it is durable. */
+  /** Stores a new identity. The `identity` property changes only once it is durable. */
   setIdentity(identity: Identity, done: () => void): void {
     invariant(this.#closing === null, "a change of identity in a closed log");
     const { nodeId, incarnation } = this.#identity;
@@ -257,7 +257,7 @@ export class SegmentedLog implements Log {
     return missing === null;
   }
 
-  /** Runs for each sync, so it checks the other files only if the directory has changed. */
+  /** Checks that a written segment is still on disk. To keep syncs cheap, it checks other files only if the directory changed. */
   #confirm({ file }: Segment): boolean {
     const isUnchanged = this.#disk.directoryVersionNow(this.#directory) === this.#directoryVersion;
     return (isUnchanged && file.isInPlaceNow()) || this.checkFiles();
@@ -273,9 +273,9 @@ export class SegmentedLog implements Log {
     return missing === undefined ? null : new LogMissingError(missing.path);
   }
 
-  /** Makes all appends durable first, unless the log has failed. */
+  /** Closes the log, after making all appends durable unless the log has failed. */
   close(done: () => void): void {
-    invariant(this.#closing === null, "the log is closed twice");
+    invariant(this.#closing === null, "the log was closed twice");
     this.#closing = done;
     this.#writer.close(() => {
       this.#writerIsClosed = true;
@@ -283,7 +283,7 @@ export class SegmentedLog implements Log {
     });
   }
 
-  /** Deletes unneeded segments, oldest first, each durably, so that a power cut leaves no gap. */
+  /** Deletes unneeded segments, oldest first. Each deletion is synced, so that a power cut cannot leave a gap. */
   #dropSegments(): void {
     if (this.#isDropping || this.#failed || this.#closing !== null) return;
     const oldest = this.#segments.values().next().value;
@@ -316,11 +316,11 @@ export class SegmentedLog implements Log {
     else this.#scrub.release(oldest.number, remove);
   }
 
-  /** The oldest segment that is still needed. Earlier ones contain only earlier entries. */
+  /** Returns the oldest segment that is still needed. Earlier segments contain only dropped entries. */
   #oldestNeeded(): number {
     const { base, last } = this.#index;
     if (base.index === last) return this.#writer.segmentNumber;
-    // Pending entries replace stored ones, which are needed until then.
+    // Stored entries are still needed until the pending entries that replace them are durable.
     return base.index + 1 < this.#writer.pinnedFrom ? this.#index.segment(base.index + 1) : 0;
   }
 
@@ -346,7 +346,7 @@ export class SegmentedLog implements Log {
     this.#recent.evict(this.#writer.pinnedFrom);
   }
 
-  /** Reports the failure at once, and writes the marker in the background. */
+  /** Reports the failure immediately, and writes the marker in the background. */
   #fail(reason: Error): void {
     this.#failed = true;
     // Missing files cause other errors too, and a marker must not be written into a directory that has replaced this one.
@@ -361,7 +361,7 @@ export class SegmentedLog implements Log {
     });
   }
 
-  /** The end of the entries that fit in maxBytes. The first always fits. */
+  /** Returns the end of the range of entries that fit in maxBytes. The first entry is always included. */
   #fitting(from: number, to: number, maxBytes: number): number {
     let bytes = 0;
     for (let index = from; index < to; index += 1) {
@@ -392,7 +392,8 @@ export class SegmentedLog implements Log {
     } catch (error) {
       throw unreadable(error, segment.file.path, start);
     }
-    if (count !== bytes.length) throw corrupt(segment.file, start + count, "the file ends here");
+    if (count !== bytes.length)
+      throw corrupt(segment.file, start + count, "the file ends unexpectedly");
     for (let index = from; index < next; index += 1) {
       const at = this.#index.offset(index);
       found.push(this.#decode(segment, bytes, at - start, at, index));
@@ -411,7 +412,7 @@ export class SegmentedLog implements Log {
     if (!expected || kind === undefined) {
       throw corrupt(file, fileAt, `entry ${index} of term ${term} is missing`);
     }
-    if (!payloadIsWhole(bytes, at, record)) {
+    if (!isPayloadIntact(bytes, at, record)) {
       throw corrupt(file, fileAt + RECORD_HEADER_BYTES, "the record's payload is damaged");
     }
     const payload = new Uint8Array(bytes.buffer, bytes.byteOffset + payloadAt, payloadBytes);
@@ -424,7 +425,7 @@ function corrupt(file: DiskFile, offset: number, reason: string): LogCorruptionE
   return new LogCorruptionError(file.path, offset, reason);
 }
 
-/** Ignores errors: everything that must be durable is synced already. */
+/** Closes the files, ignoring errors because everything that must be durable has already been synced. */
 function closeAll(files: readonly DiskFile[], done: () => void): void {
   let open = files.length;
   for (const file of files) {

@@ -1,7 +1,7 @@
 /**
  * Moves a log that cannot be trusted out of the way (docs/decisions/membership.md).
  *
- * The node keeps it under another name and starts with a new log and a new incarnation, which remember the cluster.
+ * The node keeps the old log under another name, and starts with a new log and incarnation that remember the cluster id.
  * Nothing is deleted.
  */
 
@@ -17,7 +17,7 @@ import { loadIdentity } from "./identity-store.ts";
 const FREE_FACTOR = 2;
 const ASIDE = /^log\.damaged-([0-9]+)$/;
 
-/** @returns the new path. @throws the file system's error */
+/** Renames the log directory. @returns the new path. @throws any file system error */
 export function setLogAside(dataDir: string): string {
   const numbers = asideNumbers(dataDir);
   const to = join(dataDir, `log.damaged-${Math.max(0, ...numbers) + 1}`);
@@ -34,17 +34,17 @@ function asideNumbers(dataDir: string): number[] {
 }
 
 /**
- * Makes a directory for a database whose log is gone, because the node no longer knows its votes. Call it before
- * a new log is created.
+ * Creates a directory to set aside a database whose log is gone, because the node no longer knows how it voted. Call this
+ * before creating a new log.
  *
- * @returns the directory; null if there is no such database
+ * @returns the directory, or null if there is no such database
  */
 export function setLoneDatabaseAside(dataDir: string): string | null {
   const log = join(dataDir, "log");
   const hasLog = existsSync(log) && readdirSync(log).length > 0;
   if (hasLog || !existsSync(join(dataDir, "main.db"))) return null;
   const newest = Math.max(0, ...asideNumbers(dataDir));
-  // After a crash between moving the log and the database, `rememberCluster` continues.
+  // If the node crashed between moving the log and moving the database, `rememberCluster` finishes the job.
   if (newest > 0 && !existsSync(join(dataDir, `log.damaged-${newest}`, "main.db"))) return null;
   const to = join(dataDir, `log.damaged-${newest + 1}`);
   mkdirSync(to, PRIVATE_DIRECTORY);
@@ -53,8 +53,8 @@ export function setLoneDatabaseAside(dataDir: string): string | null {
 }
 
 /**
- * Stores the cluster id of a log that was set aside in the new log, so that this node does not form another cluster.
- * First moves the database to its old log. Also completes this after a crash.
+ * Copies the cluster id from a log that was set aside into the new log, so that this node does not form another cluster.
+ * The database is first moved next to its old log. Calling this again after a crash completes the operation.
  */
 export async function rememberCluster(dataDir: string, log: Log): Promise<void> {
   const [newest] = asideNumbers(dataDir).sort((a, b) => b - a);
@@ -65,7 +65,7 @@ export async function rememberCluster(dataDir: string, log: Log): Promise<void> 
   await new Promise<void>((resolve) => log.setIdentity(identity, resolve));
 }
 
-/** @returns an empty text if it cannot be read */
+/** Reads the cluster id of a log. @returns an empty string if it cannot be read */
 function clusterOf(directory: string): string {
   try {
     return loadIdentity(new FsDisk(), directory)?.identity.clusterId ?? "";
@@ -74,10 +74,10 @@ function clusterOf(directory: string): string {
   }
 }
 
-/** Moves the database with its WAL: if no leader is left, people can recover the data from them and the log. */
+/** Moves the database and its WAL aside, so that an operator can recover the data if no leader is left. */
 async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
   const [database, kept] = [join(dataDir, "main.db"), join(aside, "main.db")];
-  // The database last, because the next one must not find the other files.
+  // Move the database last, because a new database must not find the old one's companion files.
   for (const suffix of ["-wal", ".seal", ".changed", ""]) {
     if (existsSync(database + suffix)) await rename(database + suffix, kept + suffix);
   }

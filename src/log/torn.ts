@@ -1,15 +1,15 @@
 /**
  * Distinguishes a torn write from corruption.
  *
- * A batch is written at once, over zeros. After a power cut any subset of its 512-byte sectors may be stored, and the
- * others are still zero. Such a batch was never acknowledged and is removed. An acknowledged batch must never be removed,
- * whichever of its bits have flipped. The two can be distinguished, because:
+ * A batch is written in one operation, over zeros. After a power cut, any subset of its 512-byte sectors may be stored, and
+ * the others are still zero. Such a batch was never acknowledged and is removed. An acknowledged batch must never be
+ * removed, no matter which of its bits have flipped. The two cases can be distinguished for these reasons:
  *
- *   1. Segments are filled with zeros before use, and each byte is written once. The rest of a torn write is overwritten
- *      with zeros, durably, before anything else is written there.
+ *   1. Segments are filled with zeros before use, and each byte is written once. The remains of a torn write are durably
+ *      overwritten with zeros before anything else is written there.
  *   2. The batch header lies in one sector, so it is intact or all zero. It contains the length of the batch.
- *   3. Each sector of a batch contains at least LEAST_NON_ZERO bytes other than 0. If payloads would leave fewer (a blob
- *      of zeros), they are masked: XORed with bytes derived from the segment's random id, which no client can predict.
+ *   3. Each sector of a batch contains at least LEAST_NON_ZERO nonzero bytes. If the payloads would leave fewer (as with
+ *      a blob of zeros), they are XORed with a mask derived from the segment's random id, which no client can predict.
  *   4. A batch is written after the previous one is durable, and is chained to it.
  *
  * What may follow the last valid batch:
@@ -30,7 +30,7 @@
  */
 
 const SECTOR_BYTES = 512;
-/** So a flipped bit, or even three lost bytes, cannot make a sector look unwritten. */
+/** With this many nonzero bytes, a flipped bit or even three lost bytes cannot make a sector look unwritten. */
 const LEAST_NON_ZERO = 4;
 
 const ZEROS = Buffer.alloc(64 * 1024);
@@ -43,7 +43,7 @@ export function isZero(bytes: Buffer, from: number, to: number): boolean {
   return true;
 }
 
-/** @returns the end of the last byte in bytes[from .. to) that is not zero; `from` if all are */
+/** Returns the offset just after the last nonzero byte in bytes[from .. to), or `from` if all of them are zero. */
 export function lastNonZero(bytes: Buffer, from: number, to: number): number {
   let end = to;
   for (const step of [ZEROS.length, SECTOR_BYTES, 1]) {
@@ -52,7 +52,7 @@ export function lastNonZero(bytes: Buffer, from: number, to: number): number {
   return end;
 }
 
-/** Whether `visit` returns true for the part of some sector in bytes[from .. to), which start at `fileOffset` in the file. */
+/** Whether `visit` returns true for any sector's slice of bytes[from .. to), which starts at `fileOffset` in the file. */
 function someSector(
   from: number,
   to: number,
@@ -69,7 +69,7 @@ function someSector(
   return false;
 }
 
-/** Whether some sector contains fewer than LEAST_NON_ZERO bytes other than 0. */
+/** Whether any sector contains fewer than LEAST_NON_ZERO nonzero bytes. */
 export function hasThinSector(
   bytes: Buffer,
   from: number,
@@ -87,7 +87,7 @@ export function hasThinSector(
   });
 }
 
-/** Whether some sector is all zero, so that it was never written. */
+/** Whether any sector is all zeros, which means that it was never written. */
 export function hasZeroSector(
   bytes: Buffer,
   from: number,
@@ -97,7 +97,7 @@ export function hasZeroSector(
   return someSector(from, to, fileOffset, (start, end) => isZero(bytes, start, end));
 }
 
-/** The bytes of mask `number`, 1 to 255. They are repeated over the payload. */
+/** Returns the bytes of mask `number`, from 1 to 255. The mask is repeated over the payload. */
 export function maskOf(segmentId: number, number: number): Uint8Array {
   const mask = new Uint8Array(SECTOR_BYTES);
   let state = ((segmentId % 0x1_0000_0000) ^ Math.imul(number, 0x9e3779b1)) | 0;
@@ -110,7 +110,7 @@ export function maskOf(segmentId: number, number: number): Uint8Array {
   return mask;
 }
 
-/** XORs a payload with a mask: masks it, or restores it. */
+/** XORs a payload with a mask, which either masks or unmasks it. */
 export function applyMask(payload: Uint8Array, mask: Uint8Array): void {
   for (let i = 0; i < payload.length; i += 1) {
     payload[i] = (payload[i] as number) ^ (mask[i % mask.length] as number);
