@@ -35,6 +35,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The rolling upgrade test builds the previous release.
       - uses: actions/setup-node@v5
         with:
           node-version: 20
@@ -52,6 +54,8 @@ jobs:
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The rolling upgrade test builds the previous release.
       - uses: actions/setup-node@v5
         with:
           node-version: 24

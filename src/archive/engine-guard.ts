@@ -4,8 +4,11 @@
  * Each leader logs its engine along with its first SQL entry. A base copy's manifest records the leader's engine at that point.
  */
 
+import { unknownEntryError } from "../engine/import-export/log-replay.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
+import { messageOf } from "../std/error-message.ts";
+import type { Command } from "../wire/generated/messages.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
 import { decodeEngine, type EngineIdentity, engineDifferences } from "./engine-identity.ts";
 
@@ -22,7 +25,7 @@ class LoggedEngines {
   *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: EngineIdentity }> {
     for (const { index, kind, payload } of entries) {
       if (kind !== "command") continue;
-      const { action, engine } = decodeCommand(payload);
+      const { action, engine } = decodeEntry(index, payload);
       if (action.kind !== "batch" && action.kind !== "transaction") continue;
       const isFirst = !this.#hasSql;
       this.#hasSql = true;
@@ -107,5 +110,13 @@ export class EngineGuard {
       }
       this.warning ??= `${text}. Stored values may differ from the cluster's`;
     }
+  }
+}
+
+function decodeEntry(index: LogIndex, payload: Uint8Array): Command {
+  try {
+    return decodeCommand(payload);
+  } catch (error) {
+    throw unknownEntryError(index, messageOf(error));
   }
 }

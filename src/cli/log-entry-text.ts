@@ -4,6 +4,7 @@ import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
 import { messageOf } from "../std/error-message.ts";
 import { unreachable } from "../std/invariant.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import type { Command, TransactionAction } from "../wire/generated/messages.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
@@ -15,14 +16,15 @@ const TEXT_SHOWN = 200;
 type SqliteValue = null | bigint | number | string | Uint8Array;
 
 /** Formats an entry as text, with a trailing newline. */
-export function entryText(entry: Entry): string {
+export function entryText(entry: Entry, onUndecodable = (): void => {}): string {
   const head = `${entry.index} term ${entry.term} ${entry.kind}`;
   try {
     if (entry.kind === "command") return `${head} ${commandText(decodeCommand(entry.payload))}`;
     if (entry.kind === "configuration")
-      return `${head} ${changeText(decodeChange(entry.payload))}\n`;
+      return `${head} ${changeText(knownChange(entry.payload))}\n`;
     return `${head}\n`;
   } catch (error) {
+    onUndecodable();
     return `${head} cannot be decoded: ${messageOf(error)}\n`;
   }
 }
@@ -82,8 +84,13 @@ function valueText(value: SqliteValue): string {
   return cellText(value);
 }
 
-function changeText(change: ConfigurationChange | null): string {
-  if (change === null) return "a membership change in an unknown format";
+function knownChange(payload: Uint8Array): ConfigurationChange {
+  const change = decodeChange(payload);
+  if (change === null) throw new Error(upgradeAdvice("an unknown membership change"));
+  return change;
+}
+
+function changeText(change: ConfigurationChange): string {
   if (change.steps.length === 0) return "leaves the joint configuration";
   const steps = change.steps.map(({ kind, id, record }) => {
     const detail = record === undefined ? "" : ` at ${record.address}`;
@@ -100,19 +107,20 @@ const STEPS: Record<ConfigurationChange["steps"][number]["kind"], string> = {
 };
 
 /** Formats an entry as one line of JSON, without truncating values. */
-export function entryJson(entry: Entry): string {
+export function entryJson(entry: Entry, onUndecodable = (): void => {}): string {
   const { index, term, kind } = entry;
   const head = `"index":${index},"term":${term},"kind":${JSON.stringify(kind)}`;
   try {
     return `{${head}${detailJson(entry)}}\n`;
   } catch (error) {
+    onUndecodable();
     return `{${head},"error":${JSON.stringify(messageOf(error))}}\n`;
   }
 }
 
 function detailJson({ kind, payload }: Entry): string {
   if (kind === "noop") return "";
-  if (kind === "configuration") return `,"change":${JSON.stringify(decodeChange(payload))}`;
+  if (kind === "configuration") return `,"change":${JSON.stringify(knownChange(payload))}`;
   const { timeMs, user, session, sequence, acknowledgedThrough, action } = decodeCommand(payload);
   const context = { timeMs, user, session, sequence, acknowledgedThrough, action: action.kind };
   const facts = `,${JSON.stringify(context).slice(1, -1)}`;

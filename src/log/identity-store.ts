@@ -24,6 +24,7 @@ import { join } from "node:path";
 import type { Identity, Phase } from "../ports/log.ts";
 import { checksum } from "../std/crc.ts";
 import { invariant } from "../std/invariant.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { type Disk, type DiskFile, readFileNow } from "./disk.ts";
 import { LogCorruptionError, LogOpenError } from "./errors.ts";
 import { isZero } from "./torn.ts";
@@ -79,7 +80,10 @@ export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | nu
   if (bytes.length !== META_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   if (bytes.readUInt32LE(CRC_AT) !== checksum(bytes, 0, CRC_AT)) return null;
   if (bytes.readUInt16LE(8) !== VERSION) {
-    throw new LogOpenError("UNKNOWN_VERSION", `${path} was written by another version of Balsa`);
+    throw new LogOpenError(
+      "UNKNOWN_VERSION",
+      `cannot open ${path}: ${upgradeAdvice("an unknown format version")}`,
+    );
   }
   const phase = PHASES[bytes[64] as number];
   const count = bytes.readUInt32LE(12);

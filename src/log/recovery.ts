@@ -8,6 +8,7 @@ import { join } from "node:path";
 import type { EntryId, HardState } from "../raft/entry.ts";
 import { NO_NODE } from "../raft/entry.ts";
 import { checksum } from "../std/crc.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { batchFault, segmentFault } from "./chain.ts";
 import type { Disk, DiskFile } from "./disk.ts";
 import { EntryIndex } from "./entry-index.ts";
@@ -171,11 +172,13 @@ class Recovery {
     if (!condition) this.#corrupt(offset, reason);
   }
 
+  /** Intact data in an unknown format is not corruption: the log must not be set aside. */
+  #needsUpgrade(what: string): never {
+    throw new LogOpenError("UNKNOWN_VERSION", `cannot open ${this.#path}: ${upgradeAdvice(what)}`);
+  }
+
   #checkHeader(fault: HeaderFault, offset: number, what: string): void {
-    if (fault === "version") {
-      const message = `${this.#path} was written by another version of Balsa`;
-      throw new LogOpenError("UNKNOWN_VERSION", message);
-    }
+    if (fault === "version") this.#needsUpgrade(`an unknown version of the ${what}`);
     this.#check(fault === null, offset, `the ${what} is damaged`);
   }
 
@@ -314,8 +317,8 @@ class Recovery {
       this.#base = { index, term };
       this.#index.restart(this.#base);
     } else {
-      this.#check(type === RecordType.Entry, at, `a record of unknown type ${type}`);
-      this.#check(record.kind !== undefined, at, "an entry of unknown kind");
+      if (type !== RecordType.Entry) this.#needsUpgrade(`record type ${type}`);
+      if (record.kind === undefined) this.#needsUpgrade(`entry ${index} is of an unknown kind`);
       this.#putEntry(at, record);
       this.#index.place(index, segment.number, at);
     }

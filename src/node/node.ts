@@ -213,7 +213,7 @@ export class Node implements NodeService {
         },
         opened: (state) => this.#repair.opened(state),
         diverged: (mismatch) => {
-          this.metrics.digestMismatches += 1;
+          if (mismatch.isUnknown !== true) this.metrics.digestMismatches += 1;
           this.#repair.diverged(mismatch);
         },
         externallyChanged: (what) => {

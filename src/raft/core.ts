@@ -1,6 +1,7 @@
 /** The consensus state of one node, shared by all roles. See raft.ts for this folder's public interface. */
 
 import { invariant } from "../std/invariant.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import type {
   LogReader,
   RaftOptions,
@@ -171,9 +172,15 @@ export class Core {
       // The stored configuration may be newer than the stored commit index.
       if (index <= this.configuration.index) continue;
       const change = decodeChange(payload);
-      const result = change === null ? null : changeConfiguration(this.configuration, change);
+      // Skipping the change would leave this node with a different membership from the rest of the cluster.
+      if (change === null) {
+        throw new Error(
+          `cannot apply log entry ${index}: ${upgradeAdvice("an unknown membership change")}`,
+        );
+      }
+      const result = changeConfiguration(this.configuration, change);
       // The leader rejects invalid changes. If one reaches the log anyway, every node ignores it.
-      if (result?.kind === "changed") this.configuration = { ...result.configuration, index };
+      if (result.kind === "changed") this.configuration = { ...result.configuration, index };
     }
     return this.configuration !== before;
   }

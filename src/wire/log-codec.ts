@@ -1,16 +1,20 @@
 /** Payload of a log entry of kind "command": balsa.v1.Command. A client's batch is stored as received, not re-encoded. */
 
 import { BalsaError } from "../model/errors.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { CommandCodec } from "./generated/codecs.ts";
 import type { Command } from "./generated/messages.ts";
 import { COMMAND } from "./generated/tags.ts";
+import { malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
-/** Highest Command.version that this program knows. It refuses later ones, because skipping them would make it diverge. */
-const COMMAND_VERSION = 2;
-/** Version 1 had other field numbers, and was never released. */
-const COMMAND_VERSION_MIN = 2;
-const ADVICE = "start this node with the newer program that the others run";
+/**
+ * `Command.version` is the lowest format version that a reader must support. A command that uses a required field sets it to the
+ * version that introduced the field; all other commands keep this one, so that older nodes can still apply them.
+ */
+const COMMAND_VERSION_BASE = 2;
+/** The highest `Command.version` that this build can apply. Raise it with each new required field. */
+const COMMAND_VERSION_MAX = 2;
 
 export type LoggedAction = Command["action"];
 
@@ -19,10 +23,10 @@ export type NodeAction = Extract<LoggedAction, { readonly kind: "content" | "ver
 
 const writer = new MessageWriter();
 
-/** Encodes a command; one without a `version` gets the current one. Equal commands have equal bytes. */
+/** Encodes a command; one without a `version` gets the base version. Equal commands have equal bytes. */
 export function encodeCommand(command: Command): Buffer {
   writer.start();
-  if (command.version === undefined) writer.uint32(COMMAND.version).uint32(COMMAND_VERSION);
+  if (command.version === undefined) writer.uint32(COMMAND.version).uint32(COMMAND_VERSION_BASE);
   CommandCodec.write(command, writer);
   return writer.finish();
 }
@@ -30,19 +34,15 @@ export function encodeCommand(command: Command): Buffer {
 /** @throws BalsaError PROTOCOL if it is malformed, or has a version or an action that this program does not know */
 export function decodeCommand(bytes: Uint8Array): Command {
   const version = bytes[0] === COMMAND.version ? (bytes[1] ?? 0) : 0;
-  if (version < COMMAND_VERSION_MIN || version > COMMAND_VERSION) {
-    const known = `this program knows ${COMMAND_VERSION}`;
-    const advice =
-      version > COMMAND_VERSION
-        ? ADVICE
-        : "export the data with the program that wrote it, and import it";
-    throw new BalsaError("PROTOCOL", `a log entry of version ${version}; ${known}: ${advice}`);
+  if (version < COMMAND_VERSION_BASE) throw malformed(`a log entry of format version ${version}`);
+  if (version > COMMAND_VERSION_MAX) {
+    throw new BalsaError("PROTOCOL", upgradeAdvice(`format version ${version}`));
   }
   try {
     return CommandCodec.decode(bytes);
   } catch (error) {
     if (!(error instanceof BalsaError)) throw error;
-    throw new BalsaError("PROTOCOL", `${error.message}: ${ADVICE}`);
+    throw new BalsaError("PROTOCOL", upgradeAdvice(error.message));
   }
 }
 

@@ -21,6 +21,7 @@ import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import type { Entry } from "../../src/raft/entry.ts";
+import type { Command } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
@@ -612,4 +613,24 @@ describe("a base copy from a diverged node", () => {
     const { warnings } = await cluster.restore(moment);
     expect(warnings).toEqual([expect.stringMatching(/may have wrong values.*database$/)]);
   });
+});
+
+test.for([
+  ["action", () => Buffer.from("0802f20100", "hex")],
+  [
+    "setting",
+    (command: Command) => {
+      const setting = { name: "page_color", value: "blue" };
+      return encodeCommand({ ...command, action: { kind: "setting", setting } });
+    },
+  ],
+] as const)("a restore stops at an unknown %s and asks for an upgrade", async ([, encode]) => {
+  const last = insert("a");
+  const index = propose(encode(decodeCommand(cluster.writer.log.at(-1)!.payload)));
+  await cluster.pass(2_000);
+  await expect(cluster.restore({ kind: "latest" })).rejects.toMatchObject({
+    code: "PROTOCOL",
+    message: expect.stringMatching(`^cannot replay log entry ${index}: .*upgrade Balsa`),
+  });
+  expect(await cluster.restore({ kind: "index", index: last })).toMatchObject({ index: last });
 });

@@ -1,6 +1,7 @@
 /** Settings of the cluster: log entries with the same effect on the leader, followers and readers, and after a restart. */
 
 import { expect, test } from "vitest";
+import { BATCH } from "../../src/wire/generated/tags.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import {
@@ -173,7 +174,7 @@ test("a node stops at an unknown setting, and keeps the entries before it", () =
   expect(mismatch).toMatchObject({
     index: 3,
     isUnknown: true,
-    detail: expect.stringMatching(/page_colour.*newer/),
+    detail: expect.stringMatching(/page_colour.*upgrade Balsa/),
   });
 });
 
@@ -190,7 +191,7 @@ test("a node stops at a log entry of an unknown version", () => {
   expect(mismatch).toMatchObject({
     index: 2,
     isUnknown: true,
-    detail: expect.stringMatching(/version 99.*newer program/),
+    detail: expect.stringMatching(/version 99.*upgrade Balsa/),
   });
 });
 
@@ -245,4 +246,25 @@ test("a writer with another engine version executes nothing, but applies entries
   const follower = openCore({ path: freshPath(), engineVersion: "engine 1" });
   expect(follower.apply(leader.log)).toMatchObject({ mismatch: null });
   expect(follower.state.settings.engineVersion).toBe("engine 2");
+});
+
+test("a node stops at an unknown value inside a batch, and skips an unknown optional field", () => {
+  const leader = family();
+  leader.run("INSERT INTO parent VALUES (1)");
+  const entry = leader.log.at(-1)!;
+  const apply = (payload: Uint8Array) => {
+    return openCore({ path: freshPath() }).apply([
+      ...leader.log.slice(0, -1),
+      { ...entry, payload },
+    ]);
+  };
+  const emptyField30 = Buffer.from("f20100", "hex");
+  expect(apply(Buffer.concat([entry.payload, emptyField30])).mismatch).toBeNull();
+
+  const batch = Buffer.from([BATCH.onError, 99]);
+  const action = { kind: "batch", batch, failed: [] } as const;
+  expect(apply(encodeCommand({ ...decodeCommand(entry.payload), action })).mismatch).toMatchObject({
+    isUnknown: true,
+    detail: expect.stringMatching(/OnError.*upgrade Balsa/),
+  });
 });

@@ -498,7 +498,7 @@ describe("files and processes", () => {
     openCore({ path }).close();
     const database = new Database(path);
     database.exec(`DROP TABLE balsa_session; UPDATE balsa_meta SET format_version = ${format}`);
-    expect(() => openCore({ path })).toThrow(`the database has format ${format}`);
+    expect(() => openCore({ path })).toThrow(`format version ${format}`);
     expect(database.prepare("SELECT name FROM sqlite_schema").all()).toHaveLength(1);
     database.close();
   });

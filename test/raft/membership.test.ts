@@ -433,9 +433,15 @@ describe("changes on a follower", () => {
 
   test("an invalid configuration entry changes nothing", () => {
     const subject = new Subject({ term: 5 });
-    const entries = [{ ...entry(1, ""), payload: Uint8Array.of(9, 9) }, entry(2, "r1 r2 r3")];
-    subject.receive(append({ term: 5, entries, leaderCommit: 2 })).settle();
+    const entries = [entry(1, "r1 r2 r3")];
+    subject.receive(append({ term: 5, entries, leaderCommit: 1 })).settle();
     expect(subject.status.configuration).toEqual(three);
-    expect(subject.status.commitIndex).toBe(2);
+    expect(subject.status.commitIndex).toBe(1);
+  });
+
+  test("a follower stops at a committed change in an unknown format", () => {
+    const entries = [{ ...entry(1, ""), payload: Uint8Array.of(9, 9) }];
+    const message = append({ term: 5, entries, leaderCommit: 1 });
+    expect(() => new Subject({ term: 5 }).receive(message)).toThrow(/entry 1: .*upgrade Balsa/);
   });
 });

@@ -473,14 +473,14 @@ test("a command has its documented bytes", () => {
 });
 
 test("a command of another version is refused", () => {
-  expect(() => decodeCommand(Buffer.from([0x08, 0x04]))).toThrow(/version 4.*newer program/);
-  expect(() => decodeCommand(Buffer.from([0x08, 0x01]))).toThrow(/version 1.*export the data/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x04]))).toThrow(/version 4.*upgrade Balsa/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x01]))).toThrow(/format version 1/);
 });
 
 test("a command with an unknown action is refused", () => {
   // Version 2, and the empty field 30.
   const bytes = Buffer.from("0802f20100", "hex");
-  expect(() => decodeCommand(bytes)).toThrow(/Command.action is missing.*newer program/);
+  expect(() => decodeCommand(bytes)).toThrow(/Command.action is missing.*upgrade Balsa/);
 });
 
 test("a status is decoded as it was encoded", () => {

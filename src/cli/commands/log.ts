@@ -68,12 +68,14 @@ function dumpLog(dir: string, options: DumpOptions, output: Output): ExitCode {
   const { from = 1, to = Number.MAX_SAFE_INTEGER, json = false } = options;
   if (from > to) throw new CliError(EXIT.usage, `--from ${from} is greater than --to ${to}`);
   return withLog(dir, (path) => {
+    const format = json ? entryJson : entryText;
+    const undecodable: number[] = [];
     for (const entry of readEntries(path, from, to)) {
-      output.out(json ? entryJson(entry) : entryText(entry));
+      output.out(format(entry, () => undecodable.push(entry.index)));
     }
     const { damages } = inspectLog(path);
     reportDamages(damages, output);
-    return damages.length === 0 ? EXIT.ok : EXIT.failed;
+    return damages.length + undecodable.length === 0 ? EXIT.ok : EXIT.failed;
   });
 }
 

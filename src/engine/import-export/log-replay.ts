@@ -25,6 +25,12 @@ export class ReplayDiffers extends BalsaError {
   }
 }
 
+/** The error for an entry that a newer build wrote. An older copy of the database would not help. */
+export function unknownEntryError(index: LogIndex, detail: string): BalsaError {
+  const message = `cannot replay log entry ${index}: ${detail}, or restore only up to --index ${index - 1}`;
+  return new BalsaError("PROTOCOL", message);
+}
+
 export class LogReplay {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
@@ -82,6 +88,7 @@ export class LogReplay {
   #applyAll(entries: readonly Entry[]): DigestMismatch | null {
     if (entries.length === 0) return null;
     const { mismatch } = this.#engine.apply(entries);
+    if (mismatch?.isUnknown === true) throw unknownEntryError(mismatch.index, mismatch.detail);
     if (this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
     return mismatch;
   }

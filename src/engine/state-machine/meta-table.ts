@@ -7,6 +7,7 @@
 import type { Database, Statement } from "better-sqlite3";
 import type { Verdict } from "../../ports/engine.ts";
 import type { EntryId } from "../../raft/entry.ts";
+import { upgradeAdvice } from "../../std/upgrade-advice.ts";
 import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
 import { SESSION_SCHEMA } from "./sessions.ts";
 
@@ -188,7 +189,9 @@ export class MetaTable {
 function demandFormat(database: Database): void {
   const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
   if (format === undefined || Number(format) === FORMAT_VERSION) return;
-  throw new EngineFault(`the database has format ${format}; this program knows ${FORMAT_VERSION}`);
+  const what = `format version ${format}`;
+  const why = Number(format) > FORMAT_VERSION ? upgradeAdvice(what) : `${what} is not supported`;
+  throw new EngineFault(`cannot open the database: ${why}`);
 }
 
 /** Adds Balsa's own tables where they are missing. `at`: the last entry that a new database has applied. */

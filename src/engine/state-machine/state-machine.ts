@@ -19,7 +19,9 @@ import type {
   Verdict,
 } from "../../ports/engine.ts";
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import { messageOf } from "../../std/error-message.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
+import { upgradeAdvice } from "../../std/upgrade-advice.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type {
@@ -375,7 +377,7 @@ export class StateMachine {
     try {
       command = decodeCommand(entry.payload);
     } catch (error) {
-      return unknownEntry(entry, 0, error instanceof Error ? error.message : String(error));
+      return unknownEntry(entry, messageOf(error));
     }
     const { action } = command;
     const foreignKeys = command.writeOptions?.foreignKeys ?? true;
@@ -384,14 +386,7 @@ export class StateMachine {
     if (isApart && this.#on.database.inTransaction) this.#commit(before);
     if (!foreignKeys) this.#on.settings.suspendKeys();
     const problem = action.kind === "setting" ? this.#on.settings.set(action.setting) : null;
-    if (problem !== null) {
-      const advice = "start this node with the newer program that the others run";
-      return unknownEntry(
-        entry,
-        command.digest,
-        `a setting that is unknown here (${problem}): ${advice}`,
-      );
-    }
+    if (problem !== null) return unknownEntry(entry, upgradeAdvice(problem));
     this.#begin();
     const difference = this.#applyCommand(entry, command);
     if (!foreignKeys && difference === null) this.#commit({ index: entry.index, term: entry.term });
@@ -575,7 +570,7 @@ export class StateMachine {
       if (detail !== null) return differs(0, detail);
     }
     const effect = orCorruption(() => this.#effectOf(command, action));
-    if (typeof effect === "string") return differs(0, effect);
+    if (typeof effect === "string") return undecodableBatch(entry, action) ?? differs(0, effect);
     const { digest: found, result, wrote } = effect;
     if (!wrote) return differs(found, "it wrote nothing", result);
     if (found !== digest) return differs(found, "other effects", result);
@@ -686,8 +681,19 @@ function commandOf(
 }
 
 /** For an entry that this program cannot decode. */
-function unknownEntry({ index }: Entry, expected: number, detail: string): Difference {
-  return { mismatch: { index, expected, found: 0, detail, isUnknown: true }, keep: null };
+function unknownEntry({ index }: Entry, detail: string): Difference {
+  return { mismatch: { index, expected: 0, found: 0, detail, isUnknown: true }, keep: null };
+}
+
+/** Batches are decoded only when they run, so an unknown value inside one first appears as a failed statement. */
+function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null {
+  try {
+    if (action.kind === "batch") decodeBatch(action.batch);
+    if (action.kind === "transaction") for (const { batch } of action.steps) decodeBatch(batch);
+    return null;
+  } catch (error) {
+    return unknownEntry(entry, upgradeAdvice(messageOf(error)));
+  }
 }
 
 /** The latest value of 'now' in an entry. A transaction has the log time of its beginning, and its steps may be later. */

@@ -323,7 +323,7 @@ export interface DigestResponse {
 }
 
 export interface Command {
-  /** of this format; first in every entry */
+  /** the lowest format version that can apply this entry; always the first field */
   readonly version?: number | undefined;
   /** log time, the value of 'now'; never goes back */
   readonly timeMs: number;

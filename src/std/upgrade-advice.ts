@@ -1,0 +1,6 @@
+/** The message for data in a format that this build does not know. */
+
+/** @param what the unknown part, such as `format version 3` */
+export function upgradeAdvice(what: string): string {
+  return `it was written by a newer version of Balsa (${what}); upgrade Balsa to read it`;
+}

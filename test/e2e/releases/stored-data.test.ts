@@ -1,0 +1,77 @@
+/** This build opens the data directory and restores the archive of every release, with the same rows. */
+
+import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import Sqlite from "better-sqlite3";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { connect } from "../../../src/client/index.ts";
+import { ownEngineVersion } from "../../../src/engine/state-machine/cluster-settings.ts";
+import { NodeProcess } from "../../../src/server/node-process.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { freePorts } from "../../../src/testing/free-ports.ts";
+import { balsa } from "../../cli/command.ts";
+import {
+  baseCopies,
+  DATA,
+  ENTRY_KINDS,
+  ROWS,
+  replayedEntries,
+  rowsOf,
+  unpack,
+} from "../../releases/stored-data.ts";
+
+const VERSIONS = readdirSync(DATA);
+
+function unpacked(version: string): string {
+  const dir = mkdtempSync(join(tmpdir(), "balsa-release-"));
+  onTestFinished(() => removeDirectory(dir));
+  unpack(version, dir);
+  return dir;
+}
+
+test("the stored data covers every kind of log entry", () => {
+  const entries = VERSIONS.flatMap((version) => replayedEntries(unpacked(version)));
+  const kinds = [...new Set(entries.map(({ kind }) => kind))].sort();
+  expect(kinds, "see test/releases/record-data.ts").toEqual(ENTRY_KINDS);
+});
+
+describe.for(VERSIONS)("the data of release %s", (version) => {
+  const rows: unknown = JSON.parse(readFileSync(join(DATA, version, ROWS), "utf8"));
+
+  test("a node opens the directory, and has the same rows after balsa upgrade", async () => {
+    const dir = unpacked(version);
+    const endpoint = `127.0.0.1:${await freePorts(1)}`;
+    const files = { dir: join(dir, "node"), log: join(dir, "node.log") };
+    const node = new NodeProcess({ id: 1, endpoint, peers: null, args: [], ...files });
+    const db = connect({ endpoints: [endpoint], integers: "bigint", deadlineMs: 60_000 });
+    onTestFinished(async ({ task }) => {
+      await Promise.all([db.close({ deadlineMs: 0 }), node.kill()]);
+      if (task.result?.state === "fail") process.stderr.write(`${node.lastWords(40)}\n`);
+    });
+    node.start();
+    await db.ready();
+
+    expect(await balsa("upgrade", "--endpoints", endpoint)).toMatchObject({
+      code: 0,
+      out: expect.stringContaining(`engine version ${ownEngineVersion()} (`),
+    });
+    expect(await rowsOf((sql) => db.prepare(sql).all())).toEqual(rows);
+    // The release turned foreign keys off, and that setting must still apply.
+    await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
+  });
+
+  test("a restore that replays the whole archive has the same rows", async () => {
+    const dir = unpacked(version);
+    for (const { path } of baseCopies(dir).slice(1)) removeDirectory(path);
+    const path = join(dir, "restored.db");
+    const flags = ["--latest", "--allow-other-engine", "--json"];
+    const restored = await balsa("restore", `file://${dir}/archive`, path, ...flags);
+    expect(restored.code, restored.err).toBe(0);
+    expect(JSON.parse(restored.out)).toMatchObject({ index: replayedEntries(dir).at(-1)?.index });
+
+    const file = new Sqlite(path, { readonly: true }).defaultSafeIntegers();
+    onTestFinished(() => void file.close());
+    expect(await rowsOf((sql) => file.prepare<[], object>(sql).all())).toEqual(rows);
+  });
+});
