@@ -39,6 +39,7 @@ function filesIn(folder: string, kind: RegExp): string[] {
 }
 
 const documents = [
+  "CONTRIBUTING.md",
   "README.md",
   ...["cluster", "docs", "src", "test"].flatMap((folder) => filesIn(folder, /\.md$/)),
 ];

@@ -11,6 +11,7 @@ import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
 import type { OutgoingSnapshot } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText } from "./log-object.ts";
 
@@ -159,9 +160,7 @@ export function decodeManifest(cluster: string, folder: string, content: Buffer)
   const { checksum, ...manifest } = stored;
   if (checksum !== checksumOf(manifest)) throw new Error("its content is damaged");
   if (manifest.version !== VERSION) {
-    throw new Error(
-      `it has format version ${manifest.version}, but this build supports only version ${VERSION}`,
-    );
+    throw new Error(upgradeAdvice(`format version ${manifest.version}`));
   }
   const [issue] = v.safeParse(MANIFEST, manifest, { abortEarly: true }).issues ?? [];
   if (issue !== undefined)

@@ -17,6 +17,7 @@ import { createHash, type Hash } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gunzipSync, gzip } from "node:zlib";
 import type { Entry, EntryKind, LogIndex, Term } from "../raft/entry.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
 /** Maximum entries per object. A reader remembers this many entries to compare overlapping objects. */
@@ -177,9 +178,7 @@ export async function decodeLogObject(
   }
   const header = JSON.parse(line.toString()) as LogObjectHeader;
   if (header.version !== VERSION) {
-    throw new Error(
-      `it has format version ${header.version}, but this build supports only version ${VERSION}`,
-    );
+    throw new Error(upgradeAdvice(`format version ${header.version}`));
   }
   const { first, last } = header;
   if (header.cluster !== cluster || first !== range.first || last !== range.last) {
@@ -193,7 +192,7 @@ function readEntries(bytes: Buffer, from: number, { first, last }: LogObjectHead
   let at = from;
   for (let index = first; index <= last; index += 1) {
     const kind = KINDS[bytes[at + 4] ?? 0];
-    if (kind === undefined) throw new Error(`its entry ${index} has an unknown kind`);
+    if (kind === undefined) throw new Error(upgradeAdvice(`entry ${index} has an unknown kind`));
     const payloadAt = at + ENTRY_HEADER_BYTES;
     const end = payloadAt + bytes.readUInt32LE(at);
     const term = bytes.readUIntLE(at + 5, 6);

@@ -318,7 +318,7 @@ class Recovery {
       this.#index.restart(this.#base);
     } else {
       if (type !== RecordType.Entry) this.#needsUpgrade(`record type ${type}`);
-      if (record.kind === undefined) this.#needsUpgrade(`entry ${index} is of an unknown kind`);
+      if (record.kind === undefined) this.#needsUpgrade(`entry ${index} has an unknown kind`);
       this.#putEntry(at, record);
       this.#index.place(index, segment.number, at);
     }

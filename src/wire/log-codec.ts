@@ -8,12 +8,9 @@ import { COMMAND } from "./generated/tags.ts";
 import { malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
-/**
- * `Command.version` is the lowest format version that a reader must support. A command that uses a required field sets it to the
- * version that introduced the field; all other commands keep this one, so that older nodes can still apply them.
- */
+/** The `Command.version` of entries without a newer required field. See "Required fields" in CONTRIBUTING.md. */
 const COMMAND_VERSION_BASE = 2;
-/** The highest `Command.version` that this build can apply. Raise it with each new required field. */
+/** The highest `Command.version` that this build can apply. */
 const COMMAND_VERSION_MAX = 2;
 
 export type LoggedAction = Command["action"];

@@ -21,7 +21,7 @@ import {
 import { invariant } from "../../std/invariant.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
-/** Raise it if an older program would apply the same entry with another result, could not decode it, or digests differently. */
+/** The version of Balsa's executor. CONTRIBUTING.md says when to raise it. */
 const ENGINE = 1;
 
 /**

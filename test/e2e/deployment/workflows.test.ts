@@ -1,16 +1,16 @@
 /** The workflows for GitHub Actions, as actionlint reads them. */
 
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, readFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { installFromConda } from "../../support/conda.ts";
 
-const WORKFLOW = new URL("../../../.github/workflows/ci.yml", import.meta.url);
+const WORKFLOWS = new URL("../../../.github/workflows", import.meta.url).pathname;
 
-test("actionlint accepts the workflow, and rejects a misspelt key", {
+test("actionlint accepts the workflows, and rejects a misspelt key", {
   tags: ["micromamba"],
   timeout: 400_000,
 }, async () => {
@@ -18,7 +18,9 @@ test("actionlint accepts the workflow, and rejects a misspelt key", {
   onTestFinished(() => removeDirectory(dir));
   const program = join(await installFromConda(join(dir, "env"), "actionlint=1.7.12"), "actionlint");
   const lint = (input: string) => spawnSync(program, ["-"], { input, encoding: "utf8" });
-  const workflow = readFileSync(WORKFLOW, "utf8");
-  expect(lint(workflow)).toMatchObject({ status: 0, stdout: "" });
-  expect(lint(workflow.replace("runs-on", "run-on")).stdout).toContain("run-on");
+  for (const name of readdirSync(WORKFLOWS)) {
+    const workflow = readFileSync(join(WORKFLOWS, name), "utf8");
+    expect(lint(workflow), name).toMatchObject({ status: 0, stdout: "" });
+    expect(lint(workflow.replace("runs-on", "run-on")).stdout).toContain("run-on");
+  }
 });
