@@ -45,13 +45,13 @@ test.for([
   const metrics = await (await fetch(`http://${node.endpoint}/metrics`)).text();
   expect(metrics).toMatch(/^balsa_digest_mismatches_total\S* 0$/m);
   await node.stop();
-  expect(node.lastWords(100)).toMatch(ADVICE);
-  expect(node.lastWords(100)).not.toMatch(DIVERGENCE);
+  expect(node.logTail(100)).toMatch(ADVICE);
+  expect(node.logTail(100)).not.toMatch(DIVERGENCE);
 });
 
 test("a node exits at a membership change in an unknown format", async () => {
   const { node } = await startWithEntry("configuration", "6300");
   expect(await node.exited).toMatch(/^exit status [^0]/);
-  expect(node.lastWords(100)).toMatch(ADVICE);
-  expect(node.lastWords(100)).not.toMatch(DIVERGENCE);
+  expect(node.logTail(100)).toMatch(ADVICE);
+  expect(node.logTail(100)).not.toMatch(DIVERGENCE);
 });

@@ -84,5 +84,5 @@ test("a rolling upgrade from the previous release loses no write and fails none"
   const verified = await balsa("verify", "--endpoints", endpoints.join());
   expect(verified.code, verified.out + verified.err).toBe(0);
   // A node that diverged would have repaired itself by now, so only its log shows that.
-  expect(cluster.lastWords(10_000)).not.toMatch(/diverg/);
+  expect(cluster.logTail(10_000)).not.toMatch(/diverg/);
 });

@@ -47,7 +47,7 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     const db = connect({ endpoints: [endpoint], integers: "bigint", deadlineMs: 60_000 });
     onTestFinished(async ({ task }) => {
       await Promise.all([db.close({ deadlineMs: 0 }), node.kill()]);
-      if (task.result?.state === "fail") process.stderr.write(`${node.lastWords(40)}\n`);
+      if (task.result?.state === "fail") process.stderr.write(`${node.logTail(40)}\n`);
     });
     node.start();
     await db.ready();
