@@ -14,7 +14,7 @@ import { type Migration, readMigrations } from "./migration-files.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
-  /** Time limit for each migration, in milliseconds. Default 60,000. The nodes also enforce their own limit (`--write-deadline-ms`). */
+  /** Time limit for each migration, in milliseconds. Default 60,000. The nodes' `--write-deadline-ms` also applies. */
   readonly deadlineMs?: number | undefined;
   /** Called after each migration that this call applies. */
   readonly onApplied?: ((name: string) => void) | undefined;
@@ -253,7 +253,7 @@ function isSame(migration: Migration, applied: Applied): boolean {
   return migration.checksum === applied.checksum;
 }
 
-/** Returns the pending migrations. @throws BalsaError INVALID_ARGUMENT if an applied file has changed or a pending file is empty */
+/** Returns the pending migrations. @throws BalsaError INVALID_ARGUMENT if an applied file changed or a pending one is empty */
 function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Migration[] {
   return migrations.filter((migration) => {
     const record = applied.get(migration.name);

@@ -43,9 +43,12 @@ describe("users", () => {
     expect(roleOf(apply(userSetting("constructor", "read")), "constructor")).toBe("read");
   });
 
-  test.each(["", "-a", "a b", "a/b", "ä", "a\n", "x".repeat(65)])("%j is rejected as a user name", (name) => {
-    expect(() => apply(userSetting(name, "read"))).toThrow(/is not a valid user name/);
-  });
+  test.each(["", "-a", "a b", "a/b", "ä", "a\n", "x".repeat(65)])(
+    "%j is rejected as a user name",
+    (name) => {
+      expect(() => apply(userSetting(name, "read"))).toThrow(/is not a valid user name/);
+    },
+  );
 
   test("one user more than the limit is refused, a change of an existing one is not", () => {
     const many = Array.from({ length: 1_000 }, (_, at) => userSetting(`u${at}`, "read"));

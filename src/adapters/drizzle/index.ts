@@ -1,7 +1,8 @@
 /**
  * Entry point "balsa/drizzle": a driver for Drizzle ORM.
  *
- * Drizzle's own classes build the queries and map the rows. This file executes the queries and implements transactions and batches.
+ * Drizzle's own classes build the queries and map the rows.
+ * This file executes the queries and implements transactions and batches.
  */
 
 import {

@@ -94,7 +94,7 @@ export class BalsaInstrumentation {
 
   /**
    * Chooses the parent of a call's span. Inside a transaction this is the transaction's span, unless the application has started
-   * its own span within it. The active span alone is unreliable, because an ORM may send a statement from another request's context.
+   * its own span within it. The active span alone is unreliable: an ORM may send a statement from another request's context.
    */
   #parentOf({ transaction }: CallMessage): Context {
     const outer = transaction && this.#spans.get(transaction);

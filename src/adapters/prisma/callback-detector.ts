@@ -78,7 +78,9 @@ export class CallbackDetector {
     if (callback === undefined) return;
     // The context alone is not enough: it also covers unawaited writes, and batches that Prisma sends for other requests.
     if (countAwaitingCallbacks() > openCallbacks().indexOf(callback)) {
-      const message = `a write through prisma inside prisma.$transaction would deadlock, because it waits for the transaction to end: ${ADVICE}`;
+      const message =
+        "a write through prisma inside prisma.$transaction would deadlock, " +
+        `because it waits for the transaction to end: ${ADVICE}`;
       throw new BalsaError("NESTED_CALL", message);
     }
     callback.hasBlockedWrite = true;

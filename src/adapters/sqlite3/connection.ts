@@ -132,7 +132,7 @@ export class Sqlite3Connection {
     const whole = texts.slice(start, end);
     if (whole.some((text) => controlOf(text).kind === "keys")) {
       const message =
-        "a script that creates a temporary table runs as one transaction: move PRAGMA foreign_keys to the start or end of the script";
+        "a script that creates a temporary table runs as one transaction: move PRAGMA foreign_keys to its start or end";
       throw new BalsaError("REFUSED", message);
     }
     await this.#executeAll(texts.slice(0, start));

@@ -127,7 +127,7 @@ export class Database extends EventEmitter {
     return this.#exclusive(callback, () => this.#requireOpen().exec(sql));
   }
 
-  /** Makes each call wait for all earlier calls, including those made by their callbacks. Applies within `run`, or from now on. */
+  /** Makes each call wait for all earlier calls, including those their callbacks make. Applies within `run`, or from now on. */
   serialize(run?: (this: Database) => void): this {
     return this.#withMode(true, run);
   }

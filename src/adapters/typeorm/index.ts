@@ -206,7 +206,7 @@ function beginsTransaction(sql: string): boolean {
   return controlOf(sql).kind === "begin" || opensSavepoint(sql);
 }
 
-/** Converts parameters as better-sqlite3 does when TypeORM spreads them: arrays are flattened, and an object holds named values. */
+/** Converts spread parameters as better-sqlite3 does: arrays are flattened, and an object holds named values. */
 function toArgs(parameters: readonly unknown[]): Args {
   const [first] = parameters;
   const isNamed = parameters.length === 1 && first?.constructor === Object;

@@ -1,4 +1,4 @@
-/** Tests the callback API of balsa/sqlite3: each program must behave on a cluster as it does with the `sqlite3` package on a file. */
+/** Tests that the callback API of balsa/sqlite3 behaves on a cluster as the `sqlite3` package does on a file. */
 
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
