@@ -94,7 +94,7 @@ function withUser(users: Users, user: string, role: string): Users | string {
   if (!isRole(role)) return `"${role}" is not a role; the roles are ${ROLES.join(", ")}`;
   if (user === FIRST_ADMIN) return `${user} always exists, and is an administrator`;
   if (Object.keys(others).length >= USERS_MAX)
-    return `the limit of ${USERS_MAX} users has been reached; remove a user first`;
+    return `the limit of ${USERS_MAX} users has been reached; remove one first`;
   return { ...users, roles: { ...others, [user]: role } };
 }
 

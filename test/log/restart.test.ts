@@ -84,7 +84,7 @@ describe("a restart of the log", () => {
     const { bench, log } = filled(40);
     log.compactTo(30, () => {});
     bench.run();
-    expect(() => log.restart({ index: 29, term: 9 }, () => {})).toThrow(/goes forward/);
+    expect(() => log.restart({ index: 29, term: 9 }, () => {})).toThrow(/must not go backwards/);
   });
 
   test("a power cut during a restart leaves the old or the new log", () => {
