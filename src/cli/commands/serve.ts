@@ -186,7 +186,7 @@ const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0
 const NEUTRAL: ReadonlySet<string> = new Set(["logLevel", "logFormat", "untilEof"]);
 
 const HELP_END = `
-With no options or environment variables, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
+Without any configuration, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
 If any option other than the logging options is set, it requires --id, --dir, --listen, and --peers or --join.`;
 
 /**

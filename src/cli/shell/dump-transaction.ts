@@ -17,7 +17,7 @@ import {
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 
 const IN_PARTS =
-  "the transaction is too large for one commit, so other clients may see its new tables partly filled; they are dropped if it fails\n";
+  "the transaction is too large for one commit, so other clients may see its new tables partly filled; a failure drops them\n";
 
 export class DumpTransaction {
   readonly #connection: SqlConnection;
