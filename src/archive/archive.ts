@@ -94,10 +94,6 @@ export class Archive {
     });
   }
 
-  async removeLog(range: LogRange): Promise<void> {
-    await this.#store.remove(this.logKey(range));
-  }
-
   // --- base copies ------------------------------------------------------------------------------------------------
 
   /** Lists the objects of all base copies, including incomplete copies. */
@@ -119,7 +115,7 @@ export class Archive {
     return Number(key.slice(`${this.cluster}/base/`.length).split("-")[0]);
   }
 
-  /** Removes an object listed by `baseObjects`. */
+  /** Removes any object by its key. */
   async remove(key: string): Promise<void> {
     await this.#store.remove(key);
   }

@@ -5,12 +5,11 @@ import type { LogIndex, Term } from "../../raft/entry.ts";
 import { Archive } from "../archive.ts";
 import { LeaderEngines } from "../engine-guard.ts";
 import { type EngineIdentity, encodeEngine, engineDifferences } from "../engine-identity.ts";
-import { foreignHistoryText } from "./archive-problems.ts";
 import { ArchiveView, type ReadDepth, type ReadResult } from "./archive-view.ts";
 import { type ArchiverParts, appliedOf, type Lifecycle } from "./archiver-parts.ts";
 import type { ReadableLog } from "./node-log.ts";
 import { PendingAge } from "./pending-age.ts";
-import { nextSituation, type Situation } from "./situation.ts";
+import { foreignHistoryText, nextSituation, type Situation } from "./situation.ts";
 import { WatchedStore } from "./watched-store.ts";
 
 export class ArchiveMonitor {
@@ -110,9 +109,10 @@ export class ArchiveMonitor {
     const { known, store } = this.#parts;
     const name = `${store.name}/${this.view.archive.cluster}`;
     const volume = (await store.volume?.()) ?? null;
-    const before = known.volumeOf(name);
+    const { volumes } = known.read();
+    const before = volumes?.[name];
     const isSeen = this.view.copies.base !== null && depth !== "tail";
-    if (before !== volume && isSeen) known.add(name, volume);
+    if (before !== volume && isSeen) known.update({ volumes: { ...volumes, [name]: volume } });
     else if (before !== volume && before !== undefined) {
       throw new Error(
         `${store.name} is not the directory that held this cluster's archive: is its disk mounted? If you replaced it on ` +

@@ -37,7 +37,7 @@ export class ArchiveWriter {
   readonly bases: BaseUploader;
   readonly #parts: ArchiverParts;
   readonly #lifecycle: Lifecycle;
-  readonly #monitor: ArchiveMonitor;
+  readonly monitor: ArchiveMonitor;
   #duty: Duty = { kind: "ranked" };
   /** When this node last uploaded a log object. */
   uploadedAtMs = Number.NEGATIVE_INFINITY;
@@ -55,13 +55,13 @@ export class ArchiveWriter {
   ) {
     this.#parts = parts;
     this.#lifecycle = lifecycle;
-    this.#monitor = monitor;
+    this.monitor = monitor;
     this.bases = new BaseUploader(parts, lifecycle, onCopyUploaded);
   }
 
   /** Reads the archive, and ends a takeover if another node has resumed uploading. */
   async refresh(depth: ReadDepth): Promise<void> {
-    if ((await this.#monitor.read(depth)) === "extended") this.#duty = { kind: "ranked" };
+    if ((await this.monitor.read(depth)) === "extended") this.#duty = { kind: "ranked" };
   }
 
   // --- log --------------------------------------------------------------------------------------------------------
@@ -69,12 +69,12 @@ export class ArchiveWriter {
   /** @param isRetry the last round failed; only a successful upload can show that the store works again */
   isUploadDue(isRetry: boolean): boolean {
     const { environment, intervalMs, log, status } = this.#parts;
-    const { view, situation, age } = this.#monitor;
+    const { view, situation, age } = this.monitor;
     if (situation.kind !== "continuing") return false;
     const { end, gaps } = view.coverage;
     const now = status();
     if (appliedOf(now) <= end) return false;
-    if (gaps.length > 0 || this.bases.uploaded !== null || isRetry) return true;
+    if (gaps.length > 0 || this.bases.upload.kind === "uploaded" || isRetry) return true;
     const nowMs = environment.monotonicMs();
     const rank = this.#hasTakenOver(nowMs) ? 0 : rankOf(now);
     if (age.ageMs(nowMs) >= intervalMs + rank * timingOf(this.#parts).takeoverMs) return true;
@@ -88,7 +88,7 @@ export class ArchiveWriter {
   /** Uploads the entries that the archive lacks, including those whose objects were lost. */
   async uploadLog(): Promise<void> {
     const { environment, intervalMs, status } = this.#parts;
-    const { view, situation, age, log } = this.#monitor;
+    const { view, situation, age, log } = this.monitor;
     const { turn } = this.#lifecycle;
     if (situation.kind !== "continuing") return;
     const nowMs = environment.monotonicMs();
@@ -115,13 +115,13 @@ export class ArchiveWriter {
   /** Returns whether this node should start a base copy now. Also updates `copyDueSinceMs`. */
   shouldStartCopy(): boolean {
     const status = this.#parts.status();
-    const { view, situation } = this.#monitor;
+    const { view, situation } = this.monitor;
     const nowMs = this.#parts.environment.monotonicMs();
     const isDue = this.#isCopyOutdated(status);
     this.copyDueSinceMs = isDue ? (this.copyDueSinceMs ?? nowMs) : null;
     if (!isDue && situation.kind !== "needsCopy") this.bases.clearFailure();
     // Without a leader the nodes may disagree about their ranks, and two of them would start a copy.
-    const isReady = this.#monitor.followsLeader(status) && !status.unavailableReason;
+    const isReady = this.monitor.followsLeader(status) && !status.unavailableReason;
     if (!isReady || !this.bases.canStart) return false;
     const rank = rankOf(status);
     if (situation.kind === "needsCopy") {
@@ -129,19 +129,19 @@ export class ArchiveWriter {
     }
     if (situation.kind !== "continuing" || view.agreed === 0) return false;
     // Only checking another copy can show that this node's database has been repaired.
-    if (this.bases.foundDamage) return true;
+    if (this.bases.failure?.isDamage) return true;
     // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
     if (isDue && this.#isReplaced(view.copies.base)) return true;
-    const takeoverMs = this.#monitor.hasNewEngine ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
+    const takeoverMs = this.monitor.hasNewEngine ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
     return isDue && nowMs - (this.copyDueSinceMs ?? nowMs) >= rank * takeoverMs;
   }
 
   #isCopyOutdated({ appliedIndex }: LocalStatus): boolean {
-    const { base, isDamaged } = this.#monitor.view.copies;
+    const { base, isDamaged } = this.monitor.view.copies;
     if (base === null || appliedIndex <= base.index) return false;
     if (isDamaged || this.#isReplaced(base)) return true;
     const isOld = Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= BASE_MS;
-    return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.#monitor.hasNewEngine;
+    return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.monitor.hasNewEngine;
   }
 
   /** Whether this node made the copy and has since replaced its database. */
@@ -153,9 +153,10 @@ export class ArchiveWriter {
   /** Publishes the uploaded base copy, if there is one, and starts a new copy if one is due. */
   async advanceCopy(): Promise<void> {
     const { logger, status } = this.#parts;
-    const { view, situation } = this.#monitor;
-    const copy = this.bases.uploaded;
-    if (copy !== null) {
+    const { view, situation } = this.monitor;
+    const { upload } = this.bases;
+    if (upload.kind === "uploaded") {
+      const copy = upload.manifest;
       if (situation.kind === "ahead") return;
       const isObsolete = copy.index <= (view.copies.base?.index ?? 0) || this.#isReplaced(copy);
       if (situation.kind === "forked" || isObsolete) {
@@ -174,13 +175,14 @@ export class ArchiveWriter {
       this.bases.finish();
     }
     if (this.shouldStartCopy()) this.bases.start(view.archive, status());
-    else if (copy !== null && this.#monitor.situation.kind === "continuing") void this.#cleanUp();
+    else if (upload.kind === "uploaded" && this.monitor.situation.kind === "continuing")
+      void this.#cleanUp();
   }
 
   /** Removes expired objects and abandoned uploads. Runs in the background because there may be thousands. Never rejects. */
   async #cleanUp(): Promise<void> {
     const { keepMs, logger } = this.#parts;
-    const { archive } = this.#monitor.view;
+    const { archive } = this.monitor.view;
     if (this.isRemoving || this.#lifecycle.phase !== "running") return;
     this.isRemoving = true;
     try {

@@ -15,7 +15,7 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { ArchiveMonitor } from "./archive-monitor.ts";
-import { archiveProblems, foreignHistoryText, forkMarkerText } from "./archive-problems.ts";
+import { archiveProblems, forkMarkerText } from "./archive-problems.ts";
 import type { ReadDepth } from "./archive-view.ts";
 import { ArchiveWriter } from "./archive-writer.ts";
 import {
@@ -26,6 +26,7 @@ import {
   STOPPING,
   timingOf,
 } from "./archiver-parts.ts";
+import { foreignHistoryText } from "./situation.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 
 /** The archiver's progress, as reported in the node's status and metrics. */
@@ -36,12 +37,6 @@ export interface ArchiveState {
   readonly archivedIndex: LogIndex;
   /** Number of gaps declared by base copies or found after the newest copy. Null until the archive has been read. */
   readonly gaps: number | null;
-}
-
-/** The two halves of an archiver. They are created once the node knows its cluster id. */
-interface Halves {
-  readonly monitor: ArchiveMonitor;
-  readonly writer: ArchiveWriter;
 }
 
 /** Minimum time between rounds triggered by `archived`. Calls that arrive in between share the next round. */
@@ -64,7 +59,8 @@ export class Archiver {
   readonly #parts: ArchiverParts;
   readonly #lifecycle: Lifecycle;
   readonly #calls: WaitingCalls;
-  #halves: Halves | null = null;
+  /** The writer and its monitor are created once the node knows its cluster id. */
+  #writer: ArchiveWriter | null = null;
   /** The round in progress. */
   #round: Promise<void> | null = null;
   /** The last round's error and the number of consecutive failures, or null if the round succeeded. */
@@ -113,14 +109,13 @@ export class Archiver {
   /** @returns null if all entries up to `index` are archived, otherwise the reason they are not */
   async #flush(index: LogIndex): Promise<string | null> {
     await this.#round;
-    const halves = this.#open(this.#parts.status());
-    if (halves === null) return NO_BASE;
-    const { monitor, writer } = halves;
-    const copied = writer.bases.inProgress;
-    await this.#runRound(halves, true);
+    const writer = this.#open(this.#parts.status());
+    if (writer === null) return NO_BASE;
+    const { monitor, bases } = writer;
+    await this.#runRound(writer, true);
     if (monitor.awaitsCopy) {
-      await copied;
-      await this.#runRound(halves, true);
+      if (bases.upload.kind === "copying") await bases.upload.done;
+      await this.#runRound(writer, true);
     }
     const isHealthy = this.#failure === null && monitor.situation.kind === "continuing";
     return isHealthy && index <= monitor.replayable ? null : this.#explain(index);
@@ -143,7 +138,7 @@ export class Archiver {
    */
   async archived(index: LogIndex, timeoutMs: number): Promise<void> {
     if (this.#lifecycle.phase !== "running") throw new BalsaError("UNAVAILABLE", STOPPING);
-    if (this.#halves?.monitor.situation.kind === "forked")
+    if (this.#writer?.monitor.situation.kind === "forked")
       throw new BalsaError("REFUSED", this.#explain(index));
     if (this.#failure !== null) throw new BalsaError("UNAVAILABLE", this.#explain(index));
     const waiting = this.#calls.wait(index, timeoutMs, () => this.#explain(index));
@@ -162,7 +157,7 @@ export class Archiver {
 
   /** Explains why an entry is not archived yet. */
   #explain(index: LogIndex): string {
-    const { monitor, writer } = this.#halves ?? {};
+    const { monitor, bases } = this.#writer ?? {};
     const { appliedIndex } = this.#parts.status();
     if (monitor?.situation.kind === "forked") return foreignHistoryText(monitor.situation.index);
     if (this.#failure !== null) return `the archive cannot be written: ${this.#failure.message}`;
@@ -171,7 +166,7 @@ export class Archiver {
       return "the archive has not been read yet";
     const { situation, awaitsCopy, view, store } = monitor;
     if (situation.kind === "ahead") return "the archive has entries that this node's log lacks";
-    if (awaitsCopy && writer?.bases.problem) return writer.bases.problem;
+    if (awaitsCopy && bases?.failure) return bases.failure.message;
     if (view.coverage.end === 0) return NO_BASE;
     if (situation.kind === "continuing" && awaitsCopy) {
       return "the cluster's engine has changed, and the new base copy is not archived yet";
@@ -183,7 +178,7 @@ export class Archiver {
   }
 
   get state(): ArchiveState {
-    const monitor = this.#halves?.monitor;
+    const monitor = this.#writer?.monitor;
     const lagMs = monitor?.age.ageMs(this.#parts.environment.monotonicMs()) ?? 0;
     if (monitor === undefined || monitor.situation.kind === "unread")
       return { lagMs, archivedIndex: 0, gaps: null };
@@ -192,36 +187,19 @@ export class Archiver {
   }
 
   problems(): Problem[] {
-    if (this.#halves === null) return [];
-    const { monitor, writer } = this.#halves;
-    const { environment, intervalMs, status } = this.#parts;
-    const { base, forks } = monitor.view.copies;
-    const nowMs = environment.monotonicMs();
-    return archiveProblems({
-      node: status().id,
-      situation: monitor.situation,
-      failure: this.#failure?.message ?? null,
-      lagMs: monitor.age.ageMs(nowMs),
-      intervalMs,
-      forks,
-      copyFailure: writer.bases.problem,
-      copyAgeMs: base === null ? 0 : environment.wallMs() - base.madeAtMs,
-      copyDueMs: nowMs - (writer.copyDueSinceMs ?? nowMs),
-    });
+    const failure = this.#failure?.message ?? null;
+    return this.#writer === null ? [] : archiveProblems(this.#parts, this.#writer, failure);
   }
 
   /** Whether a round, a base copy upload or a cleanup is in progress. */
   get hasBackgroundWork(): boolean {
-    const writer = this.#halves?.writer;
-    return (
-      this.#round !== null ||
-      (writer !== undefined && (writer.bases.inProgress !== null || writer.isRemoving))
-    );
+    const isCopying = this.#writer?.bases.upload.kind === "copying";
+    return this.#round !== null || isCopying || this.#writer?.isRemoving === true;
   }
 
   /** Returns the part of the log that compaction must keep. */
   readonly hold = (): LogHold => {
-    const view = this.#halves?.monitor.view;
+    const view = this.#writer?.monitor.view;
     const from = view === undefined ? 1 : Math.min(view.agreedFrom, view.coverage.end + 1);
     return { from, bytes: this.#parts.holdBytes };
   };
@@ -232,51 +210,50 @@ export class Archiver {
   async tick(): Promise<void> {
     if (this.#lifecycle.phase !== "running") return;
     const status = this.#parts.status();
-    const halves = this.#open(status);
-    if (halves === null) return;
-    const { monitor, writer } = halves;
+    const writer = this.#open(status);
+    if (writer === null) return;
+    const { monitor, bases } = writer;
     const nowMs = this.#parts.environment.monotonicMs();
     monitor.age.applied(status.appliedIndex, nowMs);
     if (this.#round !== null) return;
-    const isBlocked = writer.bases.inProgress !== null && monitor.awaitsCopy;
+    const isBlocked = bases.upload.kind === "copying" && monitor.awaitsCopy;
     const mayDemand = nowMs >= this.#notBeforeMs.demanded && !isBlocked;
     const isDemanded = mayDemand && this.#calls.hasUpTo(status.appliedIndex);
     const startsCopy = writer.shouldStartCopy() && this.#failure === null;
     if (nowMs < this.#notBeforeMs.periodic && !isDemanded && !startsCopy) return;
     if (isDemanded) this.#notBeforeMs.demanded = nowMs + DEMAND_MS_MIN;
-    this.#round = this.#runRound(halves, isDemanded);
+    this.#round = this.#runRound(writer, isDemanded);
     await this.#round;
     this.#round = null;
   }
 
   /**
-   * Returns the halves, or null while the node has nothing to archive.
+   * Returns the writer, or null while the node has nothing to archive.
    * A node without a leader still archives what it has applied.
    */
-  #open(status: LocalStatus): Halves | null {
+  #open(status: LocalStatus): ArchiveWriter | null {
     const { role, clusterId, appliedIndex } = status;
     const isMember = role === "leader" || role === "follower" || role === "candidate";
     if (!isMember || !clusterId || appliedIndex === 0) return null;
-    if (this.#halves === null) {
+    if (this.#writer === null) {
       const monitor = new ArchiveMonitor(this.#parts, this.#lifecycle, clusterId);
-      const writer = new ArchiveWriter(this.#parts, this.#lifecycle, monitor, () => {
+      this.#writer = new ArchiveWriter(this.#parts, this.#lifecycle, monitor, () => {
         this.#notBeforeMs.periodic = 0;
       });
-      this.#halves = { monitor, writer };
     }
-    this.#halves.monitor.noteEngine(status);
-    return this.#halves;
+    this.#writer.monitor.noteEngine(status);
+    return this.#writer;
   }
 
-  async #runRound(halves: Halves, isDemanded: boolean): Promise<void> {
+  async #runRound(writer: ArchiveWriter, isDemanded: boolean): Promise<void> {
     const { environment, logger, store } = this.#parts;
     const { retryMs } = timingOf(this.#parts);
     try {
-      await this.#work(halves, isDemanded);
+      await this.#work(writer, isDemanded);
       if (this.#failure !== null) logger.info({}, "archiving has recovered");
       this.#failure = null;
       const isWaiting =
-        halves.monitor.situation.kind !== "continuing" || halves.writer.bases.uploaded !== null;
+        writer.monitor.situation.kind !== "continuing" || writer.bases.upload.kind === "uploaded";
       this.#notBeforeMs.periodic = isWaiting ? environment.monotonicMs() + retryMs : 0;
     } catch (error) {
       if (this.#lifecycle.phase === "stopped") return;
@@ -291,11 +268,12 @@ export class Archiver {
     }
   }
 
-  async #work({ monitor, writer }: Halves, isDemanded: boolean): Promise<void> {
+  async #work(writer: ArchiveWriter, isDemanded: boolean): Promise<void> {
+    const { monitor } = writer;
     const { environment, status } = this.#parts;
     const { view, store } = monitor;
     const isRetry = this.#failure !== null;
-    let depth = this.#depthDue({ monitor, writer }, isDemanded);
+    let depth = this.#depthDue(writer, isDemanded);
     if (depth === null && !writer.isUploadDue(isRetry) && store.unverified === 0) return;
     // Yield first, so that calls that arrive together share this round.
     await this.#lifecycle.turn();
@@ -316,15 +294,15 @@ export class Archiver {
     if (kind === "forked") this.#calls.fail("REFUSED", this.#explain(0));
     if (isDemanded && forks.length > 0) this.#calls.fail("REFUSED", forkMarkerText(forks));
     const cannotCompare = kind === "continuing" && view.agreed < end && end <= appliedOf(status());
-    const awaitsOtherNode = monitor.awaitsCopy && writer.bases.isIdle;
+    const awaitsOtherNode = monitor.awaitsCopy && writer.bases.upload.kind === "idle";
     if (cannotCompare || awaitsOtherNode) this.#calls.fail("UNAVAILABLE", this.#explain(0));
   }
 
   /** Decides how much of the archive this round lists, if anything. Listings make up most of the S3 bill. */
-  #depthDue({ monitor, writer }: Halves, isDemanded: boolean): ReadDepth | null {
+  #depthDue(writer: ArchiveWriter, isDemanded: boolean): ReadDepth | null {
     const { environment, intervalMs, status } = this.#parts;
     const { checkMs, retryMs } = timingOf(this.#parts);
-    const { view, listedAtMs, situation } = monitor;
+    const { view, listedAtMs, situation } = writer.monitor;
     if (listedAtMs === null) return "all";
     const nowMs = environment.monotonicMs();
     const sinceMs = nowMs - listedAtMs;
@@ -334,7 +312,7 @@ export class Archiver {
     const hasProblem = situation.kind !== "continuing" || this.#failure !== null;
     // Poll while there is a fork marker, so that the alarm clears soon after the marker is removed.
     const pollsMarker = view.copies.forks.length > 0 && sinceMs >= retryMs * (pages + 1);
-    const hasCopyWork = writer.bases.uploaded !== null || writer.shouldStartCopy();
+    const hasCopyWork = writer.bases.upload.kind === "uploaded" || writer.shouldStartCopy();
     if (isDemanded || hasProblem || pollsMarker || hasCopyWork) {
       return sinceMs >= pages * DEMANDED_PAGE_MS ? "all" : "copies";
     }

@@ -12,12 +12,14 @@ import { entryChecksum } from "./node-log.ts";
 type Upload =
   | { readonly kind: "idle" }
   | { readonly kind: "copying"; readonly done: Promise<void> }
+  /** All pieces are stored, but the manifest is not published yet. */
   | { readonly kind: "uploaded"; readonly manifest: BaseManifest };
 
 interface CopyFailure {
   readonly message: string;
   readonly count: number;
   readonly notBeforeMs: number;
+  /** Whether the cause was damage to this node's database. */
   readonly isDamage: boolean;
 }
 
@@ -30,8 +32,9 @@ export class BaseUploader {
   readonly #parts: ArchiverParts;
   readonly #lifecycle: Lifecycle;
   readonly #onUploaded: () => void;
-  #upload: Upload = { kind: "idle" };
-  #failure: CopyFailure | null = null;
+  upload: Upload = { kind: "idle" };
+  /** Why the last copy failed, or null if it succeeded. */
+  failure: CopyFailure | null = null;
 
   constructor(parts: ArchiverParts, lifecycle: Lifecycle, onUploaded: () => void) {
     this.#parts = parts;
@@ -39,55 +42,31 @@ export class BaseUploader {
     this.#onUploaded = onUploaded;
   }
 
-  get isIdle(): boolean {
-    return this.#upload.kind === "idle";
-  }
-
-  /** A promise that resolves when the current copy has been uploaded or has failed, or null if no copy is in progress. */
-  get inProgress(): Promise<void> | null {
-    return this.#upload.kind === "copying" ? this.#upload.done : null;
-  }
-
   get canStart(): boolean {
-    const isPaused = this.#parts.environment.monotonicMs() < (this.#failure?.notBeforeMs ?? 0);
-    return this.#lifecycle.phase === "running" && this.isIdle && !isPaused;
-  }
-
-  /** The error message of the last copy, or null if it did not fail. */
-  get problem(): string | null {
-    return this.#failure?.message ?? null;
-  }
-
-  /** Whether the last copy failed because this node's database is damaged. */
-  get foundDamage(): boolean {
-    return this.#failure?.isDamage === true;
-  }
-
-  /** The unpublished manifest of a copy whose pieces are all uploaded. */
-  get uploaded(): BaseManifest | null {
-    return this.#upload.kind === "uploaded" ? this.#upload.manifest : null;
+    const isPaused = this.#parts.environment.monotonicMs() < (this.failure?.notBeforeMs ?? 0);
+    return this.#lifecycle.phase === "running" && this.upload.kind === "idle" && !isPaused;
   }
 
   /** Returns to idle after the manifest has been published or discarded. */
   finish(): void {
-    this.#upload = { kind: "idle" };
+    this.upload = { kind: "idle" };
   }
 
   /** Clears the last failure once no copy is needed, unless the failure was a damaged database. */
   clearFailure(): void {
-    if (!this.foundDamage) this.#failure = null;
+    if (!this.failure?.isDamage) this.failure = null;
   }
 
   /** Starts a copy. Requires `canStart`. */
   start(archive: Archive, status: LocalStatus): void {
-    this.#upload = { kind: "copying", done: this.#run(archive, status) };
+    this.upload = { kind: "copying", done: this.#run(archive, status) };
   }
 
   async #run(archive: Archive, status: LocalStatus): Promise<void> {
     const startedAtMs = this.#parts.environment.monotonicMs();
     try {
-      this.#upload = { kind: "uploaded", manifest: await this.#copy(archive, status) };
-      this.#failure = null;
+      this.upload = { kind: "uploaded", manifest: await this.#copy(archive, status) };
+      this.failure = null;
       this.#onUploaded();
     } catch (error) {
       if (!this.#isStopped()) {
@@ -95,7 +74,7 @@ export class BaseUploader {
         // Free the space for log objects in case the disk is full. If this fails, the next copy cleans up.
         await archive.removeIncomplete(status.id).catch(() => undefined);
       }
-      this.#upload = { kind: "idle" };
+      this.upload = { kind: "idle" };
     }
   }
 
@@ -103,12 +82,12 @@ export class BaseUploader {
     const { environment, logger } = this.#parts;
     const { retryMs } = timingOf(this.#parts);
     const message = `a copy of the database was not archived: ${messageOf(error)}`;
-    if (message !== this.problem) logger.warn({}, `${message}; retrying`);
-    const count = (this.#failure?.count ?? 0) + 1;
+    if (message !== this.failure?.message) logger.warn({}, `${message}; retrying`);
+    const count = (this.failure?.count ?? 0) + 1;
     const nowMs = environment.monotonicMs();
     const longestMs = Math.min(PAUSE_MS_MAX, Math.max(retryMs, 10 * (nowMs - startedAtMs)));
     const notBeforeMs = nowMs + backoffMs(Math.max(500, longestMs / 16), count, longestMs);
-    this.#failure = { message, count, notBeforeMs, isDamage: error instanceof DatabaseDamaged };
+    this.failure = { message, count, notBeforeMs, isDamage: error instanceof DatabaseDamaged };
   }
 
   async #copy(archive: Archive, { id: node, appliedIndex }: LocalStatus): Promise<BaseManifest> {

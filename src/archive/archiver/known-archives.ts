@@ -28,35 +28,19 @@ export class KnownArchives {
     this.path = path;
   }
 
-  /** Returns the volume on which the archive was seen, or undefined if this node has never seen the archive. */
-  volumeOf(archive: string): string | null | undefined {
-    return this.#read().volumes?.[archive];
-  }
-
-  add(archive: string, volume: string | null): void {
-    this.#write({ volumes: { ...this.#read().volumes, [archive]: volume } });
-  }
-
   /** Records the cluster's engine as of `term`. @returns the term in which this node last saw the engine change, or 0 */
   noteEngine(cluster: string, identity: string, term: Term): Term {
-    const { engine } = this.#read();
+    const { engine } = this.read();
     const isKnown = engine?.cluster === cluster;
     if (isKnown && engine.identity === identity) return Math.min(term, engine.term);
     const changedIn = isKnown ? term : 0;
-    this.#write({ engine: { cluster, identity, term: changedIn } });
+    this.update({ engine: { cluster, identity, term: changedIn } });
     return changedIn;
   }
 
-  checkpoint(): Checkpoint | undefined {
-    return this.#read().checkpoint;
-  }
-
-  saveCheckpoint(checkpoint: Checkpoint): void {
-    this.#write({ checkpoint });
-  }
-
-  #write(changes: Contents): void {
-    const text = `${JSON.stringify({ ...this.#read(), ...changes })}\n`;
+  /** Replaces the given fields, and keeps the others. */
+  update(changes: Contents): void {
+    const text = `${JSON.stringify({ ...this.read(), ...changes })}\n`;
     try {
       writeFileSync(`${this.path}.new`, text, { mode: PRIVATE_FILE });
       renameSync(`${this.path}.new`, this.path);
@@ -69,7 +53,7 @@ export class KnownArchives {
    * Reads the file on every call, so that deleting it takes effect without a restart.
    * A missing or corrupt file counts as empty.
    */
-  #read(): Contents {
+  read(): Contents {
     try {
       return { ...JSON.parse(readFileSync(this.path, "utf8")) };
     } catch {

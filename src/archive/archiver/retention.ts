@@ -52,7 +52,7 @@ export async function removeExpired(archive: Archive, keepMs: number): Promise<v
   for (const key of expired) if (!isManifest(key)) await archive.remove(key);
   for await (const object of archive.logs(0)) {
     if (object.last > first.index) break;
-    await archive.removeLog(object);
+    await archive.remove(archive.logKey(object));
   }
 }
 

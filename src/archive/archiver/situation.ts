@@ -75,3 +75,12 @@ export function nextSituation(before: Situation, observation: Observation): Situ
     nowMs - sinceMs >= waitMs ? `the archive lacks the log from entry ${end + 1} on` : null;
   return { kind: "needsCopy", missing: { first: end + 1, reason }, loss, sinceMs, waitMs };
 }
+
+/** Describes a fork to the cluster whose history the archive no longer matches. */
+export function foreignHistoryText(index: LogIndex): string {
+  return (
+    `the archive's history differs from this cluster's from entry ${index} or later: a copy of a data directory was ` +
+    "started with the same archive. This node has stopped archiving. If this cluster is the right one, stop its nodes, " +
+    "run balsa recover on one of them, and add the others again; the cluster then starts a new archive"
+  );
+}
