@@ -42,7 +42,7 @@ export function includesRole(own: Role, needed: Role): boolean {
 }
 
 export function permissionDenied(user: string, needed: Role): Failure {
-  const message = `user ${user} does not have permission: this request needs the role ${needed} (balsa user add ${user} --role ${needed})`;
+  const message = `user ${user} needs the role ${needed} for this request (balsa user add ${user} --role ${needed})`;
   return failure("PERMISSION_DENIED", message, "not-applied", { user, needed });
 }
 
