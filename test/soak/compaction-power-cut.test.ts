@@ -10,6 +10,7 @@ import { FaultCluster } from "../support/cluster.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
+import { untilDropped } from "../support/log-compaction.ts";
 
 const TAIL = 40;
 
@@ -38,6 +39,11 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   it("no acknowledged write is lost in a power cut of all nodes after their logs were cut", async () => {
     cluster = await start();
     const load = new Load(cluster, { seed, paceMs: 5 });
+    // A busy node checkpoints rarely, and drops no entries before that.
+    await load.start();
+    await load.progress(400);
+    await load.stop();
+    for (const id of cluster.ids) await untilDropped(TAIL, () => cluster.logOf(id));
     for (let round = 0; round < 3; round += 1) {
       await load.start();
       await load.progress(400);
@@ -46,7 +52,6 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
       await cluster.restart(...cluster.ids);
       await cluster.recovered();
     }
-    expect(cluster.ids.every((id) => has(id, "dropped the oldest log entries"))).toBe(true);
     await load.readAll();
     load.expectNoAnomalies();
     assertLinearizable(register, load.registers.operations());
@@ -74,11 +79,16 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);
-    for (let at = 0; at < 500; at += 50)
-      await Promise.all(Array.from({ length: 50 }, () => insert.run()));
-    await until("a shorter log", () => {
-      return cluster.ids.every((id) => id === away || has(id, "dropped the oldest log entries"));
-    });
+    const insertRows = async (rows: number) => {
+      for (let at = 0; at < rows; at += 50)
+        await Promise.all(Array.from({ length: 50 }, () => insert.run()));
+    };
+    await insertRows(500);
+    const { index } = await insert.run();
+    await insertRows(50);
+    // The leader first drops only the entries that the node has, and keeps the rest until it considers the node unreachable.
+    for (const id of cluster.ids)
+      if (id !== away) await untilDropped(index, () => cluster.logOf(id));
     await cluster.restart(away);
     await until(message, () => has(away, message));
     // A later checkpoint would hide a missing sync.
@@ -91,7 +101,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     await cluster.restart(...cluster.ids);
     await cluster.recovered();
     await insert.run();
-    expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 501 });
+    expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 552 });
     await cluster.caughtUp();
     expect(new Set(await cluster.contents()).size).toBe(1);
   });
