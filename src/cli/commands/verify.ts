@@ -21,7 +21,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
     "compare the contents of all nodes at one log index, table by table, while the cluster stays online",
   );
-  connectionOptions(command, "for receiving more data from a node", 30_000);
+  connectionOptions(command, "for finding the leader, and for more data from a node", 30_000);
   command
     .option("--deep", "also check each database file for damage (PRAGMA integrity_check)")
     .option("--json", "print the result as JSON")

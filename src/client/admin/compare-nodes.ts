@@ -14,7 +14,7 @@ import { routeTo, untilRelayed } from "./survey.ts";
 
 export interface ReadContentsOptions extends SecurityOptions {
   readonly endpoints: readonly string[];
-  /** Timeout without data from a node, in milliseconds. */
+  /** Timeout for finding the leader, and for receiving data from a node, in milliseconds. */
   readonly silenceMs: number;
   /** Also check each database file for damage. Default false. */
   readonly deep?: boolean;
@@ -33,8 +33,6 @@ export interface ReadProgress {
   readonly total: number;
 }
 
-/** Time limit for finding the leader and starting a transaction there. */
-const LEADER_MS_MAX = 10_000;
 /** Longest time for which writes are blocked. */
 const HOLD_MS_MAX = 2_000;
 /** Attempts to take all snapshots at one log index; an election or a change of members can prevent one. */
@@ -44,7 +42,7 @@ const ATTEMPTS_MAX = 3;
 export async function readContents(options: ReadContentsOptions): Promise<NodeContent[]> {
   const { endpoints, signal, deep = false, silenceMs, onProgress, tls, token } = options;
   const security = { tls, token };
-  const leader = { endpoints, ...security, deadlineMs: LEADER_MS_MAX };
+  const leader = { endpoints, ...security, deadlineMs: silenceMs };
   const admin = new ClusterAdmin(leader);
   const db = connect(leader);
   try {
