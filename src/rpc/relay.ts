@@ -14,7 +14,7 @@ import {
   type UntypedHandleCall,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { openChannel } from "../client/connection/channel.ts";
+import { KEEPALIVE_OPTIONS, openChannel, STREAM_OPTIONS } from "../client/connection/channel.ts";
 import { type Failure, failure } from "../model/errors.ts";
 import type { NodeService } from "../ports/node-service.ts";
 import type { Method } from "../wire/codec.ts";
@@ -45,15 +45,6 @@ const ROUTE = /^(?:leader|[1-9]\d{0,14}(?:,[1-9]\d{0,14})?)$/;
 const WINDOW_BYTES = 64 * 1024;
 /** How long a channel without calls stays open. */
 const IDLE_MS = 5_000;
-
-const CHANNEL_OPTIONS = {
-  "grpc.enable_retries": 0,
-  "grpc.enable_channelz": 0,
-  "grpc.service_config_disable_resolution": 1,
-  "grpc.max_receive_message_length": -1,
-  "grpc.keepalive_time_ms": 5_000,
-  "grpc.keepalive_timeout_ms": 5_000,
-};
 
 const STOPPING = failure("UNAVAILABLE", "the node that relays the call is stopping", "unknown");
 
@@ -261,7 +252,7 @@ export class Relay {
     const key = `${address} ${delegation}`;
     const tls = this.#parts.tls?.credentialsFor(address)?.withToken(delegation) ?? null;
     const channel = this.#channels.get(key) ?? {
-      client: openChannel(address, tls, CHANNEL_OPTIONS),
+      client: openChannel(address, tls, { ...STREAM_OPTIONS, ...KEEPALIVE_OPTIONS }),
       calls: 0,
     };
     this.#channels.set(key, channel);

@@ -1,12 +1,19 @@
 /** Calls that one node relays to another. */
 
 import { once } from "node:events";
+import {
+  type ClientHttp2Session,
+  connect as connectHttp2,
+  createServer as createHttp2Server,
+} from "node:http2";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { pipeline } from "node:stream";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { NodeCalls } from "../../src/client/admin/survey.ts";
 import { openChannel } from "../../src/client/connection/channel.ts";
-import { ClusterAdmin } from "../../src/client/index.ts";
+import { Connection } from "../../src/client/connection/connection.ts";
+import { ClusterAdmin, connect as connectClient } from "../../src/client/index.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import { formatAddress, parseAddress } from "../../src/rpc/addresses.ts";
 import type { RunningServer } from "../../src/rpc/server.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../src/wire/generated/methods.ts";
@@ -168,3 +175,60 @@ test.each([
   const { nodes } = await admin.status();
   expect(nodes.map(({ status }) => status?.id).sort()).toEqual([1, 2]);
 });
+
+/** Starts a load balancer that chooses a node for each call, as nginx does. Returns its address. */
+async function balancerOfCalls(choose: () => FakeNode): Promise<string> {
+  const ignore = () => {};
+  const sessions: ClientHttp2Session[] = [];
+  const balancer = createHttp2Server().on("stream", (call, headers) => {
+    const session = connectHttp2(`http://${choose().current.address}`).on("error", ignore);
+    sessions.push(session);
+    const next = session.request(headers);
+    next.on("response", (response) => {
+      if (call.destroyed) return;
+      const isOver = "grpc-status" in response;
+      call.respond(response, { endStream: isOver, waitForTrailers: !isOver });
+      if (!isOver) next.pipe(call);
+    });
+    next.on("trailers", (trailers) => call.on("wantTrailers", () => call.sendTrailers(trailers)));
+    call.on("error", ignore).pipe(next.on("error", ignore));
+  });
+  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  closeLater(async () => {
+    for (const session of sessions) session.destroy();
+    balancer.close();
+  });
+  return `127.0.0.1:${(balancer.address() as AddressInfo).port}`;
+}
+
+test("a client reaches the leader although every second call goes to a removed node", async () => {
+  const removed = await outsider({ id: 4, leader: 0, role: "follower" });
+  removed.isRemoved = true;
+  let calls = 0;
+  const endpoint = await balancerOfCalls(() => (calls++ % 2 === 0 ? follower : removed));
+  const db = connectClient({ endpoints: [endpoint], discover: false });
+  closeLater(() => db.close({ deadlineMs: 0 }));
+  await db.exec("DELETE FROM t", { deadlineMs: 50_000 });
+  expect(leader.executes).toMatchObject([{ action: { kind: "openSession" } }, {}]);
+});
+
+test.each([
+  [0, 2],
+  [0.99, 3],
+])(
+  "with the random number %d, a probe advances a load balancer by %i calls",
+  async (random, copies) => {
+    const choose = vi.fn(() => follower);
+    const owner = { connectionReady: vi.fn(), connectionLost: () => {} };
+    const connection = new Connection(await balancerOfCalls(choose), owner, 50_000);
+    closeLater(async () => connection.close(new BalsaError("CLOSED", "the test has ended")));
+    connection.open();
+    await eventually(() => expect(owner.connectionReady).toHaveBeenCalled());
+    const answer = vi.fn();
+    const dice = vi.spyOn(Math, "random").mockReturnValue(random);
+    connection.probe(50_000, answer);
+    dice.mockRestore();
+    await eventually(() => expect(answer).toHaveBeenCalledOnce());
+    await eventually(() => expect(choose).toHaveBeenCalledTimes(1 + copies));
+  },
+);

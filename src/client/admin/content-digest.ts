@@ -58,7 +58,7 @@ export class ContentDigest {
   constructor(options: ContentDigestOptions) {
     this.#options = options;
     const { endpoint, deep, silenceMs } = options;
-    this.#client = openChannel(endpoint, openCredentials(options), { "grpc.enable_channelz": 0 });
+    this.#client = openChannel(endpoint, openCredentials(options));
     this.#call = this.#client.makeBidiStreamRequest(
       CLUSTER_METHODS.digest.path,
       same,

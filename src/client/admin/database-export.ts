@@ -39,7 +39,6 @@ export async function exportDatabase(
   const client = openChannel(endpoint, openCredentials(options), {
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": 10_000,
-    "grpc.enable_channelz": 0,
   });
   const request = ExportRequestCodec.encode({ stale });
   const path = CLUSTER_METHODS.export.path;

@@ -58,7 +58,7 @@ export class NodeCalls {
     const { endpoint, node, cluster } = route;
     const kept = this.#kept.get(endpoint);
     const isReady = kept?.getChannel().getConnectivityState(false) === connectivityState.READY;
-    const client = isReady ? kept : openChannel(endpoint, this.#tls, { "grpc.enable_channelz": 0 });
+    const client = isReady ? kept : openChannel(endpoint, this.#tls);
     let keeps = false;
     try {
       const bytes = await new Promise<Buffer>((resolve, reject) => {

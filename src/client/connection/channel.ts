@@ -20,6 +20,21 @@ const COMMON_OPTIONS = {
   "grpc.use_local_subchannel_pool": 1,
   // As other database drivers do, ignore http_proxy, https_proxy and grpc_proxy.
   "grpc.enable_http_proxy": 0,
+  "grpc.enable_channelz": 0,
+};
+
+/** Options for channels that carry SQL streams. The client does its own retries, and the nodes limit the message size. */
+export const STREAM_OPTIONS = {
+  "grpc.enable_retries": 0,
+  "grpc.service_config_disable_resolution": 1,
+  "grpc.max_receive_message_length": -1,
+  "grpc.max_send_message_length": -1,
+};
+
+/** Options with which a node detects a dead connection to another node. */
+export const KEEPALIVE_OPTIONS = {
+  "grpc.keepalive_time_ms": 5_000,
+  "grpc.keepalive_timeout_ms": 5_000,
 };
 
 /**
@@ -29,7 +44,7 @@ const COMMON_OPTIONS = {
 export function openChannel(
   address: string,
   tls: ChannelTls | null,
-  options: ChannelOptions,
+  options: ChannelOptions = {},
 ): Client {
   const { Client, ChannelCredentials, CallCredentials } = grpcClasses();
   const own = { ...COMMON_OPTIONS, ...options };

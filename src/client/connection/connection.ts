@@ -38,7 +38,8 @@ import {
   tlsError,
 } from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "./call.ts";
-import { callUnary, openChannel } from "./channel.ts";
+import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
+import { HOPELESS } from "./retry.ts";
 
 /** A frame is closed when it has grown this large; a single larger request travels alone. */
 const FRAME_BYTES = 900 * 1024;
@@ -53,14 +54,7 @@ const FRAMES_UNDER_WAY_MAX = 2;
 const READS_MIN = 32;
 const WRITES_MIN = 128;
 
-const CHANNEL_OPTIONS = {
-  "grpc.enable_retries": 0,
-  "grpc.enable_channelz": 0,
-  "grpc.service_config_disable_resolution": 1,
-  "grpc.max_receive_message_length": -1,
-  "grpc.max_send_message_length": -1,
-  "grpc-node.flow_control_window": 1024 * 1024,
-};
+const CHANNEL_OPTIONS = { ...STREAM_OPTIONS, "grpc-node.flow_control_window": 1024 * 1024 };
 
 export interface ConnectionOwner {
   connectionReady(connection: Connection): void;
@@ -238,9 +232,23 @@ export class Connection {
     this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer);
   }
 
-  /** The same through the nodes that the stream passes: a load balancer may send the call to another one. */
+  /**
+   * Requests the status along the route of the stream, and reports the first conclusive answer.
+   * A load balancer may pass the request to a node that cannot relay it, so it gets two or three copies. The number is random
+   * because a fixed sequence of calls can stay in step with round robin, and reach the same useless node on every attempt.
+   */
   probe(timeoutMs: number, answer: Answer<StatusResponse>): void {
-    this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer, this.#route);
+    let pending = this.isIndirect ? 2 + Math.round(Math.random()) : 1;
+    const answered: Answer<StatusResponse> = (error, status) => {
+      pending -= 1;
+      if (pending < 0 || (pending > 0 && error !== null && !HOPELESS.has(error.code))) return;
+      pending = 0;
+      for (const copy of copies) copy?.cancel();
+      answer(error, status);
+    };
+    const copies = Array.from({ length: pending }, () =>
+      this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answered, this.#route),
+    );
   }
 
   /** Waits until the archive contains all log entries up to `index`. Answers like `status`. */
@@ -257,14 +265,14 @@ export class Connection {
     timeoutMs: number,
     answer: Answer<T>,
     route?: string,
-  ): void {
+  ): { cancel(): void } | null {
     const client = this.#client;
     if (client === null || this.#state === "lost") {
       nextTick(answer, this.#lostBecause, null);
-      return;
+      return null;
     }
     const target = { node: route, cluster: this.clusterId ?? undefined };
-    callUnary(
+    return callUnary(
       client,
       { path: method.path, request: method.request.encode(request), timeoutMs, ...target },
       method.response.decode,

@@ -9,6 +9,7 @@ import {
   type Receipt,
   unexpected,
 } from "../../client/connection/call.ts";
+import { KEEPALIVE_OPTIONS } from "../../client/connection/channel.ts";
 import { Connection } from "../../client/connection/connection.ts";
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
@@ -36,8 +37,6 @@ const DEPOSED_MS = 300;
 const GRACE_MS = 500;
 /** How often deadlines are checked: thousands of timers would cost more than the precision is worth. */
 const SWEEP_MS = 100;
-/** Detects a leader that can no longer be reached. */
-const KEEPALIVE = { "grpc.keepalive_time_ms": 5_000, "grpc.keepalive_timeout_ms": 5_000 };
 
 export interface ForwardedCall extends ExecuteCall {
   /** See `Caller`. */
@@ -145,7 +144,7 @@ export class Forwarder {
       },
     };
     const tls = this.#parts.tls?.credentialsFor(leader)?.withToken(delegation) ?? null;
-    const connection = new Connection(leader, owner, CONNECT_MS, tls, KEEPALIVE);
+    const connection = new Connection(leader, owner, CONNECT_MS, tls, KEEPALIVE_OPTIONS);
     this.#connections.set(key, connection);
     connection.open();
     return connection;
