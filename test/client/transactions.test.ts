@@ -319,26 +319,19 @@ test("a transaction's sequence number is not acknowledged before its outcome is 
 });
 
 test("writes through db inside the function are refused, because they would wait for the transaction", async () => {
-  let detached: Promise<unknown> = Promise.resolve();
-  const ended = new Promise<void>((resolve) => {
-    detached = db
-      .transaction(async () => {
-        for (const call of [
-          db.prepare("INSERT INTO t VALUES (1)").run(),
-          db.prepare("INSERT INTO t VALUES (1) RETURNING n").get(),
-          db.exec("DELETE FROM t"),
-          db.batch([{ sql: "DELETE FROM t" }]),
-          db.with({ deadlineMs: 50 }).transaction(async () => {}),
-        ]) {
-          await expect(call).rejects.toMatchObject({ code: "NESTED_CALL" });
-        }
-        await db.with({ consistency: "stale" }).prepare("SELECT 1").get();
-        setTimeout(resolve, 0);
-      })
-      .then(() => db.exec("DELETE FROM t"));
+  await db.transaction(async () => {
+    for (const call of [
+      db.prepare("INSERT INTO t VALUES (1)").run(),
+      db.prepare("INSERT INTO t VALUES (1) RETURNING n").get(),
+      db.exec("DELETE FROM t"),
+      db.batch([{ sql: "DELETE FROM t" }]),
+      db.with({ deadlineMs: 50 }).transaction(async () => {}),
+    ]) {
+      await expect(call).rejects.toMatchObject({ code: "NESTED_CALL" });
+    }
+    await db.with({ consistency: "stale" }).prepare("SELECT 1").get();
   });
-  await ended;
-  await detached;
+  await db.exec("DELETE FROM t");
   expect(leader.of("execute")).toHaveLength(1);
 });
 

@@ -91,7 +91,7 @@ test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR turns colors of
   await until(
     async () =>
       (await cluster.admin.activity()).requests.some(
-        ({ kind, ageMs }) => kind === "read" && ageMs > 50,
+        ({ kind, state, ageMs }) => kind === "read" && state === "running" && ageMs > 50,
       ),
     () => "the read has not begun",
   );
