@@ -13,7 +13,10 @@ const SQLITE = "node_modules/better-sqlite3";
 const run = promisify(execFile);
 const readJson = (...path: string[]) => JSON.parse(readFileSync(join(...path), "utf8"));
 
-/** Builds below this checkout, so that packages resolve to its node_modules unless the release has its own. @returns the folder */
+/**
+ * Builds below this checkout, so that packages resolve to its node_modules unless the release has its own.
+ * @returns the folder of the build
+ */
 export async function buildPreviousRelease(): Promise<string> {
   const commit = readFileSync(new URL("previous-release.txt", import.meta.url), "utf8").trim();
   const dir = join(ROOT, "build/previous-release");
@@ -39,7 +42,7 @@ export async function buildPreviousRelease(): Promise<string> {
   return dir;
 }
 
-/** Installs nothing if this checkout has the release's packages. better-sqlite3 is shared if possible: it compiles for minutes. */
+/** Installs the release's packages unless this checkout has them. Shares better-sqlite3, which takes minutes to compile. */
 async function installPackages(dir: string): Promise<void> {
   const installed = (path: string): string | undefined => {
     return existsSync(join(ROOT, path)) ? readJson(ROOT, path, "package.json").version : undefined;
