@@ -1,4 +1,4 @@
-/** The program of all child processes. Loads all modules, then waits for its role, so that a spare process starts fast. */
+/** Entry point of every child process. It loads all modules before it is assigned a role, so that a spare starts quickly. */
 
 import { join } from "node:path";
 import { unreachable } from "../std/invariant.ts";
@@ -13,7 +13,7 @@ import { StateMachine } from "./state-machine/state-machine.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
 import { runWriter } from "./writer/writer-main.ts";
 
-// SQLite takes the mode of a new database, and of its temporary files, from here.
+// The umask determines the permissions of new database files and SQLite's temporary files.
 process.umask(0o077);
 const given = awaitRole();
 const path = join(given.dir, "main.db");

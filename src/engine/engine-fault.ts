@@ -1,14 +1,14 @@
 /**
- * Distinguishes errors of a statement, which are the same on every node, from faults of the file or the machine.
+ * Distinguishes statement errors, which are the same on every node, from faults in the file or the host.
  *
- * A fault ends the writer process. It is not an answer to the statement, which may succeed on another node.
+ * A fault terminates the writer process. It is not reported as the statement's result, which may be a success on another node.
  */
 
 import Database from "better-sqlite3";
 import { BalsaError, type Failure, failure, SqlError, toFailure } from "../model/errors.ts";
 import { runbookOf } from "../model/problems.ts";
 
-/** Ends the process. The next one starts from the file and the log. */
+/** An error that terminates the writer process. The next writer recovers from the database file and the log. */
 export class EngineFault extends Error {
   override readonly name = "EngineFault";
   /** SQLite's extended code, or "ENGINE". */
@@ -24,8 +24,8 @@ export class EngineFault extends Error {
 export class FileChanged extends EngineFault {}
 
 /**
- * Primary result codes of faults. All others are errors of the statement. So is SQLITE_LOCKED: this connection shares no cache,
- * so only the statement itself can cause it, for example if it reads an R*Tree while a trigger writes to it.
+ * Primary result codes that indicate a fault. All others are statement errors, including SQLITE_LOCKED: the connection has no
+ * shared cache, so only the statement itself can cause it, for example by reading an R*Tree while a trigger writes to it.
  */
 const FAULTS: ReadonlyMap<string, number> = new Map([
   ["PERM", 3],
@@ -42,17 +42,17 @@ const FAULTS: ReadonlyMap<string, number> = new Map([
   ["NOLFS", 22],
   ["NOTADB", 26],
 ]);
-/** Exceptions: a statement causes them by the content of a virtual table or of sqlite_sequence. */
+/** These codes are not faults, because a statement can cause them through the contents of a virtual table or sqlite_sequence. */
 const STATEMENT_ERRORS: ReadonlySet<string> = new Set([
   "SQLITE_CORRUPT_VTAB",
   "SQLITE_CORRUPT_SEQUENCE",
 ]);
-/** better-sqlite3's name for an extended code that it does not know. */
+/** The name that better-sqlite3 gives to an extended code it does not recognize. */
 const UNNAMED = /^UNKNOWN_SQLITE_ERROR_(\d+)$/;
 
 /**
- * Applies an entry, and returns SQLite's error if the file is corrupt. The node treats it like other effects that differ from the
- * leader's: it fetches the database from another node.
+ * Applies an entry, and returns SQLite's error message if the file is corrupt. The node treats corruption like any other
+ * divergence from the leader: it fetches the database from another node.
  */
 export function orCorruption<T>(apply: () => T): T | string {
   try {
@@ -68,7 +68,7 @@ export function isSqliteError(error: unknown): error is Error & { readonly code:
   return error instanceof Database.SqliteError;
 }
 
-/** A constraint was violated, or a trigger raised an error. */
+/** Whether the error is a constraint violation or was raised by a trigger. */
 export function isViolation(error: unknown): error is Error & { readonly code: string } {
   return isSqliteError(error) && primaryCode(error.code) === "CONSTRAINT";
 }
@@ -84,7 +84,7 @@ function primaryCode(code: string): string {
   return code.split("_")[1] ?? "";
 }
 
-/** The failure to report if disk space or memory ran out; null for other errors. */
+/** Returns the failure to report if disk space or memory ran out, or null for other errors. */
 export function toExhaustion(error: unknown, statementIndex: number): Failure | null {
   if (!isSqliteError(error)) return null;
   const primary = primaryCode(error.code);
@@ -97,7 +97,7 @@ export function toExhaustion(error: unknown, statementIndex: number): Failure | 
   return { ...sqliteFailure(error), statementIndex };
 }
 
-/** The failure to report for a statement's error. @throws EngineFault for a fault, and errors of other kinds unchanged */
+/** Converts a statement error to a failure, and rethrows unrelated errors. @throws EngineFault if the error is a fault */
 export function toStatementFailure(error: unknown, statementIndex: number): Failure {
   if (error instanceof BalsaError || error instanceof SqlError) {
     return { ...toFailure(error), statementIndex: error.statementIndex || statementIndex };

@@ -1,8 +1,8 @@
 /**
- * The state machine of a real node: one writer process and a few reader processes on one data directory.
+ * The production engine: one writer process and a few reader processes that share a data directory.
  *
- * The node's own process must never open the database file: closing it would release the POSIX locks of all its other users in
- * the process.
+ * The node's own process must never open the database file, because closing it would release every POSIX lock that the process
+ * holds on that file.
  */
 
 import { join } from "node:path";
@@ -23,7 +23,7 @@ import { contentCodec, verdictCodec } from "./state-machine/majority-verdict.ts"
 import { WriterClient } from "./writer/writer-client.ts";
 
 export interface ProcessEngineOptions {
-  /** The data directory: holds `main.db` and `writer.lock`. Must exist. */
+  /** The data directory, which contains `main.db` and `writer.lock`. It must already exist. */
   readonly dir: string;
   readonly logger: Logger;
   readonly limits?: Limits;
@@ -31,37 +31,37 @@ export interface ProcessEngineOptions {
   readonly engineVersion?: string;
   /** See StateMachineOptions. */
   readonly engine?: string;
-  /** Mode of a new database file. Default none. */
+  /** The auto-vacuum mode of a new database file. Defaults to "none". */
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
-  /** Number of reader processes that always run. 1 to readersMax, default 1. */
+  /** Minimum number of reader processes, from 1 to `readersMax`. Defaults to 1. */
   readonly readersMin?: number;
-  /** Maximum number of reader processes. Default 4. */
+  /** Maximum number of reader processes. Defaults to 4. */
   readonly readersMax?: number;
-  /** A streamed read fails with SNAPSHOT_TOO_OLD after this time. Milliseconds, default 60,000. */
+  /** Milliseconds after which a streamed read fails with SNAPSHOT_TOO_OLD. Defaults to 60,000. */
   readonly snapshotMsMax?: number;
-  /** The same if streamed reads make the WAL grow to this size. Bytes, default 256 MiB. */
+  /** Streamed reads fail with SNAPSHOT_TOO_OLD if they cause the WAL to grow to this many bytes. Defaults to 256 MiB. */
   readonly snapshotBytesMax?: number;
-  /** Time that a new writer waits for the old one to exit. Milliseconds, default 10,000. */
+  /** How long a new writer waits for the old one to exit, in milliseconds. Defaults to 10,000. */
   readonly lockWaitMs?: number;
-  /** A busy writer checkpoints at this size of the WAL, or after 2 s at an eighth of it. Bytes, default 64 MiB. */
+  /** A busy writer checkpoints when the WAL reaches this many bytes, or an eighth of that after 2 s. Defaults to 64 MiB. */
   readonly walBytesMax?: number;
-  /** A copy for another node is deleted this long after its last use. Milliseconds, default 120,000. */
+  /** How long a copy made for another node is kept after its last use, in milliseconds. Defaults to 120,000. */
   readonly copyKeepMs?: number;
-  /** Keep a spare process, to replace another one quickly. Default true. */
+  /** Whether to keep a spare process, so that a child can be replaced quickly. Defaults to true. */
   readonly reserve?: boolean;
-  /** Loaded by all processes that open the database. Default none. */
+  /** Extensions to load in every process that opens the database. None are loaded by default. */
   readonly extensions?: readonly KnownExtension[];
-  /** For tests: the program of the child processes. */
+  /** Overrides the command that starts child processes in tests. */
   readonly command?: readonly string[];
 }
 
 const MIB = 1024 * 1024;
-/** Timeout for copying or checking a database, far more than a healthy disk needs. */
+/** Timeout for copying or checking a database. A healthy disk needs far less time. */
 const SNAPSHOT_TASK_MS_MAX = 3_600_000;
 
-/** The first process is the first writer. Readers start when it is ready. */
+/** Runs SQLite in child processes. The writer starts first, and the readers start once it is ready. */
 export class ProcessEngine implements Engine, Compactor {
   readonly verdicts = verdictCodec;
   readonly contents = contentCodec;
@@ -73,10 +73,10 @@ export class ProcessEngine implements Engine, Compactor {
   readonly #snapshots: ProcessSnapshotFiles;
   readonly #snapshotMsMax: number;
   readonly #snapshotBytesMax: number;
-  /** Those that have not exited yet. */
+  /** Writers that have not exited yet. */
   readonly #writers = new Set<WriterClient>();
   #onNoWriter: (() => void) | null = null;
-  /** When readers began to prevent complete checkpoints; null while they do not. */
+  /** When readers started blocking complete checkpoints, or null if they are not blocking them. */
   #pinnedSinceMs: number | null = null;
 
   constructor(options: ProcessEngineOptions) {
@@ -106,12 +106,12 @@ export class ProcessEngine implements Engine, Compactor {
     });
   }
 
-  /** Process id of the spare process; 0 if there is none. */
+  /** Process ID of the spare process, or 0 if there is none. */
   get reservePid(): number {
     return this.#supply.reservePid;
   }
 
-  /** Process id of the newest writer; 0 if there is none. */
+  /** Process ID of the newest writer, or 0 if there is none. */
   get writerPid(): number {
     return [...this.#writers].at(-1)?.pid ?? 0;
   }
@@ -125,25 +125,25 @@ export class ProcessEngine implements Engine, Compactor {
   }
 
   /**
-   * Finishes the installation of a snapshot that a crash has interrupted, and removes old files. Call it before the first writer.
-   * `base`: the last entry that the log has dropped. `holds`: whether an entry is in the log, or is `base`.
+   * Completes a snapshot installation that was interrupted by a crash, and removes stale files. Call it before opening a writer.
+   * `base` is the last entry compacted from the log. `holds` returns whether an entry is in the log or is `base`.
    */
   async recover(base: EntryId, holds: (mark: EntryId) => boolean): Promise<void> {
     await this.#directory.recover(base, holds);
     await this.#snapshots.load();
   }
 
-  /** Whether the database file was changed since a node closed it. Call it before the first writer. */
+  /** Checks whether the database file has changed since a node closed it. Call it before opening a writer. */
   checkFile(): FileCheck {
     return this.#seal.check();
   }
 
-  /** Checks the file, and returns its last applied entry. Call it before the first writer. @throws Error with the problem */
+  /** Checks the file and returns its last applied entry. Call it before opening a writer. @throws Error if the check fails */
   inspectFile(): Promise<EntryId> {
     return this.#snapshots.inspect();
   }
 
-  /** Accepts the file as it is now. */
+  /** Accepts the file in its current state. */
   acceptFile(): void {
     this.#seal.forget();
   }
@@ -151,7 +151,7 @@ export class ProcessEngine implements Engine, Compactor {
   compact(done: Completion<EntryId>): { cancel(): void } {
     let copying: { cancel(): void } | null = null;
     let isCancelled = false;
-    // A writer that was killed may still commit, and the copy must contain that.
+    // A killed writer may still finish a commit, which the copy must include.
     this.#whenNoWriter(() => {
       copying = this.#snapshots.compact(done);
       if (isCancelled) copying.cancel();
@@ -184,7 +184,7 @@ export class ProcessEngine implements Engine, Compactor {
     this.#pool.suspend(() => this.#snapshots.suspend(() => this.#whenNoWriter(swap)));
   }
 
-  /** Ends the snapshot tasks. Call it after writers and readers were closed. */
+  /** Stops the snapshot tasks. Call it after the writers and readers have been closed. */
   close(done: () => void): void {
     this.#snapshots.close(done);
   }
@@ -197,7 +197,7 @@ export class ProcessEngine implements Engine, Compactor {
   openWriter(events: WriterEvents): Writer & Pick<WriterClient, "pid"> {
     const writer: WriterClient = new WriterClient(this.#supply, {
       ready: (state) => {
-        // A file that another program has changed is not read.
+        // Do not start readers on a file that another program has modified.
         if (state.changed === undefined) this.#pool.start();
         events.ready(state);
       },
@@ -213,10 +213,10 @@ export class ProcessEngine implements Engine, Compactor {
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
       copierFailed: (why) => {
-        this.#logger.warn({ why }, "the writer copies its WAL by itself: writes wait for it");
+        this.#logger.warn({ why }, "background checkpointing failed, so writes will wait for checkpoints");
       },
       unsealed: (why) => {
-        const lost = "main.db has no seal: the next start cannot tell whether it was changed";
+        const lost = "cannot seal main.db, so the next start will not detect changes made by other programs";
         this.#logger.warn({ why }, lost);
       },
       pinned: (bytes) => this.#pinned(writer, bytes),
@@ -234,9 +234,9 @@ export class ProcessEngine implements Engine, Compactor {
     return writer;
   }
 
-  /** Ends streamed reads that prevent complete checkpoints for too long: overlapping ones could do so for ever. */
+  /** Aborts streamed reads that block complete checkpoints for too long. Overlapping reads could block them indefinitely. */
   #pinned(writer: WriterClient, bytes: number): void {
-    // A digest holds a snapshot too, so ending the streams would not help.
+    // Computing a digest also holds a snapshot, so aborting the streams would not help.
     if (this.#snapshots.isDigesting) return;
     const nowMs = performance.now();
     this.#pinnedSinceMs ??= nowMs;

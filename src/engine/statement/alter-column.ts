@@ -1,7 +1,7 @@
 /**
- * libSQL's `ALTER TABLE t ALTER COLUMN c TO c definition`, which drizzle-kit sends, and which SQLite does not have.
+ * Implements libSQL's `ALTER TABLE t ALTER COLUMN c TO c definition`, which drizzle-kit sends but SQLite does not support.
  *
- * It is executed as ordinary statements that rebuild the table, so SQLite checks all rows (docs/decisions/libsql.md).
+ * It runs as ordinary statements that rebuild the table, so SQLite validates every row (docs/decisions/libsql.md).
  */
 
 import type { Database } from "better-sqlite3";
@@ -18,7 +18,7 @@ import {
 import { rowidName } from "../content/table-reader.ts";
 import type { StatementShape } from "./statement-shape.ts";
 
-/** Names are in lower case. */
+/** A parsed ALTER COLUMN statement. All names are lowercase. */
 export interface ColumnChange {
   readonly table: string;
   readonly column: string;
@@ -31,21 +31,21 @@ interface SchemaRow {
   readonly sql: string;
 }
 
-/** Constraints that libSQL does not let a statement add or remove, by a keyword. */
+/** Constraints that libSQL does not allow a statement to add or remove, indexed by keyword. */
 const FIXED = { primary: "PRIMARY KEY", unique: "UNIQUE", as: "GENERATED" };
 
-/** A value has survived the conversion to the new type if one of these gives it back. */
+/** A value has survived conversion to the new type if one of these expressions reproduces the original. */
 const ORIGINALS: readonly ((column: string) => string)[] = [
   (column) => column,
   (column) => `CAST(${column} AS TEXT)`,
   (column) => `CAST(${column} AS NUMERIC)`,
   (column) => `CAST(CAST(${column} AS INTEGER) AS TEXT)`,
 ];
-/** The name of a constraint, which SQLite puts into its error. */
+/** This message is used as a constraint name, which SQLite includes in its error. */
 const LOSS =
   "the new type would change a stored value, such as '007' to 7: UPDATE those values first";
 
-/** Null for any other statement, and for a malformed one, which SQLite then refuses. */
+/** Parses ALTER COLUMN. Returns null for other statements and for malformed ones, which SQLite then rejects. */
 export function columnChangeOf({ verb, explain, text }: StatementShape): ColumnChange | null {
   if (verb !== "alter" || explain) return null;
   const all = tokenize(text);
@@ -59,10 +59,10 @@ export function columnChangeOf({ verb, explain, text }: StatementShape): ColumnC
 }
 
 /**
- * Statements that copy the rows away, create the table again, and copy them back. They rename nothing, so views, other tables'
- * triggers and foreign keys stay as they are. They rely on DROP TABLE keeping the rows that refer to the table (drop-table.ts).
+ * Returns statements that copy the rows out, recreate the table, and copy the rows back. Nothing is renamed, so views, foreign
+ * keys and other tables' triggers are unaffected. This relies on DROP TABLE preserving child rows (drop-table.ts).
  *
- * @throws SqlError if the table or column does not exist; BalsaError REFUSED for a change that libSQL refuses too
+ * @throws SqlError if the table or column does not exist; BalsaError REFUSED for a change that libSQL also rejects
  */
 export function rebuildStatements(database: Database, change: ColumnChange): string[] {
   const objects = database
@@ -89,7 +89,7 @@ export function rebuildStatements(database: Database, change: ColumnChange): str
     .pluck(true)
     .get(table.name);
   const rowid = isWithoutRowid ? undefined : rowidName(columns);
-  // Of the rowid and a column that is its alias, SQLite takes the later one.
+  // If the list contains both the rowid and its alias, SQLite uses whichever comes last.
   const list = [...(rowid === undefined ? [] : [rowid]), ...stored];
   const [name, copy] = [quoteName(table.name), quoteName(`${table.name} before ALTER COLUMN`)];
   const hasSequence = [table.sql, created].every((sql) =>
@@ -105,7 +105,7 @@ export function rebuildStatements(database: Database, change: ColumnChange): str
     `DROP TABLE ${name}`,
     created,
     ...(hasSequence ? sequenceStatements(database, table.name) : []),
-    // The table's own ON CONFLICT could leave rows out.
+    // Override the table's own ON CONFLICT clause, which could skip rows.
     `INSERT OR ABORT INTO ${name} (${list.join()}) SELECT ${copied} FROM ${copy}`,
     ...(at < 0
       ? []
@@ -117,7 +117,7 @@ export function rebuildStatements(database: Database, change: ColumnChange): str
   ];
 }
 
-/** The CREATE TABLE with a new definition for the column at this position. */
+/** Returns the CREATE TABLE statement with a new definition for the column at this position. */
 function withDefinition(sql: string, position: number, change: ColumnChange): string {
   const { column, definition } = change;
   const tokens = tokenize(sql);
@@ -142,7 +142,7 @@ function withDefinition(sql: string, position: number, change: ColumnChange): st
   return `${sql.slice(0, first.end)}${definition.slice(name?.end)}${sql.slice(last.end)}`;
 }
 
-/** DROP TABLE forgets the largest rowid that an AUTOINCREMENT has ever used. */
+/** Returns statements that restore the table's AUTOINCREMENT counter, which DROP TABLE discards. */
 function sequenceStatements(database: Database, name: string): string[] {
   const select =
     "SELECT quote(name) || ', ' || quote(seq) FROM main.sqlite_sequence WHERE name = ?";
@@ -150,7 +150,7 @@ function sequenceStatements(database: Database, name: string): string[] {
   return rows.map((row) => `INSERT INTO sqlite_sequence (name, seq) VALUES (${row})`);
 }
 
-/** Splits the tokens of a list at its commas, up to the parenthesis that closes it. */
+/** Splits a list of tokens at its commas, stopping at the closing parenthesis. */
 function itemsOf(text: string, tokens: readonly Token[]): Token[][] {
   const items: Token[][] = [[]];
   let depth = 0;

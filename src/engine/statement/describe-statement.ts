@@ -1,7 +1,7 @@
 /**
- * `DESCRIBE statement`, Balsa's addition to SQL: a query for the columns of a statement, which is compiled and not executed.
+ * `DESCRIBE statement` is Balsa's extension to SQL. It compiles a statement without executing it and returns its columns.
  *
- * As SQL, it takes the path of any other read: in transactions, for users who may only read, and from other languages.
+ * Because it is SQL, it works like any other read: in transactions, for read-only users, and from other languages.
  */
 
 import type { ColumnDefinition } from "../../model/result.ts";
@@ -12,19 +12,19 @@ import { type StatementShape, shapeOf } from "./statement-shape.ts";
 const CONTROL_VERBS = new Set(["begin", "commit", "end", "rollback", "savepoint", "release"]);
 const FIELDS = ["name", "column", "table", "database", "type"] as const;
 
-/** The statement after the word DESCRIBE; null if the text does not begin with that word. */
+/** Returns the statement that follows DESCRIBE, or null if the text does not begin with that word. */
 export function describedStatement({ text, tokens }: SplitStatement): SplitStatement | null {
   const [first, second] = tokens;
   if (second === undefined || wordOf(text, first) !== "describe") return null;
   return onlyStatement(text.slice(second.start));
 }
 
-/** Balsa or its client executes the statement without compiling it. It has no columns. */
+/** Whether Balsa or its client handles the statement without compiling it. Such a statement has no columns. */
 export function isExecutedByBalsa(shape: StatementShape): boolean {
   return (CONTROL_VERBS.has(shape.verb) && !shape.explain) || columnChangeOf(shape) !== null;
 }
 
-/** A query of constants that returns a row for each column. */
+/** Builds a constant query that returns one row per column. */
 export function descriptionQuery(columns: readonly ColumnDefinition[]): StatementShape {
   const names = FIELDS.map((field, at) => `column${at + 1} AS "${field}"`);
   const rows = (columns.length > 0 ? columns : [null]).map((column) => {

@@ -1,7 +1,7 @@
 /**
- * Refuses writes that read FTS5's internal index tables, which differ between nodes.
+ * Rejects writes that read FTS5's internal index tables, which differ between nodes.
  *
- * The record of an index's structure begins with a counter that depends on what a connection did first. Reads may show it.
+ * An index's structure record starts with a counter that depends on the connection's history. Reads may still return it.
  */
 
 import type { Database } from "better-sqlite3";
@@ -10,13 +10,13 @@ import type { PreparedStatement } from "./prepared-statement.ts";
 import { type Fts5IndexFacts, meets } from "./schema-facts.ts";
 import { programOf } from "./statement-program.ts";
 
-/** @throws BalsaError REFUSED if a virtual table has such a table as its content: what it reads could not be checked */
+/** @throws BalsaError REFUSED if a virtual table uses an FTS5 index table as its content, because its reads cannot be checked */
 export function refuseOverFts5Index({ overFts5Index }: Fts5IndexFacts): void {
   if (overFts5Index === null) return;
-  throw refused(`${overFts5Index} would be over a table in which FTS5 keeps its index, which`);
+  throw refused(`${overFts5Index} would read the table in which FTS5 keeps its index, which`);
 }
 
-/** Whether a read shows such a table. @throws BalsaError REFUSED if a write reads one */
+/** Whether a query reads an FTS5 index table. @throws BalsaError REFUSED if a write reads such a table */
 export function readsFts5Index(
   database: Database,
   prepared: PreparedStatement,
@@ -27,7 +27,7 @@ export function readsFts5Index(
   const writes = prepared.class === "replicated";
   const isNamed = meets(names, facts.fts5Indexes) || meets(strings, facts.fts5Indexes);
   if (!isNamed && !(writes && facts.fts5IndexInTriggers)) return false;
-  // SQLite's program does not show what a virtual table reads.
+  // The bytecode does not show which tables a virtual table reads.
   const isOver = isNamed && verb === "create" && names.has("virtual");
   if (!isOver) {
     prepared.opensFts5Index ??= opensOne(database, prepared, facts);

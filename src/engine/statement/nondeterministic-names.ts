@@ -1,7 +1,7 @@
 /**
- * Refuses writes that use functions, collations or virtual tables of extensions that are not declared deterministic.
+ * Rejects writes that use functions, collations or virtual tables from extensions that are not declared deterministic.
  *
- * A writer also checks the whole schema when it starts, because that may be older than the declaration.
+ * A writer also checks the whole schema on startup, because the schema may predate the current declaration.
  */
 
 import type { Database } from "better-sqlite3";
@@ -11,17 +11,17 @@ import { splitStatements } from "../../model/tokenizer.ts";
 import { EngineFault } from "../engine-fault.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
-/** By lower-case name, the extension that contains it. */
+/** Maps each lowercase name to the extension that defines it. */
 export interface UndeclaredNames {
   readonly functions: ReadonlyMap<string, string>;
   readonly collations: ReadonlyMap<string, string>;
   readonly modules: ReadonlyMap<string, string>;
 }
 
-/** Functions that SQLite calls for an operator of this name. */
+/** Functions that SQLite calls to implement the operators of the same name. */
 const OPERATORS = ["like", "glob", "regexp", "match"];
 
-/** Null if all extensions are declared deterministic. */
+/** Collects the names from extensions that are not declared deterministic. Returns null if there are no such extensions. */
 export function undeclaredNames(extensions: readonly KnownExtension[]): UndeclaredNames | null {
   const undeclared = extensions.filter(({ deterministic }) => !deterministic);
   if (undeclared.length === 0) return null;
@@ -36,7 +36,7 @@ export function undeclaredNames(extensions: readonly KnownExtension[]): Undeclar
   };
 }
 
-/** @throws BalsaError REFUSED, with an alternative */
+/** @throws BalsaError REFUSED if the statement uses an undeclared name */
 export function refuseUndeclared(shape: StatementShape, undeclared: UndeclaredNames): void {
   const found = findUndeclared(shape, undeclared);
   if (found === null) return;
@@ -48,7 +48,7 @@ export function refuseUndeclared(shape: StatementShape, undeclared: UndeclaredNa
   );
 }
 
-/** Checks the schema when a writer starts. @throws EngineFault that names the object */
+/** Checks the schema when a writer starts. @throws EngineFault if an object uses an undeclared name */
 export function demandDeclared(database: Database, undeclared: UndeclaredNames): void {
   const objects = database
     .prepare<unknown[], { type: string; name: string; sql: string }>(
@@ -76,16 +76,16 @@ function findUndeclared(shape: StatementShape, undeclared: UndeclaredNames): str
     if (shape.collations.has(name)) return `the collation ${name} of the extension ${extension}`;
   }
   for (const [name, extension] of undeclared.modules) {
-    // SQLite also accepts a string as the name of a table.
+    // SQLite also accepts a string as a table name.
     if (!shape.names.has(name) && !shape.strings.has(name)) continue;
     return `the virtual table ${name} of the extension ${extension}`;
   }
   const tokenizer = foreignTokenizer(shape);
   if (tokenizer === null) return null;
-  return `a tokenizer that is not SQLite's own (${tokenizer}), so perhaps that of an extension,`;
+  return `a tokenizer that is not SQLite's own (${tokenizer}) and may come from an extension`;
 }
 
-/** SQLite's own tokenizers. It does not list those of extensions. */
+/** SQLite's built-in tokenizers. There is no way to list the tokenizers that extensions add. */
 const TOKENIZERS = new Set(["ascii", "porter", "simple", "trigram", "unicode61"]);
 const TOKENIZE = /\btokenize\s*=\s*["'`[]*(\w+)(?:\s+(\w+))?/gi;
 

@@ -1,7 +1,7 @@
 /**
- * Looks pragmas up in allow-lists, and generates their text.
+ * Checks pragmas against allowlists and generates the text that SQLite compiles.
  *
- * SQLite executes many pragmas while it compiles them, even if a syntax error follows. So it never sees a client's text of one.
+ * SQLite executes many pragmas during compilation, even if a syntax error follows, so it never receives the client's own text.
  */
 
 import Database from "better-sqlite3";
@@ -13,7 +13,7 @@ import { foldCase, quoteText } from "../../model/tokenizer.ts";
 /** See StatementClass in statement-policy.ts. */
 export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
 
-/** Pragmas that return the same on all nodes, from the schema or the file. */
+/** Pragmas that read the schema or the file and return the same result on every node. */
 const SHARED_PRAGMAS = new Set(
   `application_id foreign_key_list foreign_keys index_info index_list index_xinfo recursive_triggers table_info table_xinfo
   user_version`.split(/\s+/),
@@ -29,18 +29,18 @@ const NODE_PRAGMAS = new Set(
   threads trusted_schema wal_autocheckpoint writable_schema`.split(/\s+/),
 );
 
-/** Pragmas that read also with an argument. The others would change something. */
+/** Pragmas that are read-only even with an argument. For all other pragmas, an argument sets a value. */
 const PRAGMAS_WITH_ARGUMENT = new Set(
   `foreign_key_check foreign_key_list index_info index_list index_xinfo integrity_check quick_check table_info table_list
   table_xinfo`.split(/\s+/),
 );
 
-/** Pragmas that write in the transaction: two fields of the file's header, and moved pages. */
+/** Pragmas that write within the transaction, either by setting a field in the file header or by moving pages. */
 const REPLICATED_PRAGMAS = new Set(["application_id", "incremental_vacuum", "user_version"]);
 
 /**
- * Pragmas that applications set when they open a file, with the values that are accepted and ignored: those that are in force
- * anyway, or do not affect results. Null: any value.
+ * Pragmas that applications commonly set on opening a file, mapped to the values that are accepted and ignored. These values are
+ * either already in effect or do not affect results. Null accepts any value.
  */
 const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = {
   ...accepting(
@@ -63,15 +63,15 @@ function accepting(values: readonly string[] | null, names: string) {
   return Object.fromEntries(names.split(/\s+/).map((name) => [name, values]));
 }
 
-/** `PRAGMA libsql_foreign_keys('user')` reads the last `PRAGMA foreign_keys` that this user has sent through libSQL. */
+/** `PRAGMA libsql_foreign_keys('user')` returns the last `PRAGMA foreign_keys` value that the user sent through libSQL. */
 const LIBSQL_PRAGMA = "libsql_foreign_keys";
 
-const OTHER_PRAGMAS = "docs/SQL.md lists the pragmas that read, and those that are replicated";
+const OTHER_PRAGMAS = "see docs/SQL.md for the supported pragmas";
 
 const PRAGMA_ADVICE: { readonly [name: string]: string } = {
   case_sensitive_like:
     "indexes and CHECKs that use LIKE would no longer match their rows; use GLOB, or COLLATE in the schema",
-  encoding: "it is fixed when a file is created: create one with it, and start with balsa import",
+  encoding: "the encoding is fixed when a file is created, so create a file with that encoding and load it with balsa import",
   query_only: "reads are always read-only",
   locking_mode: "reads and writes do not block each other",
   ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
@@ -79,7 +79,7 @@ const PRAGMA_ADVICE: { readonly [name: string]: string } = {
   legacy_alter_table: "ALTER TABLE works as in current SQLite",
 };
 
-/** @throws BalsaError REFUSED, with an alternative, unless an allow-list has the pragma */
+/** @throws BalsaError REFUSED, suggesting an alternative, if the pragma is not on an allowlist */
 export function classifyPragma(pragma: Pragma): PragmaClass {
   const { schema, name, value } = pragma;
   // The schema `temp` belongs to one connection.
@@ -95,7 +95,7 @@ export function classifyPragma(pragma: Pragma): PragmaClass {
   if (isMain && REPLICATED_PRAGMAS.has(name)) return "replicated";
   if (isIgnored(pragma)) return "ignored";
   const advice = Object.hasOwn(PRAGMA_ADVICE, name) ? PRAGMA_ADVICE[name] : OTHER_PRAGMAS;
-  const why = "it would change one node only, or one of its connections";
+  const why = "it would affect only one node or connection";
   throw new BalsaError("REFUSED", `PRAGMA ${name} is not allowed: ${why}; ${advice}`);
 }
 
@@ -110,14 +110,14 @@ function isIgnored({ name, value }: Pragma): boolean {
 }
 
 /**
- * The text that SQLite compiles for a pragma. It has a value only where that selects what is read, or is replicated.
+ * Returns the text that SQLite compiles for a pragma. The value is included only if it selects what to read or is replicated.
  *
- * @throws BalsaError REFUSED as `classifyPragma`
+ * @throws BalsaError REFUSED if the pragma is not on an allowlist
  */
 export function pragmaText(pragma: Pragma): string {
   const { schema, name, value, isNumber } = pragma;
   const found = classifyPragma(pragma);
-  // Otherwise it writes statistics if SQLite thinks that they are too old.
+  // Without the 0, the pragma would rewrite any statistics that SQLite considers stale.
   if (name === "optimize") return "PRAGMA optimize(0)";
   if (name === "table_list" && value === null) {
     return schema === null ? SHOWN_TABLE_LIST : `${SHOWN_TABLE_LIST} AND schema = '${schema}'`;
@@ -129,7 +129,7 @@ export function pragmaText(pragma: Pragma): string {
   return `${target}(${isNumber ? value : quoteText(value)})`;
 }
 
-/** As `pragmaText`, but the cluster's settings are read from the file, because a reader's connection does not have them. */
+/** Returns a reader's text for a pragma. Cluster settings are read from the file, since they are not set on its connection. */
 export function readerPragmaText(pragma: Pragma): string {
   const { name, value } = pragma;
   if (name === LIBSQL_PRAGMA) {
@@ -143,14 +143,14 @@ export function readerPragmaText(pragma: Pragma): string {
   return `SELECT coalesce(settings ->> '${field}', ${otherwise})${own} AS ${name} FROM main.balsa_meta`;
 }
 
-/** The tables and views without Balsa's own. */
+/** Lists all tables and views except Balsa's internal ones. */
 export const SHOWN_TABLE_LIST =
   "SELECT * FROM main.pragma_table_list WHERE name NOT GLOB 'balsa_*'";
 
 const TABLE_PREFIX = "pragma_";
 let sqlitePragmas: ReadonlySet<string> | null = null;
 
-/** Any other name after the prefix is an ordinary identifier. */
+/** Whether SQLite has a pragma with this name. If it does not, `pragma_<name>` is an ordinary identifier. */
 function isKnownToSqlite(pragma: string): boolean {
   if (sqlitePragmas === null) {
     const database = new Database(":memory:");
@@ -160,19 +160,19 @@ function isKnownToSqlite(pragma: string): boolean {
   return sqlitePragmas.has(pragma);
 }
 
-/** A table such as `pragma_table_info` executes its pragma. @throws BalsaError REFUSED unless that pragma only reads */
+/** Checks a table such as `pragma_table_info`, which runs a pragma. @throws BalsaError REFUSED unless the pragma is read-only */
 export function checkPragmaTable(name: string): void {
   if (!name.startsWith(TABLE_PREFIX)) return;
   const pragma = name.slice(TABLE_PREFIX.length);
   if (isSwitch(pragma)) {
-    const advice = `use PRAGMA ${pragma} for that of the cluster`;
+    const advice = `use PRAGMA ${pragma} to read the cluster's setting`;
     throw new BalsaError("REFUSED", `${name} would show the setting of one connection; ${advice}`);
   }
   if (!isReadable(pragma) && isKnownToSqlite(pragma))
     throw new BalsaError("REFUSED", `${name} is not allowed: ${OTHER_PRAGMAS}`);
 }
 
-/** Whether a name is that of a table such as `pragma_database_list`, whose rows may differ between nodes. */
+/** Whether the name refers to a pragma table whose rows may differ between nodes, such as `pragma_database_list`. */
 export function isNodePragmaTable(name: string): boolean {
   if (!name.startsWith(TABLE_PREFIX)) return false;
   const pragma = name.slice(TABLE_PREFIX.length);
@@ -180,7 +180,7 @@ export function isNodePragmaTable(name: string): boolean {
   return !isShared && isKnownToSqlite(pragma);
 }
 
-/** The setting of a pragma of class `switch`. @throws BalsaError REFUSED unless its value is ON or OFF */
+/** Returns the setting that a `switch` pragma requests. @throws BalsaError REFUSED unless the value is ON or OFF */
 export function settingOf(pragma: Pragma): Setting {
   const { name } = pragma;
   const value = switchValueOf(pragma);

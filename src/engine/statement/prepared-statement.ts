@@ -1,4 +1,4 @@
-/** Cache of prepared statements of one connection, and the binding of their parameters. */
+/** Caches the prepared statements of one connection and binds their parameters. */
 
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
@@ -18,52 +18,52 @@ import { type ParameterList, type StatementShape, shapeOf } from "./statement-sh
 /** A statement that the statement policy allows. SQLite may not have compiled it yet. */
 export interface ClassifiedStatement {
   readonly shape: StatementShape;
-  /** Its class by the text alone. */
+  /** The statement's class, based on its text alone. */
   readonly policy: StatementClass;
-  /** Of DESCRIBE: the statement after that word. */
+  /** The statement that follows DESCRIBE, if this is a DESCRIBE statement. */
   readonly described?: ClassifiedStatement | undefined;
 }
 
 export interface PreparedStatement extends ClassifiedStatement {
-  /** If it returns no rows, run() gives the rowid as a number, which is exact only for safe integers. */
+  /** For a statement without rows, run() returns the rowid as a number, which is exact only for safe integers. */
   readonly statement: Statement<unknown[], SqliteValue[]>;
-  /** Its class by the text and SQLite's `readonly`. */
+  /** The statement's class, based on its text and SQLite's `readonly` flag. */
   readonly class: Exclude<StatementClass, "sqlite" | "switch" | "ignored">;
-  /** Column names; null if it returns no rows. */
+  /** The column names, or null if the statement returns no rows. */
   readonly columns: readonly string[] | null;
   /** Names and declared types of the columns, encoded for a result. */
   readonly header: Uint8Array;
-  /** Each row ends with its rowid, which the caller did not request (max-rowid.ts). */
+  /** Whether Balsa has added the rowid as the last column of each row (max-rowid.ts). */
   readonly givesRowids: boolean;
-  /** Set by single-write-fast-path.ts, for one schema. */
+  /** Set by single-write-fast-path.ts, and valid until the schema changes. */
   plain: {
     readonly facts: SchemaFacts;
     readonly isPlain: boolean;
     readonly inserts: boolean;
-    /** See isAtomic in statement-program.ts; null until a second request has this text. */
+    /** See `isAtomic` in statement-program.ts. It is null until a second request uses the same text. */
     isAtomic: boolean | null;
   } | null;
-  /** See statement-program.ts; null: not known yet. */
+  /** Cached result of `givesOneRow` in statement-program.ts, or null if it has not been computed. */
   givesOneRow: boolean | null;
-  /** See statement-program.ts; null: not known yet. */
+  /** Cached result of `isShort` in statement-program.ts, or null if it has not been computed. */
   isShort: boolean | null;
-  /** See fts5-index.ts; null: not known yet. */
+  /** Whether the statement opens an FTS5 index table (fts5-index.ts), or null if that has not been checked. */
   opensFts5Index: boolean | null;
-  /** Since the cache last looked for a statement to remove. */
+  /** Whether the statement has been used since it was last considered for eviction. */
   wasUsed: boolean;
 }
 
-/** Longer texts are not kept: they contain values, and would fill the cache. */
+/** Longer statements are not cached, because they contain literal values and would flood the cache. */
 const KEEP_TEXT = 16 * 1024;
 
 export interface StatementCacheOptions {
-  /** Number of statements kept. Default 500. */
+  /** Maximum number of cached statements. Defaults to 500. */
   readonly size?: number;
-  /** Names of extensions that a write must not use. Default null. */
+  /** Names from extensions that a write must not use. Defaults to null. */
   readonly undeclared?: UndeclaredNames | null;
-  /** The text with the rowid of each written row as its last column; null if that is not needed. */
+  /** Rewrites a statement to return the rowid of each written row as its last column. Returns null if that is not needed. */
   readonly withRowids?: (shape: StatementShape) => string | null;
-  /** Counts the uses of the current time. Default: always 0. */
+  /** Returns how many times the current time has been used. By default, it always returns 0. */
   readonly clockUses?: () => number;
 }
 
@@ -94,12 +94,12 @@ export class StatementCache {
     this.#clockUses = clockUses;
   }
 
-  /** After a change of the schema, which may change the columns. */
+  /** Empties the cache. Call it after a schema change, which may change the result columns. */
   clear(): void {
     this.#statements.clear();
   }
 
-  /** Null if the text is not in the cache. */
+  /** Returns the cached statement, or null if the text is not in the cache. */
   known(text: string): PreparedStatement | null {
     const known = this.#statements.get(text);
     if (known === undefined) return null;
@@ -107,7 +107,7 @@ export class StatementCache {
     return known;
   }
 
-  /** Checks a text with one statement. @throws BalsaError REFUSED or INVALID_ARGUMENT. */
+  /** Classifies text that contains a single statement. @throws BalsaError REFUSED or INVALID_ARGUMENT. */
   find(text: string): ClassifiedStatement {
     return this.#statements.get(text) ?? this.classify(onlyStatement(text));
   }
@@ -123,7 +123,7 @@ export class StatementCache {
     return { shape, policy: classify(shape, this.#mode, this.#undeclared) };
   }
 
-  /** A reader describes writes too. */
+  /** Classifies the target of DESCRIBE, which may be a write even on a reader. */
   #classifyDescribed(shape: StatementShape): ClassifiedStatement {
     if (isExecutedByBalsa(shape)) return { shape, policy: "ignored" };
     try {
@@ -134,7 +134,7 @@ export class StatementCache {
     }
   }
 
-  /** Compiles a statement only to learn its columns. */
+  /** Compiles a statement only to determine its columns. */
   #columnsOf({ shape, policy }: ClassifiedStatement): readonly ColumnDefinition[] {
     if (policy === "switch" || policy === "ignored") return [];
     const statement = this.#database.prepare(this.#sourceOf(shape));
@@ -151,13 +151,13 @@ export class StatementCache {
     if (known !== null) return known;
     const { policy, described } = classified;
     const shape = described ? descriptionQuery(this.#columnsOf(described)) : classified.shape;
-    // SQLite applies such a pragma when it compiles it.
+    // SQLite would apply such a pragma during compilation.
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
     const clockUses = this.#clockUses();
     let statement = this.#database.prepare<unknown[], SqliteValue[]>(this.#sourceOf(shape));
     const definitions = statement.reader ? statement.columns() : [];
     let columns = statement.reader ? definitions.map(({ name }) => name) : null;
-    // After the caller's own text, so that errors refer to that.
+    // The caller's original text is compiled first, so that error messages refer to it.
     const extended = this.#withRowids(shape);
     if (extended !== null) {
       statement = this.#database.prepare(extended);
@@ -182,19 +182,19 @@ export class StatementCache {
       opensFts5Index: null,
       wasUsed: false,
     };
-    // With statistics, SQLite chooses the plan by the current time. A node that kept it would visit rows in another order.
+    // With statistics, the query plan can depend on the current time. A cached plan could visit rows in a different order.
     const isDated = this.#clockUses() > clockUses;
     if (text.length <= KEEP_TEXT && !isDated) this.#keep(text, prepared);
     return prepared;
   }
 
-  /** Removes another statement if the cache is full. */
+  /** Caches a statement, evicting another if the cache is full. */
   #keep(text: string, prepared: PreparedStatement): void {
     if (this.#statements.size >= this.#size) this.#evict();
     this.#statements.set(text, prepared);
   }
 
-  /** Removes the oldest statement that was not used since the last time. Cheaper than LRU, which changes the map at each use. */
+  /** Evicts a statement using the second-chance algorithm. This is cheaper than LRU, which updates the map on every use. */
   #evict(): void {
     for (const [oldest, candidate] of this.#statements) {
       this.#statements.delete(oldest);
@@ -208,8 +208,8 @@ export class StatementCache {
 /**
  * Detects schema changes on a read-only connection, after which its statements must be prepared again.
  *
- * SQLite would recompile them by itself, but with the values bound at that moment: the new plan may use a partial index that is
- * right for these values alone, and SQLite keeps it for others (seen in SQLite 3.53.2).
+ * SQLite would recompile them automatically, but with the values bound at that moment. The new plan may use a partial index that
+ * is valid only for those values, and SQLite then reuses it for other values (observed in SQLite 3.53.2).
  */
 export class SchemaWatch {
   readonly #version: Statement<unknown[], unknown>;
@@ -222,11 +222,11 @@ export class SchemaWatch {
     this.#database = database;
   }
 
-  /** Whether the schema has changed since the last call. Call it before each use of a kept statement. */
+  /** Whether the schema has changed since the last call. Call it before each use of a cached statement. */
   hasChanged(): boolean {
     const version = this.#version.get();
     if (version === this.#known) return false;
-    // SQLite compiles against the schema in its memory, which only a query of a table updates.
+    // SQLite compiles against its in-memory schema, which it refreshes only when a table is queried.
     this.#load ??= this.#database.prepare("SELECT 1 FROM main.sqlite_schema LIMIT 1");
     this.#load.get();
     this.#known = version;
@@ -234,7 +234,7 @@ export class SchemaWatch {
   }
 }
 
-/** Arguments for better-sqlite3. @throws BalsaError INVALID_ARGUMENT if values are missing, or too many */
+/** Converts arguments for better-sqlite3. @throws BalsaError INVALID_ARGUMENT if there are too few or too many values */
 export function bindArguments(prepared: PreparedStatement, args: BoundArgs): readonly unknown[] {
   const { parameters } = prepared.shape;
   if (args.kind === "named") return bindNamed(parameters, args.values);
@@ -272,7 +272,7 @@ function bindNamed(
   for (const name of parameters.names) {
     if (name === null) {
       const message =
-        "the statement has parameters without a name (?); give all values by position";
+        "the statement has unnamed parameters (?); pass all values by position";
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
     if (!Object.hasOwn(values, name)) missing.push(name);

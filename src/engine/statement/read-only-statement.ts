@@ -1,4 +1,4 @@
-/** Checks and rewrites the text of a read, for a node's readers and for an app that reads its node's file. */
+/** Checks and rewrites the text of a read, both for a node's readers and for an embedding app that reads the file directly. */
 
 import { anyName, isOperator, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
@@ -9,11 +9,11 @@ import { type StatementShape, shapeOf } from "./statement-shape.ts";
 export interface ReadingText {
   /** The text to prepare. */
   readonly text: string;
-  /** An EXPLAIN, or a pragma that reads: it changes nothing, even if SQLite's `readonly` is false. */
+  /** True for an EXPLAIN or a read-only pragma, which changes nothing even if SQLite's `readonly` flag is false. */
   readonly onlyTells: boolean;
 }
 
-/** @throws BalsaError REFUSED with an alternative; INVALID_ARGUMENT unless it is one statement */
+/** @throws BalsaError REFUSED if the statement is not allowed, or INVALID_ARGUMENT if the text is not a single statement */
 export function readingText(sql: string): ReadingText {
   const shape = shapeOf(onlyStatement(sql));
   const found = classify(shape, "read");
@@ -33,7 +33,7 @@ export function writerText(shape: StatementShape): string {
 
 const SCHEMA_COLUMNS = "type, name, tbl_name, rootpage, sql";
 
-/** A view of the schema without Balsa's own objects, for every connection that executes clients' statements. */
+/** A view of the schema that hides Balsa's internal objects. It is created on every connection that runs client statements. */
 export const SHOWN_SCHEMA = `
   CREATE TEMP VIEW balsa_schema AS SELECT ${SCHEMA_COLUMNS}, rowid AS id
   FROM main.sqlite_schema WHERE tbl_name NOT IN ('balsa_meta', 'balsa_session')`;
@@ -41,7 +41,7 @@ export const SHOWN_SCHEMA = `
 const TABLE_LIST = "pragma_table_list";
 const LISTS = [...SCHEMA_TABLES, ...TEMP_SCHEMA_TABLES, TABLE_LIST];
 
-/** A common table expression has no rowid, so it gets columns of that name, unless a `*` would return them. */
+/** Builds the query for the visible rows. A CTE has no rowid, so rowid columns are added unless `*` would return them. */
 function shownRows(name: string, { allColumns, names }: StatementShape): string {
   if (name === TABLE_LIST) return SHOWN_TABLE_LIST;
   const rowids = allColumns ? [] : ROWID_NAMES.filter((rowid) => names.has(rowid));
@@ -50,8 +50,8 @@ function shownRows(name: string, { allColumns, names }: StatementShape): string 
 }
 
 /**
- * Hides Balsa's own objects, because migration tools drop tables that they do not know. A common table expression takes the
- * place of each table that lists them, so the names of result columns stay.
+ * Hides Balsa's internal objects, because migration tools drop tables that they do not recognize. Each table that lists these
+ * objects is shadowed by a common table expression, which preserves the names of the result columns.
  */
 function schemaText(shape: StatementShape): string {
   const { text, verb, names, strings } = shape;
@@ -69,7 +69,7 @@ function schemaText(shape: StatementShape): string {
     const schema = isOperator(text, tokens[at - 1], ".") ? tokens[at - 2] : undefined;
     const isCall = name === TABLE_LIST && isOperator(text, tokens[at + 1], "(");
     const last = isCall ? tokens[at + 2] : token;
-    // With an argument, the list has only the table of that name.
+    // With an argument, the list contains only the named table.
     if (isCall ? !isOperator(text, last, ")") : name === TABLE_LIST && names.has("arg")) continue;
     const isTemp = anyName(text, schema) === "temp" && SCHEMA_TABLES.includes(name);
     const shown = isTemp ? "sqlite_temp_schema" : name;

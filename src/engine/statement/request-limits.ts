@@ -11,7 +11,7 @@ import {
 import type { BoundBatch, BoundStatement } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 
-/** For log entries: the leader has admitted them, so no other node may refuse them. */
+/** Limits for applying log entries. The leader has already accepted these entries, so no other node may reject them. */
 export const UNBOUNDED: Limits = {
   requestBytes: Infinity,
   valueBytes: Infinity,
@@ -37,7 +37,7 @@ export function checkRequest(batch: BoundBatch, batchBytes: number, limits: Limi
   if (script && hasArgs(statements[0])) {
     throw new BalsaError(
       "INVALID_ARGUMENT",
-      "a script has no parameters; send its statements as a batch()",
+      "a script cannot have parameters; use batch() to send statements with parameters",
     );
   }
   if (batchBytes > limits.requestBytes) throw requestTooLarge(batchBytes, limits.requestBytes);
@@ -47,7 +47,7 @@ export function checkRequest(batch: BoundBatch, batchBytes: number, limits: Limi
   for (const [index, statement] of statements.entries()) checkStatement(statement, limits, index);
 }
 
-/** Number of parameters of a statement. @throws BalsaError LIMIT_EXCEEDED. */
+/** Checks the number of parameters in a statement. @throws BalsaError LIMIT_EXCEEDED. */
 export function checkParameters(count: number, limits: Limits): void {
   if (count <= limits.parameters) return;
   const advice = "bind a JSON array, and read it with json_each(?)";
@@ -59,7 +59,7 @@ export function checkParameters(count: number, limits: Limits): void {
   );
 }
 
-/** `index`: position of the statement in its request. @throws BalsaError LIMIT_EXCEEDED. */
+/** Checks the size of a statement and its values. `index` is its position in the request. @throws BalsaError LIMIT_EXCEEDED. */
 export function checkStatement({ sql, args }: BoundStatement, limits: Limits, index = 0): void {
   checkStatementText(sql, limits.statementBytes, index);
   const values = args.kind === "positional" ? args.values : Object.values(args.values);

@@ -1,13 +1,13 @@
 /**
- * Inserts of several rows that call last_insert_rowid(): in SQLite, each row sees the rowid of the row before it.
+ * Detects multi-row inserts that call last_insert_rowid(). In SQLite, each row sees the rowid of the previous row.
  *
- * If the table has an INSERT trigger, SQLite evaluates all rows first instead. Balsa's own triggers (max-rowid.ts) must not cause
- * that: a table that a trigger fills in this way gets others, and what remains is refused.
+ * If the table has an INSERT trigger, SQLite evaluates all rows up front instead. Balsa's own triggers (max-rowid.ts) must not
+ * have that effect, so a table that a trigger fills row by row gets different guards, and the remaining cases are rejected.
  */
 
 import { anyName, isOperator, type Token, wordOf } from "../../model/tokenizer.ts";
 
-/** The tables into which a statement, or the body of a trigger, inserts in this way. */
+/** Returns the tables that a statement or trigger body fills row by row. */
 export function rowByRowTargets(text: string, tokens: readonly Token[]): string[] {
   const statements: string[][] = [[]];
   for (const [at, token] of tokens.entries()) {
@@ -22,7 +22,7 @@ export function rowByRowTargets(text: string, tokens: readonly Token[]): string[
     if (into < 0 || table === undefined || !words.includes("last_insert_rowid")) return [];
     const hasRows =
       words.includes("union") || (words.includes("from") && !words.includes("values"));
-    // With these, SQLite itself evaluates all rows first.
+    // In these cases, SQLite evaluates all rows up front anyway.
     const isBuffered =
       words.includes("returning") ||
       words.some((word, at) => word === table && /^(from|join)$/.test(words[at - 1] ?? ""));
@@ -30,14 +30,14 @@ export function rowByRowTargets(text: string, tokens: readonly Token[]): string[
   });
 }
 
-/** The table of an INSERT trigger; null for other triggers. */
+/** Returns the table of an INSERT trigger, or null for other triggers. */
 export function insertTriggerTable(text: string, tokens: readonly Token[]): string | null {
   const on = tokens.findIndex((token) => wordOf(text, token) === "on");
   if (wordOf(text, tokens[on - 1]) !== "insert") return null;
   return anyName(text, tokens[isOperator(text, tokens[on + 2], ".") ? on + 3 : on + 1]);
 }
 
-/** `), (` between two rows of VALUES. */
+/** Whether the tokens at this position are the `), (` between two rows of VALUES. */
 export function beginsNextRow(text: string, tokens: readonly Token[], at: number): boolean {
   return [")", ",", "("].every((sign, next) => isOperator(text, tokens[at + next], sign));
 }

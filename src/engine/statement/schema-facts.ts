@@ -1,8 +1,8 @@
 /**
- * Facts about the schema that decide how a write is executed.
+ * Facts about the schema that determine how a write is executed.
  *
- * They are derived from the text of the schema alone, so they are the same on all nodes. In doubt they demand more care than
- * needed.
+ * They are derived only from the schema's text, so they are the same on every node. In case of doubt, they err on the side of
+ * caution.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -25,11 +25,11 @@ import {
   storedExpressions,
 } from "./stored-expressions.ts";
 
-/** Names are in lower case. */
+/** A summary of the schema. All names are lowercase. */
 export interface SchemaFacts extends Fts5IndexFacts {
   /**
-   * The schema has a virtual table. It buffers changes until a savepoint or COMMIT, so its shadow tables are the same on all
-   * nodes only if every request, also a read, runs in a savepoint.
+   * Whether the schema has a virtual table. Virtual tables buffer changes until a savepoint or COMMIT, so their shadow tables
+   * match across nodes only if every request, including reads, runs in a savepoint.
    */
   readonly needsSavepoint: boolean;
   /** Some foreign key may be violated until COMMIT. */
@@ -42,32 +42,32 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /** Columns that are an alias of the rowid in some table. */
   readonly rowidAliases: ReadonlySet<string>;
-  /** Tables whose rows a statement may change without naming the table: see max-rowid.ts. */
+  /** Tables whose rows a statement may change without naming the table (see max-rowid.ts). */
   readonly guardedTables: ReadonlyMap<string, RowidColumns>;
-  /** Such tables in which only deletions can be guarded. */
+  /** Indirectly changed tables in which only deletions can be guarded. */
   readonly deleteGuardedTables: ReadonlyMap<string, RowidColumns>;
-  /** Such tables that a trigger fills row by row, so that they cannot get an INSERT trigger: see row-by-row.ts. */
+  /** Indirectly changed tables that a trigger fills row by row, and that must not get an INSERT trigger (see row-by-row.ts). */
   readonly rowByRowTables: ReadonlyMap<string, RowidColumns>;
-  /** By the name of a trigger, those of them that it changes. */
+  /** Maps each trigger's name to the row-by-row tables that the trigger changes. */
   readonly rowByRowWriters: ReadonlyMap<string, readonly string[]>;
   /** Tables with an INSERT trigger in the schema. */
   readonly insertTriggerTables: ReadonlySet<string>;
-  /** Some table or trigger resolves conflicts by REPLACE. */
+  /** Some table or trigger resolves conflicts with REPLACE. */
   readonly replaces: boolean;
   /** Tables in which virtual tables store their rows. */
   readonly shadowTables: ReadonlySet<string>;
   /**
-   * A table that SQLite takes for a shadow table by its name, as `t_content` beside the FTS5 table `t` with external content.
-   * Most programs could not open the file if it had triggers.
+   * A table whose name makes SQLite mistake it for a shadow table, such as `t_content` next to an external-content FTS5 table `t`.
+   * Most programs would be unable to open the file if this table had triggers.
    */
   readonly mistakenTable: string | null;
-  /** An index, trigger or foreign key on a table in which a virtual table stores its rows. */
+  /** The name of an object that puts an index, trigger or foreign key on a shadow table. */
   readonly overShadowTable: string | null;
-  /** There are no triggers, foreign keys, virtual tables or stored dates: a statement affects only the table that it names. */
+  /** There are no triggers, foreign keys, virtual tables or stored dates, so a statement affects only the table it names. */
   readonly plain: boolean;
-  /** Some trigger sends a full-text command whose effect may stay in the connection. */
+  /** Some trigger sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
-  /** Tables with a date function in an index, a generated column or a CHECK: see stored-dates.ts. */
+  /** Tables with a date function in an index, a generated column or a CHECK (see stored-dates.ts). */
   readonly storedDates: ReadonlyMap<string, DatedTable>;
   /** See StoredExpressions. */
   readonly currentTimeIn: string | null;
@@ -79,21 +79,21 @@ export interface DatedTable {
   readonly dates: readonly StoredDates[];
 }
 
-/** FTS5's internal index tables, which differ between nodes: see fts5-index.ts. */
+/** Facts about FTS5's internal index tables, which differ between nodes (see fts5-index.ts). */
 export interface Fts5IndexFacts {
-  /** These tables, and the views that show them. */
+  /** The index tables and the views that expose them. */
   readonly fts5Indexes: ReadonlySet<string>;
-  /** Some trigger names one of them. */
+  /** Whether any trigger mentions an index table. */
   readonly fts5IndexInTriggers: boolean;
-  /** A virtual table whose text names one of them. */
+  /** A virtual table whose definition mentions an index table. */
   readonly overFts5Index: string | null;
 }
 
 /** Names of a table's rowid. */
 export interface RowidColumns {
-  /** An SQL name; undefined if other columns have taken all of its names. */
+  /** An SQL name for the rowid, or undefined if other columns shadow all of its names. */
   readonly rowid: string | undefined;
-  /** Columns that may be an alias of it, as written in the schema. */
+  /** Columns that may be an alias for the rowid, spelled as in the schema. */
   readonly aliases: readonly string[];
 }
 
@@ -102,7 +102,7 @@ export type SchemaRow = [type: string, name: string, sql: string];
 interface Known {
   readonly sql: string;
   readonly object: SchemaObject;
-  /** Null if it has no rowids. */
+  /** Null if the object is not a rowid table. */
   readonly columns: RowidColumns | null;
 }
 
@@ -111,7 +111,7 @@ type StoredRow = [rowid: bigint, ...SchemaRow];
 export class SchemaReader {
   readonly #rows: Statement<unknown[], StoredRow>;
   readonly #columns: Statement<unknown[], { name: string; type: string; pk: bigint | number }>;
-  /** By rowid of sqlite_schema. */
+  /** Schema objects, keyed by their rowid in sqlite_schema. */
   #known = new Map<bigint, Known>();
   #last = 0n;
   #facts: SchemaFacts | null = null;
@@ -126,13 +126,13 @@ export class SchemaReader {
     this.#columns = database.prepare("SELECT name, type, pk FROM pragma_table_xinfo(?, 'main')");
   }
 
-  /** The schema may have changed. `onlyMore`: only by new objects. */
-  invalidate(onlyMore = false): void {
+  /** Call it when the schema may have changed. Set `onlyAdded` if objects have only been added. */
+  invalidate(onlyAdded = false): void {
     this.#facts = null;
-    if (!onlyMore) this.#last = 0n;
+    if (!onlyAdded) this.#last = 0n;
   }
 
-  /** The facts, if they were read since the schema last changed. */
+  /** The facts, or null if they have not been read since the last schema change. */
   get known(): SchemaFacts | null {
     return this.#facts;
   }
@@ -143,7 +143,7 @@ export class SchemaReader {
     return this.#facts;
   }
 
-  /** The facts read last, for a statement that does not depend on later changes. */
+  /** The most recently read facts, for statements that do not depend on later schema changes. */
   get latest(): SchemaFacts {
     return this.#latest ?? this.facts;
   }
@@ -177,7 +177,7 @@ export class SchemaReader {
   }
 }
 
-/** In one pass, because a script may change the schema a thousand times. */
+/** Summarizes the schema in a single pass, because a script may change the schema thousands of times. */
 function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => string[]): SchemaFacts {
   const rowidTables = new Map<string, RowidColumns>();
   const rowidAliases = new Set<string>();
@@ -196,7 +196,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     const isTrigger = object.type === "trigger";
     if (columns !== null) rowidTables.set(object.name, columns);
     for (const alias of columns?.aliases ?? []) rowidAliases.add(foldCase(alias));
-    // SQLite allows no guards on its own tables.
+    // SQLite does not allow triggers on its internal tables.
     if (isTrigger) {
       for (const table of object.changedTables)
         if (!table.startsWith("sqlite_")) unnamed.add(table);
@@ -265,7 +265,7 @@ function findRowByRow(
   return { rowByRowTables, rowByRowWriters, insertTriggerTables, replaces };
 }
 
-/** SQLite recognizes a shadow table by the name of its virtual table before the last underscore. */
+/** Lists the shadow tables. SQLite recognizes them by the name of a virtual table before the last underscore. */
 function shadowTables(objects: readonly SchemaObject[]): string[] {
   const virtual = new Set(objects.flatMap(({ module, name }) => (module === null ? [] : [name])));
   if (virtual.size === 0) return [];
@@ -274,7 +274,7 @@ function shadowTables(objects: readonly SchemaObject[]): string[] {
   return objects.filter(isShadow).map(({ name }) => name);
 }
 
-/** Endings of the names of the tables in which a module stores its rows. */
+/** The name suffixes of each module's shadow tables. */
 const SHADOWS: { readonly [module: string]: readonly string[] } = {
   fts5: ["data", "idx", "content", "docsize", "config"],
   rtree: ["node", "parent", "rowid"],
@@ -282,7 +282,7 @@ const SHADOWS: { readonly [module: string]: readonly string[] } = {
   geopoly: ["node", "parent", "rowid"],
 };
 
-/** An index, trigger or foreign key on a table in which a virtual table stores its rows; null if there is none. */
+/** Finds an object that puts an index, trigger or foreign key on a shadow table. Returns null if there is none. */
 function findOverShadowTable(objects: readonly SchemaObject[]): string | null {
   const shadows = new Set(
     objects.flatMap(({ module, name }) =>
@@ -303,8 +303,8 @@ function pick<T>(all: ReadonlyMap<string, T>, names: Iterable<string>): Readonly
 }
 
 /**
- * The `_content` tables of full-text tables without a `_docsize` table, in which others store a row for each row. A trigger on
- * INSERT would change when SQLite writes the changes that the full-text table buffers.
+ * Finds the `_content` tables of full-text tables that have no `_docsize` table, which is normally where rowids are guarded. An
+ * INSERT trigger on a `_content` table would change when SQLite flushes the full-text table's buffered changes.
  */
 function contentsWithoutSizes(shadows: readonly string[]): readonly string[] {
   const all = new Set(shadows);
@@ -336,7 +336,7 @@ export function findFts5Indexes(objects: readonly SchemaObject[]): Fts5IndexFact
   };
 }
 
-/** The views that contain each name. */
+/** Maps each name to the views that mention it. */
 function viewsByMention(objects: readonly SchemaObject[]): ReadonlyMap<string, readonly string[]> {
   const views = new Map<string, string[]>();
   for (const { type, name, mentions } of objects) {
@@ -357,37 +357,37 @@ export function meets(some: ReadonlySet<string>, others: ReadonlySet<string>): b
   return false;
 }
 
-/** What the text of one table, index, view or trigger contains. */
+/** Facts derived from the definition of one table, index, view or trigger. */
 export interface SchemaObject {
   readonly type: string;
-  /** In lower case, as all names here. */
+  /** The name in lowercase, like all names in this interface. */
   readonly name: string;
-  /** The table of an index; for other objects their name. */
+  /** The table that an index belongs to, or the object's own name if it is not an index. */
   readonly table: string;
   readonly stored: StoredExpressions;
   /** All words, quoted names and strings of a trigger, view or virtual table. Empty for other objects. */
   readonly mentions: ReadonlySet<string>;
   /** Tables that a trigger changes, or that a trigger, index or foreign key belongs to. */
   readonly changedTables: ReadonlySet<string>;
-  /** The module of a virtual table; null for other objects. */
+  /** The module of a virtual table, or null for other objects. */
   readonly module: string | null;
-  /** False for a full-text table with the option `content`. */
+  /** False for a full-text table with the `content` option. */
   readonly hasOwnContent: boolean;
-  /** An ordinary table that has rowids. */
+  /** Whether the object is an ordinary table with rowids. */
   readonly hasRowids: boolean;
-  /** Has a foreign key. */
+  /** Whether the object has a foreign key. */
   readonly references: boolean;
-  /** SQLite changes rows that no statement names: by ON UPDATE CASCADE, SET DEFAULT or ON CONFLICT REPLACE. */
+  /** Whether SQLite may change rows implicitly, through ON UPDATE CASCADE, SET DEFAULT or ON CONFLICT REPLACE. */
   readonly changesItself: boolean;
   readonly replaces: boolean;
-  /** The table of an INSERT trigger; else null. */
+  /** The table of an INSERT trigger, or null for other objects. */
   readonly firesOnInsert: string | null;
-  /** Of a trigger: see rowByRowTargets. */
+  /** The tables that a trigger fills row by row (see `rowByRowTargets`). */
   readonly fillsRowByRow: readonly string[];
   readonly deferrable: boolean;
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
-  /** A trigger that sends a full-text command whose effect may stay in the connection. */
+  /** Whether the object is a trigger that sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
 }
 
@@ -434,7 +434,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   };
 }
 
-/** Also contains some words that are no tables, such as SET. */
+/** Collects the tables that an object changes or belongs to. The result may include other words, such as SET. */
 function changedTables(type: string, sql: string, tokens: readonly Token[]): ReadonlySet<string> {
   const names = new Set<string>();
   const before = type === "table" ? ["references"] : ["on", "into", "update", "delete"];
@@ -455,13 +455,13 @@ function hasOption(sql: string, tokens: readonly Token[], name: string): boolean
   });
 }
 
-/** The word after USING, which may also be a quoted name elsewhere. */
+/** Returns the word after the USING keyword, ignoring any quoted name that is spelled "using". */
 function moduleOf(tokens: readonly Token[], words: readonly string[]): string {
   const using = words.findIndex((word, at) => word === "using" && tokens[at]?.kind === "word");
   return words[using + 1] ?? "";
 }
 
-/** The words after a table's columns. */
+/** Returns the words that follow a table's column list. */
 function optionsOf(
   sql: string,
   tokens: readonly Token[],

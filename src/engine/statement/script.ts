@@ -1,4 +1,4 @@
-/** Rewrites the statements of a script: its BEGIN and COMMIT, and its temporary tables and views. */
+/** Rewrites the BEGIN and COMMIT statements and the temporary tables and views in a script. */
 
 import { BalsaError } from "../../model/errors.ts";
 import {
@@ -13,9 +13,9 @@ const BEGIN = /^begin( (deferred|immediate|exclusive))?( transaction)?$/;
 const COMMIT = /^(commit|end)( transaction)?$/;
 
 /**
- * Positions of the script's BEGIN and COMMIT, which are ignored, because a script is a transaction anyway. Dumps contain them,
- * and some migrations begin with COMMIT and end with BEGIN. Empty if they do not alternate: the statement policy then refuses
- * them.
+ * Returns the positions of the script's BEGIN and COMMIT statements, which are ignored because a script is already a transaction.
+ * Dumps contain them, and some migrations start with COMMIT and end with BEGIN. If they do not alternate, the result is empty,
+ * and the statement policy rejects them.
  * @throws BalsaError REFUSED if the last BEGIN has no COMMIT
  */
 export function transactionMarks(statements: readonly SplitStatement[]): ReadonlySet<number> {
@@ -33,7 +33,7 @@ export function transactionMarks(statements: readonly SplitStatement[]): Readonl
   if (marks.size % 2 === 0) return marks;
   if (last === "begin" && statements.length > 1) {
     const message =
-      "COMMIT is missing: BEGIN is not allowed without it. Add COMMIT, or remove BEGIN: a script is a transaction anyway";
+      "COMMIT is missing: BEGIN is not allowed without it. Add COMMIT or remove BEGIN, since a script is already a transaction";
     throw new BalsaError("REFUSED", message, { statementIndex: [...marks].at(-1) ?? 0 });
   }
   return new Set();
@@ -42,20 +42,20 @@ export function transactionMarks(statements: readonly SplitStatement[]): Readonl
 /** A script in which ordinary tables and views replace the temporary ones. */
 export interface PermanentScript {
   readonly statements: readonly SplitStatement[];
-  /** Executed at the end: they drop these tables and views. */
+  /** Statements that drop these tables and views at the end of the script. */
   readonly drops: readonly SplitStatement[];
 }
 
 /**
- * Replaces temporary tables and views by ordinary ones.
+ * Replaces temporary tables and views with ordinary ones.
  *
  * A temporary table belongs to one connection, so the checks that make a write the same on every node would not cover it.
  */
 export function withoutTemporary(script: readonly SplitStatement[]): PermanentScript {
   const unchanged = { statements: script, drops: [] };
-  // A statement that is alone would create a table that nothing can use.
+  // A single statement could only create a table that is never used.
   if (script.length === 1) return unchanged;
-  /** By kind and name, the statement that drops the object. */
+  /** Maps the kind and name of each object to the statement that drops it. */
   const open = new Map<string, string>();
   const statements: SplitStatement[] = [];
   for (const statement of script) {
@@ -64,10 +64,10 @@ export function withoutTemporary(script: readonly SplitStatement[]): PermanentSc
     let ordinary: SplitStatement | undefined = statement;
     if (verb === "create" && isTemporary && name !== null && !open.has(object)) {
       open.set(object, `DROP ${kind} ${name.text}`);
-      // Without IF NOT EXISTS, which would use an existing ordinary table, and drop it at the end.
+      // Omit IF NOT EXISTS, which would reuse an existing ordinary table and then drop it at the end.
       [ordinary] = splitStatements(`CREATE ${kind} ${name.text} ${rest}`);
     } else if (verb === "create" && open.has(object)) {
-      // SQLite would have two objects with this name: the statement policy refuses the temporary one.
+      // SQLite would have two objects with this name, so let the statement policy reject the temporary one.
       return unchanged;
     } else if (verb === "drop") open.delete(object);
     else if (isRename && open.has(object)) return unchanged;
@@ -81,15 +81,15 @@ interface Definition {
   readonly verb: string;
   readonly kind: string;
   readonly isTemporary: boolean;
-  /** Name of a table or view; null for other objects, and for a temporary one with a schema before its name. */
+  /** The name of a table or view. It is null for other objects and for temporary objects with a schema-qualified name. */
   readonly name: { readonly name: string; readonly text: string } | null;
   /** The text after the name. */
   readonly rest: string;
-  /** ALTER … RENAME TO */
+  /** Whether the statement is ALTER … RENAME TO. */
   readonly isRename: boolean;
 }
 
-/** CREATE [TEMP] TABLE [IF NOT EXISTS] [schema.]name …, DROP TABLE [IF EXISTS] name, ALTER TABLE name … */
+/** Parses CREATE [TEMP] TABLE [IF NOT EXISTS] [schema.]name …, DROP TABLE [IF EXISTS] name, and ALTER TABLE name …. */
 function definitionOf({ text, tokens }: SplitStatement): Definition {
   const wordAt = (at: number) => wordOf(text, tokens[at]);
   const verb = wordAt(0);

@@ -1,7 +1,7 @@
 /**
- * Decides which statements are allowed, and refuses others with an alternative.
+ * Decides which statements are allowed, and suggests an alternative for each statement it rejects.
  *
- * It uses the words of the statement, because SQLite's `readonly` is true for ATTACH, COMMIT and many PRAGMAs.
+ * The decision is based on the statement's tokens, because SQLite's `readonly` flag is true for ATTACH, COMMIT and many pragmas.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -10,32 +10,32 @@ import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names
 import { checkPragmaTable, classifyPragma, isNodePragmaTable } from "./pragmas.ts";
 import type { StatementShape } from "./statement-shape.ts";
 
-/** `read`: executed on one node. `write`: on all nodes, so nothing in it may differ between them. */
+/** A `read` runs on one node. A `write` runs on every node, so it must be deterministic. */
 export type PolicyMode = "read" | "write";
 
 /**
- * - `replicated`: belongs into the log if it succeeds.
+ * - `replicated`: is appended to the log if it succeeds.
  * - `readonly`: changes nothing, and returns the same rows on all nodes.
- * - `inspection`: changes nothing, but its rows may differ between nodes, so a request with it must not write.
- * - `switch`: a pragma that changes the connection (foreign-keys.ts). SQLite would apply it when it compiles it.
- * - `ignored`: accepted in a write, and not executed.
- * - `sqlite`: replicated or readonly, as SQLite's `readonly` says.
+ * - `inspection`: changes nothing, but its rows may differ between nodes, so a request that contains it must not write.
+ * - `switch`: a pragma that changes connection state (foreign-keys.ts). SQLite would apply it during compilation.
+ * - `ignored`: is accepted in a write but not executed.
+ * - `sqlite`: is replicated or readonly, depending on SQLite's `readonly` flag.
  */
 export type StatementClass =
   | ("replicated" | "readonly" | "inspection")
   | ("switch" | "ignored" | "sqlite");
 
 const TRANSACTION =
-  "use the transactions of your client, such as db.transaction(), which commits when its function returns; " +
-  "outside of one, each batch or script is a transaction";
+  "use your client's transaction API, such as db.transaction(), which commits when its function returns; " +
+  "otherwise, each batch or script is a transaction";
 const ELSEWHERE = "a replicated database is one file on every node";
 
-/** Messages for statements that are never allowed, by their first word. */
+/** Error messages for statements that are never allowed, keyed by their first word. */
 const REFUSED_VERBS: { readonly [verb: string]: string } = {
   begin: `BEGIN is not allowed: ${TRANSACTION}`,
   commit: `COMMIT is not allowed: ${TRANSACTION}`,
   end: `END is not allowed: ${TRANSACTION}`,
-  rollback: `ROLLBACK is not allowed: ${TRANSACTION}; a failing statement undoes them all`,
+  rollback: `ROLLBACK is not allowed: ${TRANSACTION}, which is rolled back if a statement fails`,
   savepoint: `SAVEPOINT is not allowed: ${TRANSACTION}`,
   release: `RELEASE is not allowed: ${TRANSACTION}`,
   attach: `ATTACH is not allowed: ${ELSEWHERE}; create the tables in this database`,
@@ -45,30 +45,30 @@ const REFUSED_VERBS: { readonly [verb: string]: string } = {
     "and balsa vacuum returns them to the disk",
 };
 
-/** First words of statements that write. For an unknown word, SQLite raises the error. */
+/** The first words of statements that write. Unknown words are left for SQLite to reject. */
 const WRITING_VERBS = new Set([
   ...["alter", "analyze", "create", "delete", "drop"],
   ...["insert", "reindex", "replace", "update"],
 ]);
 
-/** Functions that return facts about one node or connection, with the reason or an alternative. */
+/** Functions whose results are specific to one node or connection, each mapped to an explanation or an alternative. */
 const NODE_FUNCTIONS: { readonly [name: string]: string } = {
   total_changes: "it counts changes of one connection; use changes() or RETURNING",
-  load_extension: "the operator loads extensions, the same on all nodes",
-  fts3_tokenizer: "the operator loads tokenizers, the same on all nodes",
+  load_extension: "the operator must load the same extensions on all nodes",
+  fts3_tokenizer: "the operator must load the same tokenizers on all nodes",
   sqlite_version: "nodes may run different versions; pass the value as a parameter",
   sqlite_source_id: "nodes may run different versions; pass the value as a parameter",
   sqlite_compileoption_get: "nodes may be built differently; pass the value as a parameter",
   sqlite_compileoption_used: "nodes may be built differently; pass the value as a parameter",
   sqlite_offset: "the position of a row differs between nodes",
   fts5_locale:
-    "its result begins with random bytes of the connection; FTS5's own tokenizers do not use locales",
+    "its result starts with random bytes that differ between connections; FTS5's built-in tokenizers do not use locales",
   fts5_source_id: "nodes may run different versions; pass the value as a parameter",
   optimize:
-    "it writes, although it is called in a SELECT; use INSERT INTO f(f) VALUES ('optimize')",
+    "it modifies the database from within a SELECT; use INSERT INTO f(f) VALUES ('optimize')",
 };
 
-/** Refused also in a query: the first would count the changes of all clients, and the second writes. */
+/** Functions that are rejected even in a query: total_changes() would count every client's changes, and optimize() writes. */
 const NEVER_ON_WRITER = ["total_changes", "optimize"];
 
 export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
@@ -77,7 +77,7 @@ export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
 const NODE_TABLES = new Set(["dbstat", "sqlite_dbpage", ...TEMP_SCHEMA_TABLES]);
 
 const STATISTICS = /^sqlite_stat[0-9]$/;
-/** Balsa's tables, also the temporary ones of the writer's connection. */
+/** Balsa's internal tables, including the temporary tables on the writer's connection. */
 const OWN_TABLE = /^balsa_(meta|session|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
 
 function refused(message: string): BalsaError {
@@ -86,14 +86,14 @@ function refused(message: string): BalsaError {
 
 export const SEND_AS_WRITE = "send it as a write; with Balsa's client use run(), batch() or exec()";
 
-/** A statement writes where only reads are allowed. */
+/** Thrown when a statement writes where only reads are allowed. */
 export class DoesNotRead extends BalsaError {
   constructor(what: string) {
     super("REFUSED", `${what} does not read: ${SEND_AS_WRITE}`);
   }
 }
 
-/** `undeclared`: names of extensions that a write must not use. @throws BalsaError REFUSED, with an alternative */
+/** Classifies a statement. Writes must not use the extension names in `undeclared`. @throws BalsaError REFUSED */
 export function classify(
   shape: StatementShape,
   mode: PolicyMode,
@@ -108,11 +108,11 @@ export function classify(
   if (shape.temporary && mode === "write" && !onlySelects(shape)) {
     throw refused(
       "a temporary table exists on one connection of one node: create and use it within one script, " +
-        "without temp. before its name, or use an ordinary table",
+        "without the temp. prefix, or use an ordinary table",
     );
   }
   if (shape.pragma !== null) {
-    // SQLite executes many pragmas while it compiles them.
+    // SQLite executes many pragmas during compilation.
     if (shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
     const found = classifyPragma(shape.pragma);
     if (mode === "write" || found === "readonly" || found === "inspection") return found;
@@ -149,7 +149,7 @@ function refuseOldFullText({ verb, names, strings }: StatementShape): void {
   );
 }
 
-/** First words of statements that define or remove an object. */
+/** The first words of statements that define or remove an object. */
 const DEFINING_VERBS = new Set(["alter", "create", "drop"]);
 
 function refuseReservedNames({ verb, names, functions, strings }: StatementShape): void {
@@ -157,7 +157,7 @@ function refuseReservedNames({ verb, names, functions, strings }: StatementShape
   for (const name of DEFINING_VERBS.has(verb) ? [...names, ...strings] : names) {
     const isReserved = name.startsWith("balsa_") || (name === "balsa" && names.has("virtual"));
     if (isReserved) {
-      throw refused(`${name}: names that begin with balsa_ are reserved; choose another`);
+      throw refused(`${name}: names that begin with balsa_ are reserved; choose another name`);
     }
   }
   for (const name of ["load_extension", "fts3_tokenizer"]) {
@@ -165,7 +165,7 @@ function refuseReservedNames({ verb, names, functions, strings }: StatementShape
   }
   for (const own of strings) {
     if (OWN_TABLE.test(own)) {
-      throw refused(`'${own}' is Balsa's own table; if a value is meant, pass it as a parameter`);
+      throw refused(`'${own}' is Balsa's own table; if you meant a value, pass it as a parameter`);
     }
   }
 }
@@ -174,7 +174,7 @@ function isNodeTable(name: string): boolean {
   return NODE_TABLES.has(name) || isNodePragmaTable(name);
 }
 
-/** The rows of this query may differ between nodes. */
+/** Whether the rows of this query may differ between nodes. */
 function describesNode(shape: StatementShape): boolean {
   const { temporary, names, strings, functions } = shape;
   if (temporary || readsRootpage(shape) || [...names, ...strings].some(isNodeTable)) return true;
@@ -204,25 +204,25 @@ function refuseNodeNames(shape: StatementShape): void {
     if (isNodeTable(text)) {
       throw refused(
         `'${text}' may be the name of a table that differs between nodes; ` +
-          "if a value is meant, pass it as a parameter",
+          "if you meant a value, pass it as a parameter",
       );
     }
     if (STATISTICS.test(text)) throw refused(statisticsAdvice(text));
   }
 }
 
-/** SQLite allows no trigger on this table that could check for the largest rowid (max-rowid.ts). */
+/** SQLite does not allow triggers on sqlite_sequence, so Balsa cannot guard it against the largest rowid (max-rowid.ts). */
 function refuseRowidOfSequence({ names, strings, verb }: StatementShape): void {
   const has = (name: string) => names.has(name) || strings.has(name);
   if (verb === "select" || !has("sqlite_sequence") || !ROWID_NAMES.some(has)) return;
   throw refused(
-    "the rowid of a row of sqlite_sequence cannot be written or compared in a write; use its column name",
+    "a write cannot set or compare the rowid of sqlite_sequence; use the name column instead",
   );
 }
 
 export const SCHEMA_TABLES = ["sqlite_schema", "sqlite_master"];
 
-/** `rootpage` of the schema differs between nodes, because it depends on when transactions were committed. */
+/** Whether the statement reads the schema's `rootpage` column, which depends on commit timing and so differs between nodes. */
 function readsRootpage(shape: StatementShape): boolean {
   const { verb, names, strings, allColumns, wholeTables } = shape;
   if (!SCHEMA_TABLES.some((name) => names.has(name) || strings.has(name))) return false;

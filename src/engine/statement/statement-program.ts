@@ -1,7 +1,7 @@
 /**
- * What SQLite's compiled program of a statement, as EXPLAIN shows it, says about the statement.
+ * Derives properties of a statement from its compiled bytecode, as listed by EXPLAIN.
  *
- * Each question allows only known instructions, so a newer version of SQLite can cost speed, but never correctness.
+ * Each check accepts only known instructions, so a newer version of SQLite can affect performance but never correctness.
  */
 
 import type { Database } from "better-sqlite3";
@@ -22,7 +22,7 @@ export interface Instruction {
   readonly p5: bigint;
 }
 
-/** The program for any values: parameters are bound to NULL, because for other values SQLite may choose a partial index. */
+/** Returns the general-purpose bytecode. Parameters are bound to NULL, because other values may select a partial index. */
 export function programOf(database: Database, prepared: PreparedStatement): Instruction[] {
   const { text, parameters, pragma } = prepared.shape;
   invariant(pragma === null, "EXPLAIN of a PRAGMA may execute it");
@@ -36,22 +36,22 @@ function unknownValues({ names }: ParameterList): BoundArgs {
 
 // --- at most one row --------------------------------------------------------------------------------------------------
 
-/** Instructions that continue with the next one. */
+/** Instructions that always fall through to the next instruction. */
 const STRAIGHT = new Set(
   `Add Affinity AggFinal AggStep BitAnd BitNot BitOr Blob Cast Close ClrSubtype CollSeq Column ColumnsUsed Concat Copy Count
   CursorHint DeferredSeek Divide Explain Function Halt IdxRowid Int64 Integer Move Multiply Noop Not Null OffsetLimit OpenRead
   PureFunc Real RealAffinity ReleaseReg Remainder ResultRow Rowid SCopy SeekHit ShiftLeft ShiftRight String8 Subtract
   TableLock Transaction Variable`.split(/\s+/),
 );
-/** Instructions that continue with the next one or at p2. */
+/** Instructions that either fall through or jump to p2. */
 const BRANCHES = new Set(
   `DecrJumpZero ElseEq Eq Found Ge Goto Gt IdxGE IdxGT IdxLE IdxLT If IfNot IfNullRow IfPos Init IsNull Le Lt MustBeInt Ne
   NoConflict NotExists NotFound NotNull Once SeekGE SeekGT SeekLE SeekLT SeekRowid`.split(/\s+/),
 );
 
 /**
- * Whether a query returns at most one row for any data and any values, as long as the schema stays: then get() is enough.
- * False for a statement that is used for the first time, because this costs more than it gains.
+ * Whether a query returns at most one row for any data and parameters under the current schema, so that get() is sufficient.
+ * Returns false on the first use of a statement, because the analysis would cost more than it saves.
  */
 export function givesOneRow(database: Database, prepared: PreparedStatement): boolean {
   if (prepared.wasUsed) prepared.givesOneRow ??= hasOneRow(database, prepared);
@@ -64,7 +64,7 @@ function hasOneRow(database: Database, prepared: PreparedStatement): boolean {
   return isQuery && givesNoSecondRow(programOf(database, prepared));
 }
 
-/** Whether a program executes its one ResultRow at most once. */
+/** Whether a program emits at most one result row. */
 export function givesNoSecondRow(program: readonly Instruction[]): boolean {
   const results = program.filter(({ opcode }) => opcode === "ResultRow");
   return results.length <= 1 && hasNoLoop(program, STRAIGHT);
@@ -72,14 +72,14 @@ export function givesNoSecondRow(program: readonly Instruction[]): boolean {
 
 /**
  * Whether a program only jumps forward, except for its last instruction, which returns to the part that Init skipped.
- * `straight`: known instructions that continue with the next one.
+ * `straight` contains the known instructions that fall through.
  */
 function hasNoLoop(program: readonly Instruction[], straight: ReadonlySet<string>): boolean {
   return program.every(({ addr, opcode, p2 }, at) => {
     if (straight.has(opcode)) return true;
     if (!BRANCHES.has(opcode)) return false;
     if (p2 > addr) return true;
-    // Without a target it raises an error instead of a jump.
+    // Without a jump target, MustBeInt raises an error instead of jumping.
     if (opcode === "MustBeInt") return p2 === 0n;
     return opcode === "Goto" && p2 === 1n && at === program.length - 1;
   });
@@ -87,20 +87,20 @@ function hasNoLoop(program: readonly Instruction[], straight: ReadonlySet<string
 
 // --- short ------------------------------------------------------------------------------------------------------------
 
-/** `Count` visits all pages of a table. */
+/** Instructions that do a bounded amount of work. `Count` is excluded because it visits every page of a table. */
 const SHORT = new Set([
   ...[...STRAIGHT].filter((opcode) => opcode !== "Count"),
   ...`AddImm And Delete HaltIfNull IdxDelete IdxInsert Insert IntCopy MakeRecord MemMax NewRowid OpenWrite Or SoftNull
   TypeCheck`.split(/\s+/),
 ]);
 
-/** Whether the statement takes the same short time however many rows the tables have, such as a read or a write by key. */
+/** Whether the statement runs quickly regardless of table size, like a read or write by key. */
 export function isShort(database: Database, prepared: PreparedStatement): boolean {
   if (prepared.isShort !== null) return prepared.isShort;
   const { verb, explain } = prepared.shape;
   const isKnown = !explain && /^(select|insert|replace|update|delete)$/.test(verb);
   const program = isKnown ? programOf(database, prepared) : [];
-  // Then come constants, and for an AUTOINCREMENT table the search for its sequence.
+  // The remaining instructions only load constants and look up the sequence of an AUTOINCREMENT table.
   const end = program.findIndex(({ opcode }) => opcode === "Transaction");
   prepared.isShort = end > 0 && hasNoLoop(program.slice(0, end), SHORT);
   return prepared.isShort;
@@ -108,10 +108,10 @@ export function isShort(database: Database, prepared: PreparedStatement): boolea
 
 // --- atomic without a savepoint ---------------------------------------------------------------------------------------
 
-/** Instructions that change the database, or prepare that. They do not jump, and fail only if the machine does. */
+/** Instructions that perform or prepare a write. They never jump, and they fail only if the host has a fault. */
 const WRITING = new Set(["Clear", "Column", "Delete", "IdxDelete", "IdxInsert", "Insert", "Rowid"]);
 
-/** Stores the sequence of an AUTOINCREMENT table at the end of a program. */
+/** The instructions at the end of a program that store the sequence of an AUTOINCREMENT table. */
 const SEQUENCE = ["Le", "OpenWrite", "NotNull", "NewRowid", "MakeRecord", "Insert", "Close"];
 
 /** Instructions that change nothing, but may fail. */
@@ -123,19 +123,19 @@ const HARMLESS = new Set(
 );
 
 /**
- * SQLite always uses a unique index of up to this many columns if all of them are given. It may use a larger or a partial index
- * for some values only, and for others the same statement could change several rows.
+ * SQLite always uses a unique index of up to this many columns if the statement constrains all of them. It may use a wider or
+ * partial index only for some values, and for other values the same statement could change several rows.
  */
 const KEY_COLUMNS_MAX = 3;
 const PARTIAL_INDEX =
   "SELECT 1 FROM main.sqlite_schema WHERE type = 'index' AND sql LIKE '%where%' LIMIT 1";
 
 /**
- * Whether a failure of this write leaves no changes, without a savepoint.
+ * Whether this write leaves no changes behind when it fails, even without a savepoint.
  *
- * SQLite undoes a failed statement only if it opened a statement journal. It opens none where it expects no failure, but an error
- * in a function, a wrong type in a STRICT table or malformed JSON then leaves the rows written before. So all changes must be in
- * one straight run of instructions at the end of the program, none of which can fail.
+ * SQLite rolls back a failed statement only if it opened a statement journal, which it skips when it expects no failure. A
+ * function error, a type error in a STRICT table or malformed JSON then leaves the earlier rows in place. All changes must
+ * therefore occur in one straight run of instructions at the end of the program, none of which can fail.
  */
 export function isAtomic(database: Database, prepared: PreparedStatement): boolean {
   const program = programOf(database, prepared);
@@ -153,25 +153,25 @@ export function isAtomic(database: Database, prepared: PreparedStatement): boole
 
 // --- state of the connection ------------------------------------------------------------------------------------------
 
-/** What a statement needs from its connection, with its triggers. In doubt a field is true. */
+/** The connection state that a statement and its triggers depend on. Flags are true in case of doubt. */
 export interface ConnectionUse {
-  /** It may call last_insert_rowid() before it has inserted a row. */
+  /** Whether the statement may call last_insert_rowid() before it has inserted a row. */
   readonly rowid: boolean;
-  /** It may call changes() before a statement of a trigger has set that. */
+  /** Whether the statement may call changes() before a trigger statement has set its value. */
   readonly changes: boolean;
-  /** It contains an ON DELETE or ON UPDATE action of a foreign key. */
+  /** Whether the statement includes an ON DELETE or ON UPDATE action of a foreign key. */
   readonly keyActions: boolean;
-  /** Names of the triggers that it may fire, in lower case. */
+  /** Lowercase names of the triggers that the statement may fire. */
   readonly triggers: readonly string[];
 }
 
-/** Flag of an Insert that sets last_insert_rowid(). */
+/** The flag that makes an Insert instruction set last_insert_rowid(). */
 const LAST_ROWID = 0x20n;
 
 export function connectionUseOf(database: Database, prepared: PreparedStatement): ConnectionUse {
   const programs: Instruction[][] = [];
   if (prepared.shape.pragma === null && !prepared.shape.explain) {
-    // EXPLAIN lists triggers and actions after the statement, in the order in which it meets them.
+    // EXPLAIN lists triggers and actions after the statement, in the order in which it encounters them.
     for (const instruction of programOf(database, prepared)) {
       if (instruction.addr === 0n) programs.push([]);
       programs.at(-1)?.push(instruction);
@@ -179,7 +179,7 @@ export function connectionUseOf(database: Database, prepared: PreparedStatement)
   }
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
     opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
-  // The first instruction of a trigger has its name.
+  // The first instruction of a trigger contains the trigger's name.
   const names = programs.slice(1).map(([first]) => first?.p4?.slice("-- TRIGGER ".length) ?? "");
   return {
     rowid: callsBefore(programs, "last_insert_rowid(0)", setsRowid),
@@ -189,7 +189,7 @@ export function connectionUseOf(database: Database, prepared: PreparedStatement)
   };
 }
 
-/** Whether a function may be called before an instruction that sets its value. `programs`: the statement's is first. */
+/** Whether a function may be called before an instruction sets its value. The statement's own program must come first. */
 function callsBefore(
   programs: readonly (readonly Instruction[])[],
   name: string,

@@ -1,4 +1,4 @@
-/** What a request must know about a statement, derived from its words and the schema. */
+/** Properties of a statement that affect how it is executed, derived from its tokens and the schema. */
 
 import type { ClassifiedStatement, PreparedStatement } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
@@ -8,18 +8,18 @@ export const SCHEMA_VERBS = new Set(["create", "drop", "alter", "analyze", "rein
 const COUNTED_VERBS = new Set(["insert", "replace", "update", "delete"]);
 const STATE_FUNCTIONS = ["last_insert_rowid", "changes"];
 
-/** The statement processes all tables of the schema. */
+/** Whether the statement processes every table in the schema. */
 export function walksSchema({ shape }: ClassifiedStatement): boolean {
   return shape.verb === "analyze" || shape.verb === "reindex";
 }
 
-/** The statement creates or drops an object, and does not depend on the rest of the schema. */
+/** Whether the statement creates or drops an object without depending on the rest of the schema. */
 export function onlyDefines({ shape: { verb, names, explain } }: ClassifiedStatement): boolean {
   const isDefinition = (verb === "create" || verb === "drop") && !explain;
   return isDefinition && !names.has("select") && !names.has("virtual");
 }
 
-/** The statement may send a full-text command, such as a merge setting, which stays in the connection after a rollback. */
+/** Whether the statement may send a full-text command, such as a merge setting, whose effect survives a rollback. */
 export function sendsFtsCommand(
   { shape, class: sort }: PreparedStatement,
   facts: SchemaFacts,
@@ -31,23 +31,23 @@ export function usesConnectionState({ shape }: ClassifiedStatement): boolean {
   return STATE_FUNCTIONS.some((name) => shape.functions.has(name));
 }
 
-/** The statement sets changes(). */
+/** Whether the statement sets changes(). */
 export function countsChanges({ shape, class: sort }: PreparedStatement): boolean {
   return sort === "replicated" && (COUNTED_VERBS.has(shape.verb) || shape.verb === "with");
 }
 
-/** The statement is accepted, but not executed. */
+/** Whether the statement is accepted but not executed. */
 export function isWithoutEffect({ policy }: ClassifiedStatement): boolean {
   return policy === "ignored" || policy === "switch";
 }
 
-/** In a script, which returns no rows, a pragma that only shows something has no effect. */
+/** Marks informational pragmas as ignored. They have no effect in a script, which returns no rows. */
 export function withoutRows(classified: ClassifiedStatement): ClassifiedStatement {
   const isShown = classified.policy === "inspection" && classified.shape.pragma !== null;
   return isShown ? { ...classified, policy: "ignored" } : classified;
 }
 
-/** Whether the statement can only read. WITH may also begin a write. */
+/** Whether the statement is guaranteed to be read-only. WITH does not qualify, because it can also start a write. */
 export function isRead(classified: ClassifiedStatement): boolean {
   const { verb, explain } = classified.shape;
   return isWithoutEffect(classified) || explain || verb === "select" || verb === "values";
@@ -60,7 +60,7 @@ export function addsNoData(classified: ClassifiedStatement): boolean {
   return isRead(classified) || (verb === "with" && target === null);
 }
 
-/** The statement has no effects but its changes and its rowid. See also isAtomic in statement-program.ts. */
+/** Whether the statement's only effects are its row changes and its rowid. See also `isAtomic` in statement-program.ts. */
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {
   const { shape } = prepared;
   const { plain } = shape.parameters;
@@ -72,8 +72,8 @@ export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): b
 }
 
 /**
- * What a statement does to last_insert_rowid(). `keeps`: nothing. `inserts`: sets it, if the statement changed any row. `ask`:
- * only SQLite knows, after it was given the value before.
+ * How a statement affects last_insert_rowid(). `keeps` leaves it unchanged, and `inserts` sets it if any row changed. With `ask`,
+ * the executor must set the previous value before the statement and read the new value from SQLite afterward.
  */
 export type RowidRule = "keeps" | "inserts" | "ask";
 

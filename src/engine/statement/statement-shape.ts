@@ -1,4 +1,4 @@
-/** Parses a statement's text as far as Balsa needs: its verb, parameters, names and targets. */
+/** Extracts the parts of a statement that Balsa needs: its verb, parameters, names and target tables. */
 
 import { SqlError } from "../../model/errors.ts";
 import { type Pragma, parsePragma } from "../../model/pragma.ts";
@@ -16,21 +16,21 @@ import {
 export interface ParameterList {
   /** The highest index, which is the number of values to bind. */
   readonly count: number;
-  /** By index − 1: the name without its prefix, or null for a plain `?` and for a gap. */
+  /** Parameter names without their prefix, at position index − 1. A plain `?` or an unused index is null. */
   readonly names: readonly (string | null)[];
-  /** Only `?`: the values can be bound unchanged. */
+  /** Whether every parameter is a plain `?`, so that the values can be bound unchanged. */
   readonly plain: boolean;
 }
 
-/** Names are in lower case. */
+/** A summary of a statement's text. All names are lowercase. */
 export interface StatementShape {
   readonly text: string;
-  /** The first word; for EXPLAIN that of the explained statement. */
+  /** The first word of the statement, skipping any EXPLAIN prefix. */
   readonly verb: string;
   readonly explain: boolean;
   readonly pragma: Pragma | null;
   readonly parameters: ParameterList;
-  /** All words, keywords included, and quoted identifiers. */
+  /** All words, including keywords and quoted identifiers. */
   readonly names: ReadonlySet<string>;
   /** Names that are followed by a parenthesis. */
   readonly functions: ReadonlySet<string>;
@@ -38,24 +38,24 @@ export interface StatementShape {
   readonly collations: ReadonlySet<string>;
   /** String literals, which SQLite also accepts as names. */
   readonly strings: ReadonlySet<string>;
-  /** It uses the temp schema. */
+  /** Whether the statement uses the temp schema. */
   readonly temporary: boolean;
   readonly createsIndex: boolean;
-  /** The table of an INSERT or REPLACE, also after WITH; null for other statements. */
+  /** The target table of an INSERT or REPLACE, even after WITH, or null for other statements. */
   readonly insertTarget: string | null;
-  /** The table of an INSERT, REPLACE or UPDATE; null for other statements. */
+  /** The target table of an INSERT, REPLACE or UPDATE, or null for other statements. */
   readonly target: string | null;
-  /** Columns that a SET assigns, and other names in it. */
+  /** Columns assigned in a SET clause. The set may also contain other names from that clause. */
   readonly assigned: ReadonlySet<string>;
   /** Tables in `x IN name`, which reads all columns. */
   readonly wholeTables: ReadonlySet<string>;
-  /** It has a `*` that means all columns. */
+  /** Whether the statement uses `*` to select all columns. */
   readonly allColumns: boolean;
-  /** A full-text command whose effect may stay in the connection: INSERT INTO f(f), INSERT INTO f(f, rank). */
+  /** Whether it sends a full-text command that may change connection state: INSERT INTO f(f) or INSERT INTO f(f, rank). */
   readonly sendsFtsCommand: boolean;
 }
 
-/** @throws SqlError for an illegal token or a malformed pragma: SQLite must not see what this code cannot read */
+/** @throws SqlError for an illegal token or a malformed pragma, because SQLite must never run text that Balsa cannot parse */
 export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
   const names = new Set<string>();
   const functions = new Set<string>();
@@ -100,10 +100,10 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
   };
 }
 
-/** Words that the name of a table, view, index or trigger follows. */
+/** Keywords that precede the name of a table, view, index or trigger. */
 const BEFORE_OBJECT = /^(analyze|exists|from|index|into|join|reindex|table|trigger|update|view)$/;
 
-/** CREATE TEMP …, ANALYZE temp, or an object whose name begins with `temp.`; not a column of a table or alias named temp. */
+/** Detects CREATE TEMP, ANALYZE temp and objects qualified with `temp.`, but not columns of a table or alias named temp. */
 function isTemporary(text: string, tokens: readonly Token[], at: number): boolean {
   const verb = wordOf(text, tokens[at]);
   if (verb === "create") {
@@ -122,7 +122,7 @@ function isTemporary(text: string, tokens: readonly Token[], at: number): boolea
 function insertTargetOf(text: string, tokens: readonly Token[], at: number): string | null {
   let position = at;
   if (wordOf(text, tokens[at]) === "with") {
-    // The keyword INTO, not a quoted name.
+    // Match the keyword INTO, but not a quoted name.
     const into = tokens.findIndex((token) => wordOf(text, token) === "into");
     position = into - (wordOf(text, tokens[into - 2]) === "or" ? 3 : 1);
   }
@@ -150,7 +150,7 @@ function updateTargetOf(text: string, tokens: readonly Token[], at: number): str
 
 const AFTER_SET = new Set(["where", "from", "returning", "order", "limit", "on"]);
 
-/** Ignores names in parentheses, which belong to values. An upsert may have several SETs. */
+/** Collects the names in all SET clauses (an upsert may have several), except for parenthesized names, which belong to values. */
 function assignedIn(text: string, tokens: readonly Token[]): ReadonlySet<string> {
   const names = new Set<string>();
   let depth = 0;
@@ -167,7 +167,7 @@ function assignedIn(text: string, tokens: readonly Token[]): ReadonlySet<string>
   return names;
 }
 
-/** `x IN name`, `x IN schema.name`. */
+/** Collects the tables used in `x IN name` and `x IN schema.name`. */
 function wholeTables(text: string, tokens: readonly Token[]): ReadonlySet<string> {
   const names = new Set<string>();
   tokens.forEach((token, index) => {
@@ -179,8 +179,8 @@ function wholeTables(text: string, tokens: readonly Token[]): ReadonlySet<string
 }
 
 /**
- * Whether the text, also of a trigger, contains such a full-text command: an INSERT into the column that has the table's name.
- * The command 'delete', as in triggers of external content, is not one: it has no effect on the connection.
+ * Whether a statement or trigger contains a full-text command, which is an INSERT into the column named after the table.
+ * The 'delete' command, which triggers use for external content, is excluded because it does not change connection state.
  */
 export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean {
   return tokens.some((token, index) => {
@@ -190,14 +190,14 @@ export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean
     // INTO t AS name (…)
     const at = wordOf(text, tokens[table + 1]) === "as" ? table + 2 : table;
     if (!isOperator(text, tokens[at + 1], "(")) return false;
-    // Stops at anything but a list of names: else a text with many open parentheses would take quadratic time.
+    // Stop at the end of the name list. Otherwise, text with many open parentheses would take quadratic time.
     const names: string[] = [];
     for (let next = at + 2; anyName(text, tokens[next]) !== ""; next += 2) {
       names.push(anyName(text, tokens[next]));
       if (!isOperator(text, tokens[next + 1], ",")) break;
     }
     if (!names.includes(own)) return false;
-    // Behind the list and VALUES ( or SELECT.
+    // Skip the list and the following `VALUES (` or `SELECT`.
     const values = at + 2 * names.length + 3;
     const isDelete = [values, values + 1].some((one) => anyName(text, tokens[one]) === "delete");
     return names[0] !== own || !isDelete;
@@ -226,7 +226,7 @@ function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
     } else if (name.startsWith("?")) {
       plain = false;
       const index = Number(name.slice(1));
-      // SQLite refuses it when it compiles the statement.
+      // SQLite rejects an out-of-range index when it compiles the statement.
       if (index < 1 || index > 32_766) continue;
       while (names.length < index) names.push(null);
       names[index - 1] ??= name.slice(1);

@@ -3,7 +3,7 @@
 import { isOperator, nameOf, type Token, wordOf } from "../../model/tokenizer.ts";
 import { DATE_FUNCTIONS } from "../execution/date-functions.ts";
 
-/** Where an expression is stored, in the words of SQLite's errors. */
+/** The places where an expression can be stored, worded as in SQLite's error messages. */
 export const PLACES = {
   index: "an index",
   column: "a generated column",
@@ -14,27 +14,27 @@ export type Place = keyof typeof PLACES;
 
 /** The expressions of an index, a generated column or a CHECK, with their date functions renamed by `storedName`. */
 export interface StoredDates {
-  /** SQLite evaluates it for each row. */
+  /** The condition that SQLite evaluates for each row. */
   readonly condition: string;
-  /** Terms as in ORDER BY, which SQLite evaluates if the condition is true. */
+  /** Terms in ORDER BY syntax, which SQLite evaluates if the condition is true. */
   readonly terms: string;
 }
 
 export interface StoredExpressions {
   readonly dates: readonly StoredDates[];
-  /** An index or generated column uses CURRENT_DATE, CURRENT_TIME or CURRENT_TIMESTAMP: SQLite could not load the schema. */
+  /** Where CURRENT_DATE, CURRENT_TIME or CURRENT_TIMESTAMP is used in a way that would stop SQLite from loading the schema. */
   readonly currentTimeIn: string | null;
 }
 
 const DATES: ReadonlySet<string> = new Set(DATE_FUNCTIONS);
 const CURRENT: ReadonlySet<string> = new Set(["current_date", "current_time", "current_timestamp"]);
 
-/** The variant of a date function that reports a use of the clock in this place. */
+/** Returns the name of the date function variant that reports clock use in the given place. */
 export function storedName(place: Place, name: string): string {
   return `balsa_${place}_${name}`;
 }
 
-/** `sql`: a CREATE INDEX or CREATE TABLE as sqlite_schema has it. */
+/** Analyzes a CREATE INDEX or CREATE TABLE statement as stored in sqlite_schema. */
 export function storedExpressions(
   type: "index" | "table",
   sql: string,
@@ -49,7 +49,7 @@ export function storedExpressions(
     }
     if (!all.some((_, at) => isCall(sql, all, at, DATES))) return;
     const text = renamed(sql, condition, place);
-    // A CHECK is evaluated as far as it takes to know whether it is false.
+    // SQLite evaluates a CHECK only as far as needed to determine whether it is false.
     dates.push({
       condition: place === "check" ? `NOT (${text})` : text,
       terms: renamed(sql, terms, place),
@@ -90,7 +90,7 @@ function isCurrentTime(sql: string, tokens: readonly Token[], at: number): boole
   return isKeyword || isCall(sql, tokens, at, CURRENT);
 }
 
-/** "1" for no tokens. */
+/** Returns the text of the tokens with date functions renamed, or "1" if there are no tokens. */
 function renamed(sql: string, tokens: readonly Token[], place: Place): string {
   const texts = tokens.map((token, at) => {
     const gap = sql.slice(tokens[at - 1]?.end ?? token.start, token.start);

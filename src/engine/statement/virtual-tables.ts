@@ -1,11 +1,11 @@
-/** Refuses uses of virtual tables that SQLite accepts, but whose effects differ between nodes or stop them. */
+/** Rejects uses of virtual tables that SQLite accepts but that would make nodes diverge or stop. */
 
 import { BalsaError } from "../../model/errors.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
 
 /**
- * SQLite writes these tables at a savepoint, or at COMMIT. With a trigger or a foreign key this may begin another savepoint,
- * without end; and an error at COMMIT stops every node.
+ * Rejects indexes, triggers and foreign keys on shadow tables. SQLite writes to these tables at a savepoint or COMMIT. A trigger
+ * or foreign key could then open further savepoints endlessly, and an error during COMMIT would stop every node.
  *
  * @throws BalsaError REFUSED
  */
@@ -14,12 +14,12 @@ export function refuseOverShadowTable({
   mistakenTable,
 }: Pick<SchemaFacts, "overShadowTable" | "mistakenTable">): void {
   if (mistakenTable !== null) {
-    const message = `${mistakenTable}: SQLite would take this table for a part of the full-text table; choose another name`;
+    const message = `${mistakenTable}: SQLite would mistake this table for part of the full-text table; choose another name`;
     throw new BalsaError("REFUSED", message);
   }
   if (overShadowTable === null) return;
   const message =
     `${overShadowTable} would use a table in which a virtual table stores its rows: ` +
-    "indexes, triggers and foreign keys can be on ordinary tables only";
+    "indexes, triggers and foreign keys are only allowed on ordinary tables";
   throw new BalsaError("REFUSED", message);
 }
