@@ -133,11 +133,11 @@ export class LocalFile {
    * @throws BalsaError REFUSED if it is not read-only; INVALID_ARGUMENT unless `sql` is exactly one statement
    */
   prepare(sql: string, { pluck, raw, safeIntegers }: RowFormat): Prepared {
-    const { text, onlyTells } = checkStatement(sql);
+    const { text, isInformational } = checkStatement(sql);
     const { database } = this.#connection ?? this.#open();
     try {
       const statement = database.prepare(text);
-      if (!statement.reader || !(statement.readonly || onlyTells))
+      if (!statement.reader || !(statement.readonly || isInformational))
         throw refused("the statement is not a query");
       if (pluck) statement.pluck(true);
       if (raw) statement.raw(true);

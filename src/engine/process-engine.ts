@@ -213,10 +213,14 @@ export class ProcessEngine implements Engine, Compactor {
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
       copierFailed: (why) => {
-        this.#logger.warn({ why }, "background checkpointing failed, so writes will wait for checkpoints");
+        this.#logger.warn(
+          { why },
+          "background checkpointing failed, so writes will wait for checkpoints",
+        );
       },
       unsealed: (why) => {
-        const lost = "cannot seal main.db, so the next start will not detect changes made by other programs";
+        const lost =
+          "cannot seal main.db, so the next start will not detect changes made by other programs";
         this.#logger.warn({ why }, lost);
       },
       pinned: (bytes) => this.#pinned(writer, bytes),

@@ -68,7 +68,12 @@ describe("statements", () => {
       "INVALID_ARGUMENT",
       /differ only in their prefix/,
     ],
-    ["names for values", { sql: "SELECT ?", args: { a: 1 } }, "INVALID_ARGUMENT", /without a name/],
+    [
+      "names for values",
+      { sql: "SELECT ?", args: { a: 1 } },
+      "INVALID_ARGUMENT",
+      /unnamed parameters/,
+    ],
     [
       "a missing __proto__",
       { sql: "SELECT :__proto__", args: { a: 1 } },
@@ -109,7 +114,7 @@ describe("statements", () => {
     ["VACUUM INTO", { sql: "VACUUM INTO 'x.db'" }, "REFUSED", /VACUUM/],
     ["PRAGMA in brackets", { sql: "PRAGMA main.query_only(ON)" }, "REFUSED", /always read-only/],
     ["PRAGMA foreign_keys", { sql: "PRAGMA foreign_keys=maybe" }, "REFUSED", /ON and OFF/],
-    ["PRAGMA writable_schema", { sql: "PRAGMA writable_schema=1" }, "REFUSED", /one node only/],
+    ["PRAGMA writable_schema", { sql: "PRAGMA writable_schema=1" }, "REFUSED", /only one node/],
     ["an unknown PRAGMA", { sql: "PRAGMA nosuch = 1" }, "REFUSED", /PRAGMA nosuch/],
   ])("%s", (_what, statement, code, message) => {
     const leader = leaderWithTable();
@@ -205,7 +210,7 @@ describe("limits", () => {
       encodeBatch([{ sql: "SELECT ?", args: [1] }]),
       Buffer.from([16, 1]),
     ]);
-    expect(failureOf(leader.execute(script)).message).toMatch(/a script has no parameters/);
+    expect(failureOf(leader.execute(script)).message).toMatch(/a script cannot have parameters/);
     expect(failureOf(leader.execute(Buffer.from([0xff]))).code).toBe("PROTOCOL");
   });
 

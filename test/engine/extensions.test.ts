@@ -15,7 +15,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { demandDistinct } from "../../src/engine/extension/extension-check.ts";
+import { checkDistinctNames } from "../../src/engine/extension/extension-check.ts";
 import { readExtensions } from "../../src/engine/extension/extension-files.ts";
 import { learnNames } from "../../src/engine/extension/extension-names.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
@@ -221,7 +221,7 @@ describe("an extension that is not loaded", () => {
   test.each(TAKEN)("an extension that replaces %s is rejected", (_what, name, count) => {
     const path = compileExtension(dir, "taker", `TAKES="${name}"`, `TAKES_COUNT=${count}`);
     expect(() => known({ path, deterministic: true })).toThrow(
-      `extension taker replaces ${name}(), which Balsa makes the same on every node`,
+      `extension taker replaces ${name}(), which Balsa must control to keep nodes consistent`,
     );
   });
 
@@ -243,7 +243,7 @@ describe("an extension that is not loaded", () => {
       `extension missing: there is no file ${missing}`,
     );
     expect(() => known({ path: join(dir, "pure") })).toThrow(
-      /there is no file .*is .*pure.so meant/,
+      /there is no file .*did you mean .*pure.so/,
     );
     expect(() => known({ path: dir })).toThrow(/there is no file/);
     const text = join(dir, "text.so");
@@ -272,8 +272,8 @@ describe("an extension that is not loaded", () => {
 
   test("two extensions that define the same function are rejected", () => {
     const twin = { ...undeclared, name: "twin", functions: [], modules: declared.modules };
-    expect(() => demandDistinct([declared, undeclared])).not.toThrow();
-    expect(() => demandDistinct([declared, twin])).toThrow(
+    expect(() => checkDistinctNames([declared, undeclared])).not.toThrow();
+    expect(() => checkDistinctNames([declared, twin])).toThrow(
       "upto is among the modules of both pure and twin; use only one of them",
     );
   });
@@ -284,7 +284,7 @@ describe("an extension that is not loaded", () => {
     const changed = known({ path, deterministic: true });
     appendFileSync(path, "x");
     expect(() => openCore({ path: freshPath(), extensions: [changed] })).toThrow(
-      /changed.so was changed since the node started/,
+      /changed.so has changed since the node started/,
     );
   });
 

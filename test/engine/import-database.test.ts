@@ -104,7 +104,7 @@ test.each([
   ["CREATE TABLE t (a); CREATE VIEW v AS SELECT * FROM dbstat", /v: dbstat is not allowed/],
   [
     "CREATE VIRTUAL TABLE f USING fts5 (x); CREATE VIRTUAL TABLE g USING fts5 (block, content='f_data')",
-    /g would be over a table in which FTS5 keeps/,
+    /g would read the table in which FTS5 keeps/,
   ],
   [
     "CREATE TABLE t (a); CREATE TRIGGER r AFTER UPDATE OF a ON t BEGIN SELECT missing(1); END",

@@ -137,7 +137,7 @@ describe("writes that would differ between nodes", () => {
 
   test("a virtual table over FTS5's internal index table prevents the creation of that table", () => {
     const leader = leaderWith("CREATE VIRTUAL TABLE g USING fts5(block, content='f_data')");
-    expect(leader.fail("CREATE VIRTUAL TABLE f USING fts5(x)").message).toMatch(/^g would be over/);
+    expect(leader.fail("CREATE VIRTUAL TABLE f USING fts5(x)").message).toMatch(/^g would read/);
   });
 
   test("ANALYZE of the temp schema is refused, because it would hide the database's statistics", () => {

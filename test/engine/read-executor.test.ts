@@ -245,7 +245,7 @@ test.each([
   reader.start(new Uint8Array(0));
   expect(answerOf(reader, encodeBatch([{ sql }]))).toMatchObject({
     code: "REFUSED",
-    message: expect.stringMatching(/^the transaction is read-only.* without the option readOnly$/),
+    message: expect.stringMatching(/^the transaction is read-only.* omit the readOnly option\)$/),
   });
   reader.stop();
 });

@@ -83,7 +83,7 @@ test("statements that are allowed only in reads are refused in a write", () => {
     const outcome = leader.batch([{ sql }, { sql: "INSERT INTO seq(v) VALUES (1)" }]);
     expect(failureOf(outcome), sql).toMatchObject({
       code: "REFUSED",
-      message: expect.stringContaining("send them in a request of their own"),
+      message: expect.stringContaining("send them in a separate request"),
     });
   }
 });

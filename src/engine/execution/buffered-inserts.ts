@@ -1,4 +1,4 @@
-/** Where Balsa's own INSERT triggers (max-rowid.ts) would change last_insert_rowid(): see also row-by-row.ts. */
+/** Detects cases in which Balsa's own INSERT triggers (max-rowid.ts) would affect last_insert_rowid(). See also row-by-row.ts. */
 
 import { BalsaError } from "../../model/errors.ts";
 import { tokenize } from "../../model/tokenizer.ts";
@@ -6,7 +6,7 @@ import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow, rowByRowTargets } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 
-/** `triggers`: names of those that the statement may fire. @throws BalsaError REFUSED */
+/** `triggers` names the triggers that the statement may fire. @throws BalsaError REFUSED if the result could differ from SQLite */
 export function refuseBufferedRows(
   prepared: PreparedStatement,
   facts: SchemaFacts,
@@ -18,7 +18,7 @@ export function refuseBufferedRows(
   }
   for (const trigger of triggers) {
     for (const table of facts.rowByRowWriters.get(trigger) ?? []) {
-      // REPLACE removes rows without the DELETE trigger on which the guard of such a table relies.
+      // REPLACE removes rows without firing the DELETE trigger that guards such a table.
       if (facts.replaces || names.has("replace") || facts.storedDates.has(table))
         throw refused(table);
     }
@@ -37,12 +37,12 @@ export function isReordered(
 
 function refused(table: string): BalsaError {
   const message =
-    `an insert of several rows into ${table} calls last_insert_rowid(), which SQLite would change after each row, but Balsa ` +
-    "cannot here: use (SELECT max(rowid) FROM …) or a parameter, or insert one row at a time";
+    `an insert of several rows into ${table} calls last_insert_rowid(), which SQLite would update after each row but Balsa ` +
+    "cannot: use (SELECT max(rowid) FROM …) or a parameter, or insert one row at a time";
   return new BalsaError("REFUSED", message);
 }
 
-/** Whether SQLite would find a missing parent before it inserts the row. With Balsa's triggers, it finds that afterwards. */
+/** Whether SQLite would detect a missing parent before inserting the row. With Balsa's triggers, it does so afterward. */
 export function checksKeysFirst({ shape }: PreparedStatement, facts: SchemaFacts): boolean {
   const { insertTarget, names, text } = shape;
   if (insertTarget === null || facts.insertTriggerTables.has(insertTarget)) return false;

@@ -1,21 +1,21 @@
 /**
- * last_insert_rowid() and changes() on the writer's connection, which all clients share.
+ * Manages last_insert_rowid() and changes() on the writer's connection, which all clients share.
  *
- * SQLite's own functions stay in place, because only they are right inside triggers. Before a statement that may call them, they
- * are set to the values that its request has produced, or else to those that its client has sent (docs/decisions/connections.md).
+ * SQLite's built-in functions are kept, because only they behave correctly inside triggers. Before a statement that may call
+ * them, they are set to the values produced by its request or, failing that, sent by its client (docs/decisions/connections.md).
  */
 
 import type { Database, Statement } from "better-sqlite3";
 import { unknownValue } from "../../model/connection.ts";
 import { ROWID_MAX } from "./max-rowid.ts";
 
-/** Null: not set by the request, or not known. */
+/** A value is null if the request has not set it or if it is unknown. */
 export interface LastValues {
   rowid: bigint | null;
   changes: number | null;
 }
 
-/** No row can have it, so it shows that a statement has inserted none. */
+/** A sentinel that indicates that a statement inserted nothing. No row is allowed to have this rowid. */
 const NO_ROWID = ROWID_MAX;
 
 /** The table never has more than one row. */
@@ -27,7 +27,7 @@ export class ConnectionValues {
   readonly #setChanges: Statement;
   readonly #totalChanges: Statement<unknown[], number>;
   readonly #values: Statement<unknown[], [changes: bigint, rowid: bigint]>;
-  /** SQLite's last_insert_rowid(); null: it may be left over from another request. */
+  /** SQLite's last_insert_rowid(), or null if that value may be left over from another request. */
   #native: bigint | null = null;
   #ownChanges = 0;
 
@@ -46,7 +46,7 @@ export class ConnectionValues {
       .raw(true);
   }
 
-  /** SQLite's total_changes(), without the changes that this class has made. */
+  /** SQLite's total_changes(), excluding the changes made by this class. */
   get totalChanges(): number {
     return (this.#totalChanges.get() ?? 0) - this.#ownChanges;
   }
@@ -55,12 +55,12 @@ export class ConnectionValues {
     return Number(this.#values.get()?.[0]);
   }
 
-  /** Call it after anything but an insert has run. */
+  /** Call it after running any statement other than an insert. */
   invalidate(): void {
     this.#native = null;
   }
 
-  /** Before an insert: sets last_insert_rowid(), so that `readRowid` shows whether it has inserted a row. */
+  /** Sets last_insert_rowid() before an insert, so that `readRowid` can detect whether a row was inserted. */
   setRowid(rowid: bigint | null): void {
     if (this.#native === (rowid ?? NO_ROWID)) return;
     this.#native = rowid ?? NO_ROWID;
@@ -69,20 +69,20 @@ export class ConnectionValues {
   }
 
   /**
-   * Before a statement that may call the functions. `reads`: those that it may call before it has set them itself.
+   * Sets both values before a statement. `reads` indicates which functions the statement may call before setting them itself.
    *
-   * @throws BalsaError REFUSED if the value of one of these is not known
+   * @throws BalsaError REFUSED if a required value is unknown
    */
   set({ rowid, changes }: LastValues, reads: { rowid: boolean; changes: boolean }): void {
     if (reads.rowid && rowid === null) throw unknownValue("last_insert_rowid");
     if (reads.changes && changes === null) throw unknownValue("changes");
     this.setRowid(rowid);
-    // The only way to set changes() is to change as many rows.
+    // The only way to set changes() is to change that many rows.
     const count = reads.changes ? (changes ?? 0) : 0;
     this.#ownChanges += this.#setChanges.run({ changes: count, rowid: this.#native }).changes;
   }
 
-  /** After an insert. `reported`: by better-sqlite3, which may have rounded it. @returns null: still not set */
+  /** Returns the rowid after an insert, or null if it is still unset. better-sqlite3 may have rounded the `reported` value. */
   readRowid(reported?: number | bigint): bigint | null {
     const isExact = reported !== undefined && Number.isSafeInteger(reported);
     this.#native = isExact ? BigInt(reported) : (this.#values.get()?.[1] ?? NO_ROWID);

@@ -1,14 +1,14 @@
 /**
- * Fast path of the date functions for the usual time stamps, modifiers and formats.
+ * Fast path for the date functions that handles common timestamps, modifiers and formats.
  *
- * A statement may call them for each of millions of rows, and asking SQLite's own function takes ten times as long.
+ * A statement may call these functions for millions of rows, and delegating to SQLite takes ten times as long.
  */
 
 import type { SqliteValue } from "../../wire/value-codec.ts";
 
 const DAY_MS = 86_400_000;
 const JULIAN_EPOCH_MS = 210_866_760_000_000;
-/** From 1970 to the end of 9999. */
+/** Milliseconds from 1970 to the end of 9999. */
 const END_MS = 253_402_300_800_000;
 
 const TIME_STAMP = /^\d{4}-\d\d-\d\d(?:[ T](?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{3})?Z?)?$/;
@@ -16,11 +16,11 @@ const SHIFT = /^([+-]?\d{1,6}) (second|minute|hour|day)s?$/;
 const UNIT_MS = { second: 1000, minute: 60_000, hour: 3_600_000, day: DAY_MS } as const;
 const TWO_DIGITS = Array.from({ length: 60 }, (_, value) => String(value).padStart(2, "0"));
 
-/** The day that was converted last, because neighboring rows mostly have the same. */
+/** Caches the most recently converted day, because adjacent rows usually fall on the same day. */
 let dayMs = 0;
 let dayText = "1970-01-01";
 
-/** SQLite's result for these arguments; undefined if they are not of the usual kinds. */
+/** Returns the result that SQLite would return, or undefined if the fast path does not support the arguments. */
 export function fastDate(name: string, args: readonly SqliteValue[]): SqliteValue | undefined {
   let at = name === "strftime" ? 1 : 0;
   const value = args[at++];
@@ -32,7 +32,7 @@ export function fastDate(name: string, args: readonly SqliteValue[]): SqliteValu
   return name === "strftime" ? format(args[0], ms) : dateResult(name, ms);
 }
 
-/** The result of a function without modifiers for a Unix time; undefined for strftime() and timediff(). */
+/** Evaluates a date function for a Unix time, without modifiers. Returns undefined for strftime() and timediff(). */
 export function dateResult(name: string, ms: number): SqliteValue | undefined {
   switch (name) {
     case "date":
@@ -54,7 +54,7 @@ function isInRange(ms: number): boolean {
   return ms >= 0 && ms < END_MS;
 }
 
-/** NaN for other text, and for a day that does not exist. */
+/** Parses a timestamp. Returns NaN for unsupported formats and nonexistent dates. */
 function parse(text: string): number {
   if (!TIME_STAMP.test(text)) return Number.NaN;
   if (!text.startsWith(dayText)) {

@@ -1,8 +1,8 @@
 /**
- * SQLite's date and time functions with a given time instead of the system clock.
+ * Implements SQLite's date and time functions using a given time instead of the system clock.
  *
- * SQLite itself does the parsing and formatting, in a generated column on a separate connection. There it refuses to read the
- * clock, so no spelling of "now" can reach it. "localtime" and "utc" mean UTC on every node.
+ * SQLite still does the parsing and formatting, in a generated column on a separate connection. It never reads the clock in that
+ * context, so no spelling of "now" can leak the system time. "localtime" and "utc" both mean UTC on every node.
  */
 
 import type { Statement } from "better-sqlite3";
@@ -28,8 +28,8 @@ export const DATE_FUNCTIONS = Object.keys(TIME_ARGUMENTS) as readonly DateFuncti
 const ARGUMENTS_MAX = 100;
 
 /**
- * Replacements for modifiers that use the time zone. They shift by nothing, but affect a later "floor" like the original: after
- * "utc", it no longer corrects a date such as 30 February; after "localtime" it does.
+ * Replacements for the modifiers that use the time zone. They apply a zero shift, but affect a later "floor" as the originals do:
+ * "floor" still corrects a date such as February 30 after "localtime", but not after "utc".
  */
 const NO_SHIFT: ReadonlyMap<string, string> = new Map([
   ["localtime", "+00:00"],
@@ -44,11 +44,11 @@ export class DateFunctions {
   #nowMs = -1;
   #nowText: string | null = null;
 
-  /** The current time was read since `setNow`. */
+  /** Whether the current time has been read since the last `setNow`. */
   hasReadNow = false;
   /** Counts the calls that depended on the current time or the time zone. */
   clockUses = 0;
-  /** The functions of such calls, until the caller clears the set. */
+  /** The functions that have used the current time or the time zone since the caller last cleared this set. */
   readonly clockUsers = new Set<DateFunction>();
 
   setNow(timeMs: number): void {
@@ -58,7 +58,7 @@ export class DateFunctions {
     this.#nowText = null;
   }
 
-  /** `YYYY-MM-DD HH:MM:SS.SSS`. */
+  /** Returns the current time as `YYYY-MM-DD HH:MM:SS.SSS`. */
   #now(name: DateFunction): string {
     this.hasReadNow = true;
     this.#noteUse(name);
@@ -78,7 +78,7 @@ export class DateFunctions {
     return fastDate(name, args) ?? this.#evaluate(name, args);
   }
 
-  /** CURRENT_DATE, CURRENT_TIME or CURRENT_TIMESTAMP, which SQLite allows in a CHECK. */
+  /** Evaluates CURRENT_DATE, CURRENT_TIME or CURRENT_TIMESTAMP, which SQLite allows in a CHECK. */
   current(name: "date" | "time" | "datetime"): SqliteValue {
     this.hasReadNow = true;
     this.clockUses += 1;
@@ -150,7 +150,7 @@ export class DateFunctions {
   }
 }
 
-/** Converts an argument as SQLite does: a blob is text, and text ends at its first NUL. */
+/** Converts an argument as SQLite does: a blob is treated as text, and text ends at the first NUL. */
 function asText(value: SqliteValue): SqliteValue {
   const text = value instanceof Uint8Array ? Buffer.from(value).toString("utf8") : value;
   if (typeof text !== "string") return text;

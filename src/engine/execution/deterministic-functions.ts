@@ -1,9 +1,9 @@
 /**
  * Replaces SQLite's date, time and random functions on the writer's connection.
  *
- * The new ones use the log time and the random seed of the entry, also in triggers, defaults and views. Readers keep the
- * originals. The date functions are registered as deterministic, so that SQLite evaluates datetime('now') once and not for each
- * row, and allows them in indexes. stored-dates.ts keeps the clock out of those (docs/decisions/determinism.md).
+ * The replacements use the entry's log time and random seed, including in triggers, defaults and views. Readers keep the
+ * originals. The date functions are registered as deterministic, so that SQLite evaluates datetime('now') once rather than per
+ * row and allows them in indexes. stored-dates.ts prevents indexes from using the clock (docs/decisions/determinism.md).
  */
 
 import type { Database } from "better-sqlite3";
@@ -12,7 +12,7 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import { DATE_FUNCTIONS, DateFunctions } from "./date-functions.ts";
 import { SeededRandom } from "./seeded-random.ts";
 
-/** SQLite's size limit of a value, which better-sqlite3 sets to the length of the longest JavaScript string. */
+/** SQLite's maximum value size, which better-sqlite3 sets to the maximum length of a JavaScript string. */
 const BLOB_MAX = 536_870_888;
 
 export const NO_SEED: Uint8Array = new Uint8Array(0);
@@ -23,9 +23,9 @@ export class DeterministicFunctions {
   #seed: Uint8Array = NO_SEED;
   #hasUsedSeed = false;
   #statement = 0;
-  /** Of the current statement; null until it needs a random value. */
+  /** The current statement's random generator, or null until the statement needs a random value. */
   #random: SeededRandom | null = null;
-  /** No logged write has stored a later value of 'now'. */
+  /** An upper bound on the values of 'now' that logged writes have stored. */
   latestNowMs = 0;
 
   /** Call it before each request. */
@@ -43,15 +43,15 @@ export class DeterministicFunctions {
     this.#nowMs = timeMs;
   }
 
-  /** Each statement has its own random numbers, which do not depend on how many the one before used. */
+  /** Gives the statement its own random stream, which does not depend on how many values earlier statements consumed. */
   beginStatement(index: number): void {
     this.#statement = index;
     this.#random = null;
   }
 
-  /** The request goes into the log. @returns the seed that its entry needs */
+  /** Call it when the request is about to be logged. @returns the seed to store in its entry */
   logRequest(logTimeMs: number): Uint8Array {
-    // The client of an optimistic transaction supplies its time, and must not move that of others ahead.
+    // The client of an optimistic transaction supplies its own time, which must not advance the time for other clients.
     const nowMs = Math.min(this.#nowMs, logTimeMs);
     if (this.dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
     return this.#hasUsedSeed ? this.#seed : NO_SEED;
@@ -91,7 +91,7 @@ export class DeterministicFunctions {
   }
 }
 
-/** Converts like sqlite3_value_int64: text by its leading number, else 0. */
+/** Converts a value as sqlite3_value_int64 does. Text yields its leading integer, or 0 if there is none. */
 function toInteger(value: SqliteValue): number {
   if (typeof value === "bigint") return Number(value);
   if (typeof value === "number") return Math.trunc(value) || 0;

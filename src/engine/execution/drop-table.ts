@@ -1,24 +1,24 @@
 /**
- * DROP TABLE that neither fires nor checks foreign keys, so that rebuilding a table never deletes the rows that refer to it
+ * Runs DROP TABLE without foreign key actions or checks, so that rebuilding a table never deletes the rows that refer to it
  * (docs/decisions/connections.md).
  *
- * SQLite cannot turn foreign keys off inside a transaction. So during the statement, the keys name a table that does not exist.
+ * SQLite cannot disable foreign keys inside a transaction, so the keys are temporarily pointed at a nonexistent table instead.
  */
 
 import type { Database } from "better-sqlite3";
 import { anyName, foldCase, isOperator, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
 
-/** A table with a foreign key to another one. */
+/** A table with a foreign key that references another table. */
 interface Child {
   readonly rowid: bigint;
   readonly name: string;
   readonly sql: string;
-  /** `sql` with another parent. */
+  /** The table's `sql` with the parent replaced by a nonexistent table. */
   readonly detached: string;
 }
 
-/** The table of `DROP TABLE [IF EXISTS] [schema.]name`, in lower case; null for any other statement. */
+/** Returns the lowercase table name from `DROP TABLE [IF EXISTS] [schema.]name`, or null for any other statement. */
 export function droppedTable({ verb, explain, text }: StatementShape): string | null {
   if (verb !== "drop" || explain) return null;
   const tokens = tokenize(text).filter(({ kind }) => kind !== "semicolon");
@@ -29,7 +29,7 @@ export function droppedTable({ verb, explain, text }: StatementShape): string | 
 
 export class DroppedTables {
   readonly #database: Database;
-  /** Dropped while other tables referred to them, and not created again since. */
+  /** Tables that were dropped while other tables referred to them, and that have not been recreated. */
   readonly #parents = new Set<string>();
   #hasSchemaChanged = false;
 
@@ -38,15 +38,15 @@ export class DroppedTables {
   }
 
   /**
-   * Runs the DROP TABLE of this table. If it throws, the caller must roll back and read the schema again.
+   * Runs DROP TABLE for the given table. If it throws, the caller must roll back and reload the schema.
    *
-   * @returns whether keys that refer to it were hidden from SQLite
+   * @returns whether foreign keys that refer to the table were hidden from SQLite
    */
   drop(table: string, areKeysOn: boolean, run: () => void): boolean {
     return this.#detach(table, this.#childrenOf(table), areKeysOn, run);
   }
 
-  /** As `drop`, for statements that also create and fill the table again: SQLite's count of violations stays right. */
+  /** Runs statements that drop, recreate and refill a table, keeping SQLite's violation count accurate. */
   rebuild(table: string, areKeysOn: boolean, run: () => void): void {
     const others = this.#childrenOf(table).filter(({ name }) => foldCase(name) !== table);
     this.#detach(table, others, areKeysOn, run);
@@ -65,7 +65,7 @@ export class DroppedTables {
     this.#hasSchemaChanged = true;
   }
 
-  /** After a write: describes the rows that have no parent because a table was dropped. Null: there is nothing new. */
+  /** Describes the rows that the last write orphaned by dropping a table. Returns null if there is nothing new to report. */
   takeWarning(): string | null {
     if (!this.#hasSchemaChanged) return null;
     this.#hasSchemaChanged = false;

@@ -1,8 +1,8 @@
 /**
- * Foreign keys of a request or transaction: turns them off or defers them where it asks for that, and checks them at its end.
+ * Disables or defers foreign keys when a request or transaction asks for it, and checks them at the end.
  *
- * `PRAGMA foreign_keys = OFF` in a script or batch applies to that request only, which must leave no new orphans. A connection
- * that has them off sends that with each request, and nothing is checked. See docs/decisions/connections.md.
+ * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not leave new orphaned rows. If a
+ * connection has disabled them, each of its requests carries that flag, and nothing is checked (docs/decisions/connections.md).
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -11,12 +11,12 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { ClusterSettings, Setting } from "../../model/settings.ts";
 
 const FOR_A_REQUEST =
-  "send it in one script or batch with the statements that need it: it applies to that request, and the keys are " +
-  "checked at its end; DROP TABLE does not need it, because it keeps the rows that refer to the table";
+  "send it in one script or batch with the statements that need it, which defers the checks to the end of that " +
+  "request; DROP TABLE does not need it, because it keeps the rows that refer to the table";
 
 /**
- * SQLite counts violated deferred keys, but does not expose the count. When a table with a deferred key is dropped while the
- * count is not 0, SQLite first deletes the table's rows; total_changes() shows whether it did.
+ * SQLite counts deferred foreign key violations but does not expose the count. If the count is nonzero, dropping a table with a
+ * deferred key first deletes its rows, which total_changes() reveals.
  */
 const PROBE = `
   SAVEPOINT balsa_probe;
@@ -28,7 +28,7 @@ const PROBE = `
   INSERT INTO temp.balsa_child VALUES (1);
 `;
 
-/** A setting that a PRAGMA of the request changes. */
+/** A setting that a pragma in the request changes. */
 interface RequestedSwitch extends Setting {
   readonly statementIndex: number;
 }
@@ -36,25 +36,25 @@ interface RequestedSwitch extends Setting {
 /** The settings of the writer's connection. */
 export interface KeySettings {
   readonly current: ClusterSettings;
-  /** The current request runs in a transaction of its own, with foreign keys off. */
+  /** Whether the current request runs in its own transaction with foreign keys off. */
   readonly areKeysSuspended: boolean;
-  /** Changes with each pragma after which SQLite compiles statements differently. */
+  /** Incremented by each pragma that affects how SQLite compiles statements. */
   readonly epoch: number;
 }
 
 export class ForeignKeys {
-  /** The user of the request that the leader executes; null on a follower, which relies on the leader's decisions. */
+  /** The user who sent the current request. It is null on a follower, which relies on the leader's decisions. */
   user: string | null = null;
   readonly #database: Database;
   readonly #settings: KeySettings;
   readonly #totalChanges: Statement<unknown[], bigint>;
   #isDeferring = false;
   #deferrals = 0;
-  /** A key may be violated until COMMIT, even if it is not deferred any more. */
+  /** Whether a key was deferrable at any point. Its violations may persist until COMMIT, even if it is no longer deferred. */
   #wasDeferrable = false;
   #hasUncounted = false;
   #hasWritten = false;
-  /** Null: orphans are not counted at the end. */
+  /** The violations that existed at the start, or null if orphaned rows do not need to be counted at the end. */
   #violationsBefore: Violations | null = null;
 
   constructor(database: Database, settings: KeySettings) {
@@ -63,7 +63,7 @@ export class ForeignKeys {
     this.#totalChanges = database.prepare<unknown[], bigint>("SELECT total_changes()").pluck(true);
   }
 
-  /** SQLite enforces them at the moment. */
+  /** Whether SQLite is currently enforcing foreign keys. */
   get areOn(): boolean {
     return this.#settings.current.foreignKeys && !this.#settings.areKeysSuspended;
   }
@@ -77,7 +77,7 @@ export class ForeignKeys {
     return this.#settings.epoch + this.#deferrals;
   }
 
-  /** At the beginning of a request or transaction. `check` and `defer(false)` follow at its end. */
+  /** Call it at the start of a request or transaction, and call `check` and `defer(false)` at the end. */
   begin(): void {
     this.#wasDeferrable = false;
     this.#hasUncounted = false;
@@ -85,7 +85,7 @@ export class ForeignKeys {
     this.#violationsBefore = null;
   }
 
-  /** Before a request, and before each step of a transaction. `isMixed`: a script turns the keys off for a part of it. */
+  /** Call it before each request or transaction step. `isMixed` is true if only part of a script has foreign keys off. */
   beginStep(connection: ConnectionState | undefined, isMixed: boolean): void {
     const { areKeysSuspended, current } = this.#settings;
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
@@ -93,22 +93,22 @@ export class ForeignKeys {
     this.#violationsBefore ??= countViolations(this.#database);
   }
 
-  /** DROP TABLE has left rows without a parent, which SQLite has not counted. It still counts down when they get a parent. */
+  /** Records that DROP TABLE left orphans. SQLite has not counted them, yet decrements its count when they regain a parent. */
   noteUncounted(): void {
     this.#hasUncounted = true;
   }
 
-  /** Before an INSERT, UPDATE or DELETE. */
+  /** Call it before an INSERT, UPDATE or DELETE. */
   noteWrite(): void {
     this.#hasWritten = true;
   }
 
-  /** The schema has deferrable keys. */
+  /** Records that the schema has deferrable keys. */
   noteDeferrable(): void {
     this.#wasDeferrable = true;
   }
 
-  /** `PRAGMA defer_foreign_keys`. OFF resets SQLite's count of violations, so call it before the rollback that restores that. */
+  /** Sets `PRAGMA defer_foreign_keys`. OFF resets SQLite's violation count, so call it before a rollback restores the count. */
   defer(isOn: boolean): void {
     if (isOn === this.#isDeferring) return;
     this.#isDeferring = isOn;
@@ -117,17 +117,17 @@ export class ForeignKeys {
     this.#database.exec(`PRAGMA defer_foreign_keys = ${isOn ? "ON" : "OFF"}`);
   }
 
-  /** Whether SQLite's keys are on, but no ON DELETE or ON UPDATE may change a row, because those of the caller may be off. */
+  /** Whether ON DELETE and ON UPDATE actions must not change rows, because the caller may expect foreign keys to be off. */
   forbidsActions(keys: ConnectionKeys): boolean {
     if (keys !== "unknown" || this.user === null || !this.areOn) return false;
     return this.#settings.current.libsqlKeysOff?.includes(this.user) === true;
   }
 
   /**
-   * Whether the request must be executed again with foreign keys off. `where`: the pragmas are its only statement, some of
-   * several, or in a transaction.
+   * Whether the request must be retried with foreign keys off. `where` indicates whether the pragma was sent alone, with other
+   * statements, or in a transaction.
    *
-   * @throws BalsaError REFUSED, with an alternative, for a pragma that cannot take effect
+   * @throws BalsaError REFUSED, suggesting an alternative, if a pragma cannot take effect
    */
   mustSuspend(
     switches: readonly RequestedSwitch[],
@@ -138,7 +138,7 @@ export class ForeignKeys {
       const { name, value } = requested;
       if (name === "defer_foreign_keys") continue;
       if (name === "foreign_keys") {
-        // In a transaction it has no effect, as in SQLite.
+        // As in SQLite, the pragma has no effect inside a transaction.
         if (where === "transaction" || this.#settings.areKeysSuspended) continue;
         isOff ||= where === "request" && value === "off";
         if (isOff) continue;
@@ -153,15 +153,15 @@ export class ForeignKeys {
   }
 
   /**
-   * At the end of a transaction, before its COMMIT. `deferrable`: the schema has deferrable keys.
+   * Checks foreign keys at the end of a transaction, before COMMIT. `deferrable` is true if the schema has deferrable keys.
    *
-   * @throws SqlError if a key is violated that SQLite has not checked yet.
+   * @throws SqlError if there is a violation that SQLite has not checked for yet.
    */
   check(deferrable: boolean): void {
-    // Only where needed: the probe changes the schema, which is slow.
+    // Run the probe only when necessary, because it changes the schema, which is slow.
     if (deferrable || this.#wasDeferrable) this.#checkDeferred();
     const before = this.#violationsBefore;
-    if (before !== null) demandNoMore(before, countViolations(this.#database));
+    if (before !== null) checkNoNewViolations(before, countViolations(this.#database));
   }
 
   #checkDeferred(): void {
@@ -176,7 +176,7 @@ export class ForeignKeys {
     }
   }
 
-  /** SQLite's count may be wrong, so the rows decide. But SQLite commits only if the count is 0. */
+  /** Checks the rows directly, because SQLite's count may be wrong. SQLite still requires a count of 0 to commit. */
   #checkUncounted(isCounted: boolean): void {
     const advice =
       "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
@@ -194,10 +194,10 @@ export class ForeignKeys {
 
 const HAS_PARENT_TABLE = "parent COLLATE NOCASE IN (SELECT name FROM main.sqlite_schema)";
 
-/** Rows without a parent, by table. */
+/** The number of orphaned rows in each table. */
 type Violations = ReadonlyMap<string, number>;
 
-/** A table whose key does not fit its parent's columns counts as one row: SQLite cannot check it. */
+/** Counts orphaned rows. A foreign key that does not match its parent's columns cannot be checked, and counts as one row. */
 function countViolations(database: Database, where = "1"): Violations {
   const tables = database
     .prepare<unknown[], string>(
@@ -218,8 +218,8 @@ function countViolations(database: Database, where = "1"): Violations {
   return new Map(tables.all().map((table) => [table, countIn(table)]));
 }
 
-/** Compares the sums, because a request may rename tables. */
-function demandNoMore(before: Violations, after: Violations): void {
+/** Throws if the number of violations has increased. It compares totals, because a request may rename tables. */
+function checkNoNewViolations(before: Violations, after: Violations): void {
   const sum = (violations: Violations) =>
     [...violations.values()].reduce((all, one) => all + one, 0);
   if (sum(after) <= sum(before)) return;
@@ -239,15 +239,15 @@ export function clusterWide({ name, value, statementIndex }: RequestedSwitch): B
   return new BalsaError("REFUSED", message, { statementIndex });
 }
 
-/** For a statement that must run with foreign keys off, in a request that needs them on for another. */
+/** Builds the error for a statement that needs foreign keys off while another statement in the request needs them on. */
 export function keysNeededOff(): BalsaError {
   const message =
-    "this statement needs PRAGMA foreign_keys = OFF, but others of its script or batch run with the keys on, and one request " +
-    "cannot have both: send the statements between OFF and ON as a request of their own";
+    "this statement needs PRAGMA foreign_keys = OFF, but other statements in its script or batch need foreign keys on, and one " +
+    "request cannot have both: send the statements between OFF and ON as a request of their own";
   return new BalsaError("REFUSED", message);
 }
 
-/** For a statement whose foreign key actions have changed rows, where `forbidsActions`. */
+/** Builds the error for a statement whose foreign key actions changed rows while `forbidsActions` was true. */
 export function actionForbidden(): BalsaError {
   const message =
     "ON DELETE or ON UPDATE would change rows, but a libSQL client of this user has sent PRAGMA foreign_keys = OFF on another " +

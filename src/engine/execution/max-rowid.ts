@@ -1,16 +1,16 @@
 /**
- * Refuses rows with the largest rowid, 2^63 − 1.
+ * Rejects rows that have the largest possible rowid, 2^63 − 1.
  *
- * If a table has such a row, SQLite chooses random rowids for new ones, which would differ between nodes. SQLite's random numbers
- * cannot be replaced here, as random() is. The row must not exist even for a moment, so there are three checks:
- * - after a statement, the rowid that it inserted, or its table if it changed several rows;
- * - where a statement may remove the row again, the rowid of each row that it writes, with RETURNING;
- * - in tables that a statement changes without naming them, such as a trigger's, temporary triggers.
+ * If a table contains such a row, SQLite picks random rowids for new rows, and these would differ between nodes. Unlike random(),
+ * that source of randomness cannot be replaced. The row must not exist even briefly, so there are three checks:
+ * - After a statement, Balsa checks the inserted rowid, or searches the table if several rows changed.
+ * - If a statement could remove the row again, Balsa adds RETURNING to check the rowid of every written row.
+ * - Temporary triggers guard tables that a statement changes indirectly, for example through a trigger.
  *
- * The triggers of stored-dates.ts are installed together with these.
+ * The triggers from stored-dates.ts are installed at the same time.
  *
- * Some of these triggers are on the shadow tables of virtual tables, which SQLite's defensive mode forbids. That mode is off only
- * while this file creates or loads them, never while a client's statement is compiled or executed.
+ * Some of these triggers are on shadow tables, which SQLite's defensive mode forbids. That mode is disabled only while this
+ * module creates or loads the triggers, and never while a client's statement is compiled or executed.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -22,20 +22,20 @@ import type { StatementShape } from "../statement/statement-shape.ts";
 import { type GuardTrigger, storedDateTriggers } from "./stored-dates.ts";
 
 export const ROWID_MAX = 2n ** 63n - 1n;
-/** From this rowid on, the table is searched for the largest one: only the rowid of the last inserted row is known. */
+/** After an insert at or above this rowid, the table is searched, because only the last inserted rowid is known. */
 export const ROWID_SUSPECT = 2 ** 32;
 
-/** The triggers raise it too. */
+/** The error message for the largest rowid, which the triggers also raise. */
 export const ROWID_REFUSED =
   `a row would have the largest rowid, ${ROWID_MAX}: SQLite would then choose random rowids, which differ between ` +
   "nodes; use a smaller one";
 
-/** Called by the triggers. */
+/** The SQL function that the triggers call to report the largest rowid. */
 const REPORT = "balsa_largest_rowid";
 
 /**
  * A trigger on a shadow table that is never written. When SQLite reloads the schema in defensive mode, as after some rollbacks,
- * it silently leaves out all triggers on shadow tables. This one shows whether that has happened.
+ * it silently omits all triggers on shadow tables. This canary trigger reveals whether that has happened.
  */
 const CANARY = "balsa_canary_trigger";
 const CREATE_CANARY = `
@@ -48,17 +48,17 @@ export class MaxRowidGuard {
   readonly #loadSchema: Statement;
   /** Fails if the canary is not loaded. */
   readonly #findCanary: Statement;
-  /** Search a table for the largest rowid. */
+  /** Cached queries that search a table for the largest rowid. */
   readonly #searches = new WeakMap<RowidColumns, Statement>();
-  /** The schema that the triggers are for. */
+  /** The schema that the current triggers were built for. */
   #facts: SchemaFacts | null = null;
   #hasTriggers = false;
-  /** Stays true, because a rollback can bring a dropped virtual table back. */
+  /** This flag is never reset, because a rollback can restore a dropped virtual table. */
   #hadShadowTables = false;
-  /** A trigger has found the largest rowid. With OR IGNORE, a virtual table ignores the trigger's error and keeps the row. */
+  /** Whether a trigger has seen the largest rowid. With OR IGNORE, a virtual table swallows the error and keeps the row. */
   #isReported = false;
 
-  /** For a new connection, outside a transaction. */
+  /** Installs the guards on a new connection. No transaction may be open. */
   constructor(database: Database, facts: SchemaFacts) {
     this.#database = database;
     database.function(REPORT, () => {
@@ -71,14 +71,14 @@ export class MaxRowidGuard {
         `SELECT name, sql FROM temp.sqlite_schema WHERE type = 'trigger' AND name <> '${CANARY}'`,
       )
       .raw(true);
-    this.#withoutDefense(() => {
+    this.#withoutDefensiveMode(() => {
       database.exec(CREATE_CANARY);
       this.#install(facts);
     });
     this.#findCanary = database.prepare(`EXPLAIN DROP TRIGGER temp.${CANARY}`);
   }
 
-  #withoutDefense(run: () => void): void {
+  #withoutDefensiveMode(run: () => void): void {
     this.#database.unsafeMode(true);
     try {
       run();
@@ -87,10 +87,10 @@ export class MaxRowidGuard {
     }
   }
 
-  /** Loads the triggers on shadow tables if SQLite has left them out. Call it before each statement of a client. */
+  /** Reloads the triggers on shadow tables if SQLite has omitted them. Call it before each client statement. */
   restoreTriggers(): void {
     if (!this.#hadShadowTables || this.#hasCanary()) return;
-    this.#withoutDefense(() => this.#reloadSchema());
+    this.#withoutDefensiveMode(() => this.#reloadSchema());
   }
 
   #hasCanary(): boolean {
@@ -107,7 +107,7 @@ export class MaxRowidGuard {
     this.#loadSchema.get();
   }
 
-  /** Writes the triggers as rows of the schema: thousands of CREATE TRIGGER would take minutes, as each reads all triggers. */
+  /** Writes the triggers directly to the schema table. CREATE TRIGGER scans all triggers, so thousands would take minutes. */
   #install(facts: SchemaFacts): void {
     const triggers = this.#triggersFor(facts);
     if (triggers.length === 0) return;
@@ -134,10 +134,10 @@ export class MaxRowidGuard {
     for (const sql of missing.values()) changes.push(sql.replace("CREATE", "CREATE TEMP"));
     if (changes.length === 0) return;
     this.restoreTriggers();
-    this.#withoutDefense(() => this.#database.exec(changes.join(";")));
+    this.#withoutDefensiveMode(() => this.#database.exec(changes.join(";")));
   }
 
-  /** Before ALTER TABLE, which would not drop a column that a trigger names. The next `update` restores the triggers. */
+  /** Call it before ALTER TABLE, which cannot drop a column that a trigger uses. The next `update` restores the triggers. */
   dropDateTriggers(facts: SchemaFacts): void {
     if (this.#hasTriggers) this.update({ ...facts, storedDates: new Map() });
   }
@@ -151,9 +151,9 @@ export class MaxRowidGuard {
   }
 
   /**
-   * After a statement. `changes`: by the statement itself. `rowid`: last_insert_rowid() after it.
+   * Call it after a statement, with the number of rows it changed directly and the resulting last_insert_rowid().
    *
-   * @throws BalsaError REFUSED: the statement must be undone.
+   * @throws BalsaError REFUSED if the statement must be rolled back.
    */
   check(shape: StatementShape, changes: number, rowid: bigint, facts: SchemaFacts): void {
     const refusal = this.takeRefusal();
@@ -169,7 +169,7 @@ export class MaxRowidGuard {
     }
   }
 
-  /** If a trigger has found the largest rowid. A virtual table or a foreign key may replace the trigger's error by its own. */
+  /** Returns an error if a trigger saw the largest rowid. A virtual table or foreign key may mask the trigger's own error. */
   takeRefusal(): BalsaError | null {
     if (!this.#isReported) return null;
     this.#isReported = false;
@@ -201,7 +201,7 @@ function triggersOf({
     triggers.push(triggerOn(table, "INSERT", `new.${rowid}`));
     triggers.push(triggerOn(table, `UPDATE OF ${names}`, `new.${rowid}`));
   }
-  // A row that is not deleted is found after the statement, by `check`.
+  // If the row is not deleted, `check` finds it after the statement.
   for (const table of deleteGuardedTables.keys()) {
     triggers.push(triggerOn(table, "DELETE", "old.rowid"));
   }
@@ -224,14 +224,14 @@ function assignsRowid({ assigned }: StatementShape, facts: SchemaFacts): boolean
   return [...assigned].some((name) => ROWID_NAMES.includes(name) || facts.rowidAliases.has(name));
 }
 
-/** The rowid of a written row. @throws BalsaError REFUSED: the statement must be undone. */
+/** Checks the rowid of a written row. @throws BalsaError REFUSED if the statement must be rolled back. */
 export function checkWrittenRowid(rowid: unknown): void {
   if (rowid === ROWID_MAX) throw new BalsaError("REFUSED", ROWID_REFUSED);
 }
 
 /**
- * Adds the rowid as the last column to a statement that inserts several rows and may remove or move one of them again, as in
- * `REPLACE INTO t VALUES (9223372036854775807, 1), (NULL, 2), (7, 1)`. Null for other statements.
+ * Adds the rowid as the last result column of a multi-row insert that may remove or move one of its own rows, such as
+ * `REPLACE INTO t VALUES (9223372036854775807, 1), (NULL, 2), (7, 1)`. Returns null for other statements.
  */
 export function withRowids(shape: StatementShape, facts: SchemaFacts): string | null {
   const { text, names, insertTarget, explain } = shape;
@@ -247,7 +247,7 @@ export function withRowids(shape: StatementShape, facts: SchemaFacts): string | 
   return `${text.slice(0, end)}${words.includes("returning") ? "," : " RETURNING"} ${rowid}`;
 }
 
-/** The statement has one VALUES with one row, and no SELECT. */
+/** Whether the statement has a single one-row VALUES clause and no SELECT. */
 function insertsOneRow(text: string, tokens: readonly Token[], words: readonly string[]): boolean {
   const values = words.indexOf("values");
   if (values < 0 || words.includes("select") || words.lastIndexOf("values") > values) return false;

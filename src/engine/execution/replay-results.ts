@@ -1,4 +1,4 @@
-/** Compares the results of a repeated transaction with those that its client has seen, and collects the new ones. */
+/** Compares the results of a replayed transaction with the results its client has seen, and collects the new results. */
 
 import { hash } from "node:crypto";
 import { type Failure, failure } from "../../model/errors.ts";
@@ -12,33 +12,33 @@ import { splitRowids } from "../../wire/result-codec.ts";
 
 type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" }>;
 
-/** Length of a SHA-512 hash. A shorter content is its own checksum, which is faster. */
+/** Length of a SHA-512 hash. Shorter content serves as its own checksum, which is faster. */
 const HASH_BYTES = 64;
 const NOTHING = Buffer.alloc(0);
 const EMPTY_CONTENT = Buffer.of(0);
 
 export const NEEDS_WRITER = failure(
   "TRANSACTION_ABORTED",
-  "the transaction must hold the writer, because it is slow or changes the schema; it may be run again",
+  "the transaction must hold the writer because it is slow or changes the schema; it is safe to retry",
   "not-applied",
   { reason: "needsWriter" },
 );
 
 export function conflict(step: number): Failure {
-  const message = "another client has changed what the transaction has read; it may be run again";
+  const message = "another client has changed data that the transaction read; it is safe to retry";
   return failure("TRANSACTION_ABORTED", message, "not-applied", {
     reason: "conflict",
     step: String(step),
   });
 }
 
-/** How much the time of a replay may differ from now: it is that of the first one, perhaps by another leader's clock. */
+/** How far a replay's time may be from now. The time is set by the first attempt, possibly using another leader's clock. */
 const TIME_OLD_MS = 30_000;
 const TIME_AHEAD_MS = 5_000;
-/** Other writes wait for a replay. One that takes longer would block them again with each step. */
+/** Maximum duration of a replay. Other writes wait for it, so a slow replay would block them again on every step. */
 const REPLAY_MS_MAX = 200;
 
-/** False: the function must run again, with a new time. */
+/** Whether the replay's time is still acceptable. If it is not, the transaction function must be retried with a new time. */
 export function isCurrent({ timeMs }: Replay, nowMs: number): boolean {
   return timeMs === 0 || (timeMs >= nowMs - TIME_OLD_MS && timeMs <= nowMs + TIME_AHEAD_MS);
 }
@@ -52,19 +52,19 @@ export class ReplayResults {
   #statements = 0;
   readonly #beganAt = performance.now();
 
-  /** `isOpen`: the transaction goes on, and the client wants the results of its new steps. */
+  /** `isOpen` is true if the transaction is still in progress and the client needs the results of its new steps. */
   constructor(isOpen: boolean, limits: Limits) {
     this.#isOpen = isOpen;
     this.#limits = limits;
   }
 
-  /** `full`: the result of this step, and of later ones, must be requested again. */
+  /** Records a step's outcome. Returns `full` if the client must request this result and all later ones again. */
   add(step: ReplayStep, outcome: Outcome): "same" | "differs" | "full" | "needsWriter" {
     const result = outcome.kind === "answer" ? outcome.result : NOTHING;
     const { content, rowids } = splitRowids(result);
     const why = outcome.kind === "failure" ? outcome.failure : null;
     const checksum = checksumOf(why === null ? content : describe(why));
-    // The commit's entry contains a rowid for each statement.
+    // The commit's log entry contains a rowid for each statement.
     this.#statements += rowids.length;
     const isSlow = this.#isOpen && performance.now() - this.#beganAt > REPLAY_MS_MAX;
     if (isSlow || this.#statements > this.#limits.statements) return "needsWriter";
@@ -88,7 +88,7 @@ export class ReplayResults {
   }
 }
 
-/** Faster than a call into C++ for so few bytes. */
+/** Compares bytes in JavaScript, which is faster than calling into C++ for such short inputs. */
 function isEqual(one: Uint8Array, other: Uint8Array): boolean {
   if (one.length !== other.length) return false;
   for (let at = 0; at < one.length; at += 1) if (one[at] !== other[at]) return false;
@@ -99,7 +99,7 @@ function describe({ code, message, statementIndex }: Failure): Buffer {
   return Buffer.from(`${code} ${statementIndex} ${message}`);
 }
 
-/** Never empty. Two results with the same checksum would be a lost update. */
+/** Returns a non-empty checksum. It must be collision-resistant, because a collision would cause a lost update. */
 function checksumOf(content: Uint8Array): Uint8Array {
   if (content.length === 0) return EMPTY_CONTENT;
   return content.length < HASH_BYTES ? content : hash("sha512", content, "buffer");

@@ -1,8 +1,8 @@
 /**
- * Executes one request inside the open transaction: all its statements, or none of them.
+ * Executes one request atomically inside the open transaction.
  *
- * The result is the same on the leader and on followers, to the byte. Beginning and committing the transaction, sessions and the
- * log belong to state-machine.ts.
+ * The result is byte-for-byte identical on the leader and on followers. state-machine.ts is responsible for beginning and
+ * committing the transaction, for sessions, and for the log.
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
@@ -83,29 +83,29 @@ import {
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
 import { refuseStoredCurrentTime, StoredDateGuard } from "./stored-dates.ts";
 
-/** A statement of a request, checked but not executed yet. */
+/** A statement that has been checked but not yet executed. */
 interface Step {
   readonly text: string;
   readonly classified: ClassifiedStatement;
   readonly args: BoundArgs;
-  /** Drops a temporary table at the end of its script, and has no result. */
+  /** Set if the step drops a temporary table at the end of a script. Such a step has no result. */
   readonly isCleanup?: true;
-  /** Only in a request that switches foreign keys, if they affect the statement: what SQLite would have for it. */
+  /** The foreign key mode that SQLite would use here. It is set only if the request switches a mode that affects this step. */
   readonly keys?: ConnectionKeys;
 }
 
 const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
-/** SQLite discards its schema when a schema change is rolled back, and reads it again. */
+/** Forces SQLite to reload its schema by rolling back a schema change. */
 const RELOAD_SCHEMA = `
   SAVEPOINT balsa_reload;
   CREATE TEMP TABLE balsa_reload(value);
   ROLLBACK TO balsa_reload;
   RELEASE balsa_reload;
 `;
-/** The caller executes the request again, between transactions. */
+/** Signals that the caller must retry the request in a separate transaction. */
 const NEEDS_OWN_TRANSACTION: Failed = {
   kind: "failure",
-  failure: failure("REFUSED", "it needs a transaction of its own"),
+  failure: failure("REFUSED", "the request must run in a transaction of its own"),
   guarded: false,
   needsOwnTransaction: true,
 };
@@ -119,12 +119,12 @@ const NOTHING_DONE: Done = {
   guarded: false,
 };
 
-/** A write on the fast path must be undone: its transaction must run again without the fast path. */
+/** Thrown when a fast-path write must be rolled back. Its transaction must be retried without the fast path. */
 export class NeedsSavepoint extends Error {}
 
 export interface ExecutorParts {
   readonly functions: DeterministicFunctions;
-  /** Writes the sessions that are only in memory into the transaction. */
+  /** Writes pending in-memory session changes to the transaction. */
   readonly flush: () => void;
   readonly preparedStatements: number;
   readonly settings: KeySettings;
@@ -132,7 +132,7 @@ export interface ExecutorParts {
   readonly undeclared: UndeclaredNames | null;
 }
 
-/** A sequence with fewer rowids left counts as used up. */
+/** A sequence with fewer than this many rowids left is considered exhausted. */
 const ROWIDS_AT_END = 2n ** 32n;
 
 export class RequestExecutor {
@@ -154,7 +154,7 @@ export class RequestExecutor {
   readonly #storedDates: StoredDateGuard;
   readonly #fastPath: SingleWriteFastPath;
   #isOpen = false;
-  /** The statement of the request that is being checked. */
+  /** Index of the statement that is currently being checked. */
   #current = 0;
 
   constructor(database: Database, parts: ExecutorParts) {
@@ -182,20 +182,20 @@ export class RequestExecutor {
     this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.#maxRowid);
   }
 
-  /** The transaction is certainly open, because the last statement was a request's. Faster than asking SQLite. */
+  /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */
   get isOpen(): boolean {
     return this.#isOpen;
   }
 
-  /** The caller has committed or rolled back the transaction. */
+  /** Call it after committing or rolling back the transaction. */
   transactionEnded(): void {
     this.#isOpen = false;
   }
 
   /**
-   * Executes a single write on the fast path. Null: it does not qualify, and nothing was done.
+   * Executes a single write on the fast path. Returns null without doing anything if the request does not qualify.
    *
-   * @throws NeedsSavepoint in a transaction, which the caller then undoes
+   * @throws NeedsSavepoint if the caller must roll back the enclosing transaction
    */
   runFast(
     batch: Uint8Array,
@@ -218,7 +218,7 @@ export class RequestExecutor {
       return outcome;
     } catch (error) {
       const outcome = this.#undo(error, { index: 0, changedSchema: false }, false);
-      // Balsa refused a row that SQLite had written: without a savepoint, only a new connection gets rid of it.
+      // Balsa rejected a row that SQLite had already written. Without a savepoint, only a new connection can discard it.
       const isWritten = error instanceof BalsaError && outcome.kind === "failure";
       if (isWritten && transaction !== null) throw new NeedsSavepoint();
       if (isWritten) return { ...outcome, kind: "broken", exhausted: false };
@@ -229,13 +229,13 @@ export class RequestExecutor {
     }
   }
 
-  /** The encoded balsa.v1.Batch is one statement that was executed before and takes little time: see isShort. */
+  /** Whether the encoded balsa.v1.Batch is a single cached statement that runs quickly (see statement-program.ts). */
   isShort(batch: Uint8Array): boolean {
     const prepared = this.#fastPath.known(batch);
     return prepared !== null && isShort(this.#database, prepared) && this.#space.isAmple();
   }
 
-  /** The caller has given the request's time and random seed to the deterministic functions. */
+  /** Executes a request. The caller must first pass the request's time and random seed to the deterministic functions. */
   run(
     batch: BoundBatch,
     batchBytes: number,
@@ -277,11 +277,11 @@ export class RequestExecutor {
       keys: "default",
       resultBytes: bounds.limits.resultBytes,
     };
-    // SQLite does not undo every statement that fails: see isAtomic in statement-program.ts.
+    // SQLite does not roll back every failed statement (see `isAtomic` in statement-program.ts).
     const guarded =
       facts.needsSavepoint ||
       !steps.every(({ classified }) => isRead(classified) && deferralOf(classified) === null);
-    // At a savepoint, virtual tables write the changes that they buffer, which count as changes.
+    // Virtual tables flush their buffers at a savepoint, and those writes count as changes.
     if (guarded) this.#savepoint.run();
     if (transaction === null) this.keys.begin();
     const needsKeys = steps.some(needsKeysOn);
@@ -290,32 +290,32 @@ export class RequestExecutor {
     const outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
     if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
     if (outcome.kind === "done" || connection === undefined) return outcome;
-    // A request whose keys are off first runs with them on, together with others. Mostly that makes no difference.
+    // A request with foreign keys off is first tried with them on, so it can share a transaction. This rarely changes the result.
     const isTrial =
       connection.keys === "off" && !needsKeys && this.keys.areOn && outcome.kind === "failure";
-    if (isTrial && mayBeDueToKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
+    if (isTrial && mayBeCausedByKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
     return isSqlite(outcome.failure) ? withValues(outcome, progress) : outcome;
   }
 
-  /** Has the effect of a request that changed nothing, but ran in a savepoint. */
+  /** Opens and releases a savepoint, to reproduce the effect of a request that ran in a savepoint but changed nothing. */
   touchSavepoint(): void {
     this.#savepoint.run();
     this.#release.run();
   }
 
-  /** After the rollback of a schema change: reads the schema again. */
+  /** Reloads the schema after a schema change has been rolled back. */
   schemaUndone(): void {
     this.#cache.clear();
     this.#schema.invalidate();
     this.#database.exec(RELOAD_SCHEMA);
   }
 
-  /** @throws SqlError if a foreign key is violated that SQLite has not checked yet. */
+  /** @throws SqlError if there is a foreign key violation that SQLite has not checked for yet. */
   checkKeys(): void {
     this.keys.check(this.#schema.facts.deferrable);
   }
 
-  /** Checks all statements before the first one is executed, so that a refusal needs no rollback. */
+  /** Checks all statements before executing any of them, so that rejecting the request does not require a rollback. */
   #classify({ statements, script }: BoundBatch, limits: Limits): Step[] {
     if (!script) {
       return statements.map(({ sql, args }, index) => {
@@ -343,7 +343,7 @@ export class RequestExecutor {
     return steps;
   }
 
-  /** Gives each statement the `PRAGMA foreign_keys` that precedes it. */
+  /** Annotates each statement with the `PRAGMA foreign_keys` value in effect at that point. */
   #withKeys({ connection }: BoundBatch, steps: readonly Step[]): Step[] {
     const script = new ScriptKeys();
     return steps.map((step, statementIndex) => {
@@ -372,7 +372,7 @@ export class RequestExecutor {
       if (policy !== "switch" || shape.pragma === null) return [];
       return [{ ...settingOf(shape.pragma), statementIndex }];
     });
-    // The errors below have an index of their own.
+    // The errors below carry their own statement index.
     this.#current = 0;
     if (transaction !== null && !transaction.isBatch)
       return this.keys.mustSuspend(switches, "transaction");
@@ -380,8 +380,8 @@ export class RequestExecutor {
   }
 
   /**
-   * ANALYZE and REINDEX process all tables, also Balsa's own, in an order that depends on how the connection learned them. This
-   * makes content and order those of a new connection.
+   * Resets the tables' contents and order to match a new connection. ANALYZE and REINDEX process all tables, including Balsa's
+   * own, in an order that depends on how the connection loaded them.
    */
   #normalizeSchema(): void {
     this.#flush();
@@ -403,14 +403,14 @@ export class RequestExecutor {
       if (guarded) this.#space.begin(onlyDeletes);
       for (const [at, step] of steps.entries()) {
         const isCleanup = step.isCleanup === true;
-        // If the cleanup fails, the error names the last statement of the script.
+        // A failed cleanup is attributed to the last statement of the script.
         if (!isCleanup) progress.index = at;
         progress.keys = step.keys ?? progress.connection?.keys ?? "default";
         const { length } = this.#writer;
         if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
         else this.#runStep(step, progress);
         if (!this.#database.inTransaction) {
-          throw new BalsaError("REFUSED", "the statement ended the transaction that it ran in");
+          throw new BalsaError("REFUSED", "the statement ended the enclosing transaction");
         }
         if (isCleanup) this.#writer.truncate(length);
       }
@@ -419,12 +419,12 @@ export class RequestExecutor {
     } catch (error) {
       this.keys.defer(wasDeferring);
       const isDueToKeys =
-        steps[progress.index]?.keys === "off" && this.keys.areOn && isOfKeys(error);
+        steps[progress.index]?.keys === "off" && this.keys.areOn && isForeignKeyError(error);
       const reason = isDueToKeys ? keysNeededOff() : this.#reasonOf(error, steps, before);
       return this.#undo(reason, progress, guarded);
     }
     if (progress.transaction === null) this.keys.defer(false);
-    // Before the savepoint ends: then FTS5 may write its buffer, depending on when SQLite last committed.
+    // Count before releasing the savepoint, where FTS5 may flush its buffer depending on when SQLite last committed.
     const changes = this.#values.totalChanges - before;
     if (guarded) this.#release.run();
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
@@ -436,41 +436,41 @@ export class RequestExecutor {
     return { kind: "done", result, digest, wrote, inspected, guarded };
   }
 
-  /** The error to report, before the request is undone. `before`: total_changes() when it began. */
+  /** Determines which error to report. Call it before the rollback. `before` is total_changes() at the start of the request. */
   #reasonOf(error: unknown, steps: readonly Step[], before: number): unknown {
     if (!isViolation(error)) return error;
     const refusal = this.#maxRowid.takeRefusal();
     if (refusal !== null) return refusal;
-    // Several statements are all or nothing anyway.
+    // A request with several statements is atomic anyway.
     const [step] = steps;
     if (step === undefined || steps.length > 1 || !this.#database.inTransaction) return error;
     const { verb, names } = step.classified.shape;
     if (SCHEMA_VERBS.has(verb) || !(names.has("fail") || this.#schema.facts.mayFail)) return error;
     const prepared = this.#cache.prepare(step.text, step.classified);
-    const hasCounted = this.#values.totalChanges > before;
-    return refusalOfFail(this.#database, prepared, error.message, hasCounted) ?? error;
+    const hasChanges = this.#values.totalChanges > before;
+    return refusalOfFail(this.#database, prepared, error.message, hasChanges) ?? error;
   }
 
-  /** Checks that need all statements of the request. */
+  /** Runs the checks that apply to the request as a whole. */
   #checkWrite(progress: RequestProgress, resultBytesMax: number): void {
     refuseOverShadowTable(this.#schema.facts);
     refuseStoredCurrentTime(this.#schema.facts);
-    // Here the request can still fail if SQLite rejects a trigger.
+    // Update the triggers now, while the request can still fail if SQLite rejects one of them.
     this.#maxRowid.update(this.#schema.facts);
     if (progress.inspected) throw readsNodeState();
     if (this.#writer.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
     if (progress.transaction !== null) return;
-    // In SQLite, changes() is 0 after a statement that a deferred key has failed.
+    // In SQLite, changes() is 0 after a statement fails because of a deferred foreign key.
     if (progress.changes !== null) progress.changes = 0;
     this.checkKeys();
   }
 
-  /** A statement that SQLite does not compile. */
+  /** Handles a statement that is never passed to SQLite. */
   #skipStep({ classified }: Step, progress: RequestProgress): void {
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
       this.keys.defer(isDeferring);
-      // Followers need it for the steps that follow.
+      // Log the pragma, because followers need it for the subsequent steps.
       if (progress.transaction !== null) progress.wrote = true;
     }
     this.#writer.beginResult();
@@ -487,7 +487,7 @@ export class RequestExecutor {
     if (this.dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
   }
 
-  /** To the caller it is one statement, which changes no row. */
+  /** Executes ALTER COLUMN. To the caller, it looks like a single statement that changes no rows. */
   #changeColumn(change: ColumnChange, progress: RequestProgress): void {
     const { rowid, changes } = progress;
     const { length } = this.#writer;
@@ -532,14 +532,14 @@ export class RequestExecutor {
     const usesKeys = !facts.plain && countsChanges(prepared);
     if (usesKeys) this.keys.noteWrite();
     if (progress.keys === "off" && this.keys.areOn) {
-      // An action can do more than change rows: fail, or fire a trigger that ends the transaction.
+      // An action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
       const differs = usesKeys ? this.#useOf(prepared).keyActions : showsKeys(prepared);
       if (differs) throw keysNeededOff();
     }
     const forbidsActions = usesKeys && this.keys.forbidsActions(progress.keys);
     const before = forbidsActions ? this.#values.totalChanges : 0;
     const changes = this.#execute(prepared, args, progress, facts);
-    // Triggers change further rows too, so this may refuse more than it must.
+    // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
     if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
     if (prepared.class === "replicated" && !changesSchema) this.#fastPath.learn(prepared, facts);
@@ -551,7 +551,7 @@ export class RequestExecutor {
     }
   }
 
-  /** Executes a statement, and writes its result. @returns the number of rows that it changed itself */
+  /** Executes a statement and encodes its result. @returns the number of rows that it changed directly */
   #execute(
     prepared: PreparedStatement,
     args: readonly unknown[],
@@ -567,19 +567,19 @@ export class RequestExecutor {
     try {
       info =
         prepared.columns === null
-          ? this.#runSilent(prepared, args)
+          ? this.#runWithoutRows(prepared, args)
           : this.#runRows(prepared, args, progress);
     } catch (error) {
-      // As in SQLite, the rowid of a row that was undone stays.
+      // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
       const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
       const isInserted =
         isSet && rule !== "keeps" && !(lacksParent && checksKeysFirst(prepared, facts));
-      // How far SQLite would have come is not known if Balsa's triggers have changed the order of its work.
+      // If Balsa's triggers changed the order of execution, there is no way to know how far SQLite would have gotten.
       if (isInserted && (lacksParent || !isViolation(error)) && isReordered(prepared, facts)) {
         progress.rowid = null;
         progress.isRowidLost = true;
       } else if (isInserted) progress.rowid = this.#values.readRowid();
-      // With FAIL, it is not 0.
+      // With FAIL, changes() may be nonzero.
       if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // SQLite would have stopped before it reached the constraint.
       if (isViolation(error) && this.#database.inTransaction)
@@ -588,7 +588,7 @@ export class RequestExecutor {
     }
     this.#storedDates.check(prepared, facts);
     const { changes } = info;
-    // Unless it was set, SQLite returns the rowid of an earlier request for a statement that inserts nothing.
+    // If a statement inserts nothing and the rowid was not set first, SQLite returns the rowid from an earlier request.
     const hasRowid = rule !== "keeps" && (isSet || changes > 0);
     const rowid = hasRowid ? this.#values.readRowid(info.lastInsertRowid) : 0n;
     if (hasRowid) progress.rowid = rowid;
@@ -603,7 +603,7 @@ export class RequestExecutor {
     return changes;
   }
 
-  /** Sets last_insert_rowid() and changes() as far as the statement needs. @returns whether it has set the former */
+  /** Sets last_insert_rowid() and changes() if the statement needs them. @returns whether last_insert_rowid() was set */
   #setValues(
     prepared: PreparedStatement,
     { rowid, isRowidLost, changes, connection, transaction }: RequestProgress,
@@ -611,7 +611,7 @@ export class RequestExecutor {
     rule: RowidRule,
   ): boolean {
     if (facts.usesConnectionState || usesConnectionState(prepared)) {
-      // Else virtual tables could write their buffers when the statement begins, which sets changes().
+      // Flush virtual tables now. Otherwise they could flush when the statement starts, which would overwrite changes().
       if (facts.needsSavepoint) this.touchSavepoint();
       const values = {
         rowid: rowid ?? (isRowidLost ? null : (connection?.rowid ?? null)),
@@ -638,7 +638,7 @@ export class RequestExecutor {
     return use;
   }
 
-  #runSilent({ statement }: PreparedStatement, args: readonly unknown[]): RunResult {
+  #runWithoutRows({ statement }: PreparedStatement, args: readonly unknown[]): RunResult {
     this.#writer.beginResult();
     return statement.run(...args);
   }
@@ -658,7 +658,7 @@ export class RequestExecutor {
     return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
   }
 
-  /** A list is faster than an iterator, and small if it has at most one row. */
+  /** Returns the rows. If there is at most one row, it returns an array, which is faster than an iterator. */
   #rowsOf(prepared: PreparedStatement, args: readonly unknown[]): Iterable<SqliteValue[]> {
     const { statement } = prepared;
     const isSmall = prepared.class === "readonly" && givesOneRow(this.#database, prepared);
@@ -666,8 +666,8 @@ export class RequestExecutor {
   }
 
   /**
-   * SQLite's error is then the same as for a full disk. The failed statement may have needed several rowids. An UPDATE of the key
-   * does not change the sequence, but SQLite goes on after the largest rowid too.
+   * Whether an AUTOINCREMENT sequence is nearly exhausted, which SQLite reports as a full disk. The failed statement may have
+   * needed several rowids. Tables are checked too, because updating a key can raise the largest rowid but not the sequence.
    */
   #hasSequenceAtEnd(): boolean {
     const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'sqlite_sequence'";
@@ -718,20 +718,20 @@ function endStep(
 ): void {
   transaction.statement += statements;
   if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
-  // Followers do not execute a step that Balsa refused.
+  // Followers do not execute a step that Balsa rejected.
   else if (!isSqlite(outcome.failure)) return;
   transaction.rowid = progress.rowid;
   transaction.isRowidLost = progress.isRowidLost;
   transaction.changes = progress.changes;
 }
 
-/** The value of `PRAGMA defer_foreign_keys = …`; null for any other statement. */
+/** Returns the value of `PRAGMA defer_foreign_keys = …`, or null for any other statement. */
 function deferralOf({ policy, shape: { pragma } }: ClassifiedStatement): boolean | null {
   if (policy !== "switch" || pragma?.name !== "defer_foreign_keys") return null;
   return settingOf(pragma).value === "on";
 }
 
-/** The value of `PRAGMA foreign_keys = …`, if that is the only statement of a libSQL stream's request; else null. */
+/** Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request, or null otherwise. */
 function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): string | null {
   if (connection?.keys !== "unknown" || steps.length !== 1) return null;
   const { policy, shape } = (steps[0] as Step).classified;
@@ -760,15 +760,15 @@ function dependsOnKeys(classified: ClassifiedStatement): boolean {
   return /^(insert|replace|update|delete)$/.test(shape.verb) || columnChangeOf(shape) !== null;
 }
 
-/** SQLite names the schema of a missing table only if it is the parent of a key, or is used by a trigger or view. */
-function isOfKeys(error: unknown): boolean {
+/** Whether foreign keys may have caused the error. SQLite qualifies a missing table only for a key, trigger or view. */
+function isForeignKeyError(error: unknown): boolean {
   return (
     error instanceof Error &&
     /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
   );
 }
 
-/** Whether a request might succeed with foreign keys off. No action has run, so a duplicate key is not due to them. */
-function mayBeDueToKeys({ code }: Failure): boolean {
+/** Whether a request might succeed with foreign keys off. No action has run, so they cannot have caused a duplicate key. */
+function mayBeCausedByKeys({ code }: Failure): boolean {
   return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
 }

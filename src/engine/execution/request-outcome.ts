@@ -1,4 +1,4 @@
-/** The progress and the outcome of a request, and the errors of its limits. */
+/** Types that describe the progress and outcome of a request, and helpers that build its errors. */
 
 import type { ConnectionKeys, ConnectionState } from "../../model/connection.ts";
 import { BalsaError, type Failure } from "../../model/errors.ts";
@@ -14,29 +14,29 @@ export interface Done {
   readonly kind: "done";
   /** Encoded balsa.v1.BatchResult. */
   readonly result: Buffer;
-  /** Digest of its effects. */
+  /** Digest of the request's effects. */
   readonly digest: number;
   /**
-   * It belongs into the log, even if no row changed: an ignored row may advance the sequence of an AUTOINCREMENT table, and
-   * nothing shows whether it did.
+   * Whether the request must be logged. This can be true even if no row changed, because an ignored row may advance an
+   * AUTOINCREMENT sequence undetectably.
    */
   readonly wrote: boolean;
-  /** It returned rows that may differ between nodes. */
+  /** Whether the request returned rows that may differ between nodes. */
   readonly inspected: boolean;
-  /** It ran inside a savepoint, at which virtual tables write the changes that they buffer. */
+  /** Whether the request ran inside a savepoint, which makes virtual tables flush their buffered changes. */
   readonly guarded: boolean;
-  /** Statements that failed, of a batch that continues after an error. */
+  /** The statements that failed, if the batch continues on error. */
   readonly failed?: readonly FailedStatement[];
-  /** It was the `PRAGMA foreign_keys` of a libSQL stream: the cluster must remember this value. */
+  /** The value that the cluster must store if the request was a libSQL stream's `PRAGMA foreign_keys`. */
   readonly libsqlKeys?: string;
 }
 
-/** Its changes were undone. */
+/** The request failed, and its changes were rolled back. */
 export interface Failed {
   readonly kind: "failure";
   readonly failure: Failure;
   readonly guarded: boolean;
-  /** Nothing was executed: it must run in a transaction of its own, with foreign keys off. */
+  /** Set if the request must be retried in its own transaction with foreign keys off. */
   readonly needsOwnTransaction?: true;
 }
 
@@ -44,47 +44,47 @@ export interface Failed {
 export interface Broken {
   readonly kind: "broken";
   readonly failure: Failure;
-  /** Disk space or memory ran out: on another node the request may succeed. */
+  /** Whether disk space or memory ran out, in which case the request may succeed on another node. */
   readonly exhausted: boolean;
 }
 
 export interface RequestBounds {
   readonly limits: Limits;
-  /** Of the results of a request that writes. `limits.resultBytes` bounds the rows of each statement. */
+  /** Maximum total result size of a request that writes. `limits.resultBytes` limits the rows of each statement. */
   readonly resultBytesMax: number;
 }
 
 /** State that one step of a transaction passes to the next. */
 export interface TransactionProgress extends LastValues {
-  /** Number of the next step's first statement; selects its random numbers. */
+  /** The number of the next step's first statement, which selects its stream of random numbers. */
   statement: number;
-  /** As Progress.isRowidLost. */
+  /** See `RequestProgress.isRowidLost`. */
   isRowidLost?: boolean;
-  /** After a rollback of a schema change, the connection's state differs from that of a new connection. */
+  /** Whether the schema changed. Rolling back such a change leaves the connection in a different state from a new one. */
   changedSchema: boolean;
-  /** It is optimistic, and rolled back after each step: ANALYZE and REINDEX must not store the sessions in it. */
+  /** Whether the transaction is optimistic. If so, it is rolled back after each step, so sessions must not be flushed into it. */
   readonly isRepeated: boolean;
-  /** It is a batch that continues after an error. */
+  /** Whether the transaction is a batch that continues on error. */
   readonly isBatch: boolean;
 }
 
 /** State of the request that is executing. */
 export interface RequestProgress extends LastValues {
-  /** The current statement, from 0. */
+  /** Zero-based index of the current statement. */
   index: number;
-  /** The transaction that the request is a step of. */
+  /** The transaction that the request belongs to, if any. */
   readonly transaction: TransactionProgress | null;
   wrote: boolean;
   inspected: boolean;
   /** CREATE, DROP, ALTER, ANALYZE, REINDEX or a full-text command has started. */
   changedSchema: boolean;
-  /** Undefined: the caller has no connection. */
+  /** The caller's connection state, or undefined if the caller has no connection. */
   readonly connection: ConnectionState | undefined;
-  /** `PRAGMA foreign_keys` of the caller for the current statement. */
+  /** The caller's `PRAGMA foreign_keys` value for the current statement. */
   keys: ConnectionKeys;
-  /** After a failed insert, last_insert_rowid() is not known, and that of the connection no longer applies. */
+  /** Whether a failed insert has left last_insert_rowid() unknown, so that the connection's earlier value no longer applies. */
   isRowidLost: boolean;
-  /** Bound of the rows of one statement, bytes. */
+  /** Maximum size of one statement's rows, in bytes. */
   readonly resultBytes: number;
 }
 
@@ -92,9 +92,9 @@ export interface RequestProgress extends LastValues {
 const digestTail = Buffer.alloc(16);
 
 /**
- * Digest of a request's effects: CRC-32 of its result, its number of changes and its number of statements.
+ * Computes the digest of a request's effects: a CRC-32 of its result, change count and statement count.
  *
- * @param changes of SQLite's total_changes() @returns an unsigned 32-bit number
+ * @param changes the increase in SQLite's total_changes() @returns an unsigned 32-bit number
  */
 export function digestOfEffects(result: Uint8Array, changes: number, statements: number): number {
   digestTail.writeUInt32LE(changes >>> 0, 0);
@@ -107,7 +107,7 @@ export function describe(failure: Failure): string {
   return `${failure.code}: ${failure.message}`;
 }
 
-/** Adds the values that a failed request leaves on its connection: as in SQLite, a rollback does not restore them. */
+/** Adds the connection values that a failed request leaves behind. As in SQLite, a rollback does not restore them. */
 export function withValues(
   outcome: Failed | Broken,
   { rowid, changes, isRowidLost }: LastValues & { readonly isRowidLost?: boolean },
@@ -125,7 +125,7 @@ export function isSqlite(failure: Failure): boolean {
 
 export function resultTooLarge(bytesMax: number): BalsaError {
   const advice =
-    "read in parts with LIMIT, or with iterate() of Balsa's client, or write without RETURNING";
+    "read fewer rows with LIMIT, stream them with iterate() in Balsa's client, or write without RETURNING";
   return limitExceeded("resultBytes", bytesMax, "the result", advice);
 }
 
@@ -134,11 +134,11 @@ export function readsNodeState(): BalsaError {
   return new BalsaError(
     "REFUSED",
     "EXPLAIN, and PRAGMAs and tables that describe a single node, are not allowed in a request that " +
-      "writes; send them in a request of their own",
+      "writes; send them in a separate request",
   );
 }
 
-/** An error that one of Balsa's triggers raised (max-rowid.ts) is a refusal. */
+/** Converts an error raised by one of Balsa's triggers (max-rowid.ts) to REFUSED. */
 export function explain(failure: Failure): Failure {
   return failure.message === ROWID_REFUSED ? { ...failure, code: "REFUSED" } : failure;
 }

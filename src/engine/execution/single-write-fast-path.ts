@@ -1,8 +1,8 @@
 /**
- * Fast path for a single INSERT, UPDATE or DELETE that was executed before.
+ * Fast path for a single INSERT, UPDATE or DELETE that has been executed before.
  *
- * The statement changes only rows of the table that it names. The result has the same bytes as that of request-executor.ts, which
- * also handles errors.
+ * The statement must change only the table that it names. The result is byte-for-byte identical to the result from
+ * request-executor.ts, which also handles the fast path's errors.
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
@@ -17,7 +17,7 @@ import { isPlainWrite, rowidRule } from "../statement/statement-rules.ts";
 import { type MaxRowidGuard, ROWID_SUSPECT } from "./max-rowid.ts";
 import { type Done, digestOfEffects, type TransactionProgress } from "./request-outcome.ts";
 
-/** Size bound of a result without rows. */
+/** Maximum size of a result without rows. */
 const RESULT_BYTES_MAX = 32;
 
 export class SingleWriteFastPath {
@@ -34,7 +34,7 @@ export class SingleWriteFastPath {
     this.#lastRowid = database.prepare<unknown[], bigint>("SELECT last_insert_rowid()").pluck(true);
   }
 
-  /** Notes whether the next request with this statement alone may take the fast path, as long as the schema stays. */
+  /** Records whether future requests that consist of just this statement may use the fast path under the current schema. */
   learn(prepared: PreparedStatement, facts: SchemaFacts): void {
     if (prepared.plain?.facts === facts) return;
     const isPlain = isPlainWrite(prepared, facts);
@@ -42,17 +42,17 @@ export class SingleWriteFastPath {
     prepared.plain = { facts, isPlain, inserts, isAtomic: null };
   }
 
-  /** The batch that was read last has the state of a connection. */
+  /** Whether the most recently read batch includes connection state. */
   get hasConnection(): boolean {
     return this.#batch.hasConnection;
   }
 
-  /** The only statement of an encoded batch, if it is in the cache. */
+  /** Returns the prepared statement if the encoded batch consists of a single cached statement. */
   known(bytes: Uint8Array): PreparedStatement | null {
     return this.#batch.read(bytes) ? this.#cache.known(this.#batch.sql) : null;
   }
 
-  /** Null: the request does not qualify, or exceeds a limit. `facts`: null if the schema has not been read yet. */
+  /** Returns null if the request does not qualify or exceeds a limit. `facts` is null until the schema has been read. */
   find(
     bytes: Uint8Array,
     limits: Limits,
@@ -73,9 +73,9 @@ export class SingleWriteFastPath {
   }
 
   /**
-   * Executes what `find` returned. `transaction`: the one that it is a step of.
+   * Executes the statement that `find` returned, as a step of `transaction` if one is given.
    *
-   * @throws SQLite's error, or BalsaError REFUSED, after which its changes may remain.
+   * @throws SQLite's error, or BalsaError REFUSED, in which case the statement's changes may remain.
    */
   run(
     { statement, shape, plain }: PreparedStatement,
@@ -101,7 +101,7 @@ export class SingleWriteFastPath {
   }
 }
 
-/** Separate arguments are bound faster than an array. */
+/** Passes the values as separate arguments where possible, because they bind faster than an array. */
 function runWith(statement: Statement<unknown[]>, values: readonly SqliteValue[]): RunResult {
   switch (values.length) {
     case 0:

@@ -1,10 +1,10 @@
 /**
  * Fails a statement in which an index, a generated column or a CHECK depends on the clock or the time zone, as SQLite does.
  *
- * SQLite tells only its own date functions where they are called. So the replacements note that they met 'now', and answer.
- * After the statement, two checks find out whether the call came from the schema:
- * - if the statement's program calls that function only from the schema, it did;
- * - for programs with both kinds of calls, temporary triggers evaluate the schema's expressions again for each written row.
+ * SQLite passes the calling context only to its built-in date functions, so the replacements just record any use of 'now'.
+ * After the statement, two checks determine whether the call came from the schema:
+ * - If the bytecode calls the function only from schema expressions, then the call came from the schema.
+ * - If it contains both kinds of call, temporary triggers re-evaluate the schema expressions for each written row.
  */
 
 import type { Database } from "better-sqlite3";
@@ -18,20 +18,20 @@ import { SCHEMA_VERBS } from "../statement/statement-rules.ts";
 import { PLACES, type Place, storedName } from "../statement/stored-expressions.ts";
 import { DATE_FUNCTIONS, type DateFunctions } from "./date-functions.ts";
 
-/** A temporary trigger, as a row of the schema. */
+/** A temporary trigger, represented as a row of the schema table. */
 export type GuardTrigger = [name: string, table: string, sql: string];
 
 const USED_CLOCK = "balsa_used_clock";
-/** Flags in p5 of the instruction PureFunc. */
+/** Flags in p5 of the PureFunc instruction. */
 const IS_CHECK = 0x04n;
 const IS_GENERATED = 0x08n;
 
 export class StoredDateGuard {
   readonly #database: Database;
   readonly #dates: DateFunctions;
-  /** By function, where the schema calls it; null if the statement calls it too. */
+  /** Maps each function to the place in the schema that calls it, or to null if the statement also calls it directly. */
   readonly #callers = new WeakMap<PreparedStatement, ReadonlyMap<string, Place | null>>();
-  /** Found by a trigger. It does not throw, because the order of temporary triggers differs between nodes. */
+  /** The error detected by a trigger. Triggers do not throw, because the order of temporary triggers differs between nodes. */
   #found: SqlError | null = null;
 
   constructor(database: Database, dates: DateFunctions) {
@@ -51,19 +51,19 @@ export class StoredDateGuard {
     }
   }
 
-  /** Directly before a statement is executed. */
+  /** Call it immediately before executing a statement. */
   begin(): void {
     this.#found = null;
     if (this.#dates.clockUsers.size > 0) this.#dates.clockUsers.clear();
   }
 
-  /** After a statement, with the schema that it began with. @throws SqlError: the statement must be undone */
+  /** Call it after a statement, passing the schema from before it ran. @throws SqlError if the statement must be rolled back */
   check(prepared: PreparedStatement, facts: SchemaFacts): void {
     if (this.#found !== null) throw this.#found;
     if (this.#dates.clockUsers.size === 0) return;
     const { verb, pragma, names, createsIndex } = prepared.shape;
     for (const name of [...this.#dates.clockUsers]) {
-      // These evaluate no expressions but those of the schema.
+      // These statements evaluate only schema expressions.
       if (createsIndex || verb === "reindex") throw nonDeterministic(name, "index");
       if (verb === "alter") throw nonDeterministic(name, names.has("check") ? "check" : "column");
       if (pragma !== null || SCHEMA_VERBS.has(verb) || facts.storedDates.size === 0) return;
@@ -91,7 +91,7 @@ function nonDeterministic(name: string, place: Place): SqlError {
   return new SqlError("SQLITE_ERROR", `non-deterministic use of ${name}() in ${PLACES[place]}`);
 }
 
-/** After a change of the schema. @throws SqlError, as SQLite would for its own CURRENT_TIMESTAMP */
+/** Call it after a schema change. @throws SqlError where SQLite would reject its built-in CURRENT_TIMESTAMP */
 export function refuseStoredCurrentTime({ currentTimeIn }: SchemaFacts): void {
   if (currentTimeIn === null) return;
   throw new SqlError("SQLITE_ERROR", `non-deterministic functions prohibited in ${currentTimeIn}`);
@@ -101,7 +101,7 @@ export function storedDateTriggers({ storedDates }: SchemaFacts): GuardTrigger[]
   return [...storedDates].flatMap(([table, { key, dates }]) => {
     const on = `main.${quoteName(table)}`;
     const isRow = key.map((column) => `${column} = new.${column} AND `).join("");
-    // An ORDER BY of the query itself would not be evaluated for a single row.
+    // SQLite would skip an ORDER BY on the query itself when there is only one row.
     const queries = dates.map(
       ({ condition, terms }) =>
         `SELECT group_concat(1 ORDER BY ${terms}) FROM ${on} WHERE ${isRow}CASE WHEN ${condition} THEN 1 END;`,

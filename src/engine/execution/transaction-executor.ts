@@ -1,9 +1,9 @@
 /**
- * Executes transactions of several steps inside the open SQLite transaction.
+ * Executes multi-step transactions inside the open SQLite transaction.
  *
- * The leader executes an interactive transaction step by step, as its client sends them, and notes each step for the log.
- * Followers replay the noted steps. A batch that continues after an error is such a transaction too, without a client in between.
- * A step that fails is undone, and leaves the connection in the same state on every node.
+ * The leader executes each step of an interactive transaction as the client sends it, and records the step for the log.
+ * Followers replay the recorded steps. A batch that continues on error works the same way, but without client round trips.
+ * A failed step is rolled back, leaving the connection in the same state on every node.
  */
 
 import { isDeepStrictEqual } from "node:util";
@@ -45,7 +45,7 @@ export type StepOutcome =
 
 type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
 
-/** The transaction wrote, and belongs into the log. */
+/** The transaction performed a write and must be logged. */
 interface Committed {
   readonly kind: "committed";
   readonly context: WriteContext;
@@ -60,21 +60,21 @@ interface EarlyStep {
   readonly outcome: RunOutcome;
 }
 
-/** A transaction that is interrupted by a commit of the writes before it. */
+/** A transaction that was interrupted so that earlier writes could be committed. */
 export interface InterruptedTransaction {
   readonly context: WriteContext;
   readonly steps: readonly EarlyStep[];
 }
 
-/** What a replayed transaction did, or how it differs from the leader's. */
+/** The digest of a replayed transaction, or a description of how it diverged from the leader. */
 export type ReplayOutcome = { readonly digest: number } | { readonly difference: string };
 
 export interface TransactionExecutorParts {
   readonly requests: RequestExecutor;
   readonly functions: DeterministicFunctions;
-  /** Limits of interactive transactions. */
+  /** The limits that apply to interactive transactions. */
   readonly limits: Limits;
-  /** Writes the sessions that are only in memory into SQLite's transaction: inside a savepoint, a rollback would undo them. */
+  /** Writes pending session changes to SQLite's transaction. Call it outside savepoints, whose rollback would undo them. */
   readonly flush: () => void;
 }
 
@@ -85,14 +85,14 @@ interface Open extends TransactionProgress {
   readonly steps: LoggedStep[];
   /** Approximate size of `steps`. */
   bytes: number;
-  /** Whether the schema changed: in the transaction, and in each open nested one. */
+  /** Whether the schema has changed, with one flag for the transaction and one for each open nested transaction. */
   readonly levels: boolean[];
 }
 
-/** Size of a noted step without its batch. */
+/** Size of a recorded step, excluding its batch. */
 const STEP_BYTES = 32;
 const NESTED_MAX = 100;
-/** A transaction with more steps and results waits for the commit of the writes before it, which must repeat them. */
+/** Above this size of steps and results, a transaction waits for earlier writes to commit, as that commit reruns its steps. */
 const EARLY_BYTES_MAX = 64 * 1024;
 const EMPTY = Buffer.alloc(0);
 const DONE: RunOutcome = { kind: "answer", result: EMPTY, index: 0 };
@@ -115,10 +115,10 @@ export class TransactionExecutor {
   /** Context of the interactive transaction. */
   #context: WriteContext | null = null;
   #open: Open | null = null;
-  /** Its steps so far, if SQLite has not committed the writes before them; else null. */
+  /** The steps executed so far, or null if SQLite has already committed all earlier writes. */
   #early: EarlyStep[] | null = null;
   #earlyBytes = 0;
-  /** Steps may take the fast path. */
+  /** Whether steps may use the fast path. */
   #isFast = false;
 
   constructor(database: Database, parts: TransactionExecutorParts) {
@@ -130,17 +130,17 @@ export class TransactionExecutor {
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_transaction");
   }
 
-  /** An interactive transaction is open. */
+  /** Whether an interactive transaction is open. */
   get isOpen(): boolean {
     return this.#context !== null;
   }
 
   /**
-   * Leader: begins the interactive transaction with its first step, an encoded balsa.v1.Batch or empty. A step that fails is
-   * undone, and the result is empty, as if it was not sent.
+   * Begins an interactive transaction on the leader. `batch` is its first step, an encoded balsa.v1.Batch, and may be empty. If
+   * that step fails, it is rolled back and the result is empty, as if it had not been sent.
    *
-   * `isEarly`: SQLite has not committed the writes before. Readers wait for that, so only short steps are executed until
-   * then, and are repeated after it.
+   * `isEarly` is true if SQLite has not yet committed the earlier writes. Readers are waiting for that commit, so only short
+   * steps run before it, and they are rerun afterward.
    */
   begin(context: WriteContext, batch: Uint8Array, isEarly: boolean): StepOutcome {
     if (isEarly && batch.length > 0 && !this.#requests.isShort(batch)) return NEEDS_COMMIT;
@@ -162,7 +162,7 @@ export class TransactionExecutor {
     this.#earlyBytes = 0;
   }
 
-  /** Rolls the interactive transaction back, so that the writes before it can be committed. Null: none is open. */
+  /** Rolls back the interactive transaction so that earlier writes can be committed. Returns null if none is open. */
   interrupt(): InterruptedTransaction | null {
     const [context, steps] = [this.#context, this.#early];
     if (context === null) return null;
@@ -172,20 +172,20 @@ export class TransactionExecutor {
     return { context, steps };
   }
 
-  /** Repeats its steps, which must have the same results. */
+  /** Reruns the steps of an interrupted transaction, which must produce the same results. */
   resume({ context, steps }: InterruptedTransaction): void {
     this.#start(context, false);
     for (const { batch, timeMs, outcome } of steps) {
       const isSame = isDeepStrictEqual(this.#run(batch, timeMs), outcome);
       if (!isSame)
-        throw new EngineFault("a step of a transaction had another result after a commit");
+        throw new EngineFault("a transaction step returned a different result after a commit");
     }
   }
 
-  /** Leader: executes a step of the interactive transaction. */
+  /** Executes a step of the interactive transaction on the leader. */
   continue(step: StepAction, timeMs: number): StepOutcome {
     const context = this.#context;
-    // Its begin was refused, and the client ended it before that answer arrived.
+    // The begin was rejected, but the client rolled back before it received that response.
     if (context === null && step.kind === "rollback") return DONE;
     invariant(context !== null, `${step.kind}: a transaction is open`);
     switch (step.kind) {
@@ -212,7 +212,7 @@ export class TransactionExecutor {
   }
 
   #runNext(frame: Uint8Array, timeMs: number): RunOutcome {
-    // A copy: the batch lies in a frame whose memory is reused.
+    // Copy the batch, because the frame's memory will be reused.
     const batch = Buffer.from(frame);
     const outcome = this.#run(batch, timeMs);
     if (this.#early !== null) {
@@ -223,7 +223,7 @@ export class TransactionExecutor {
     return outcome;
   }
 
-  /** Executes an encoded balsa.v1.Batch, all of it or nothing, and notes it. `timeMs`: see LoggedStep. */
+  /** Executes an encoded balsa.v1.Batch atomically and records it. See `LoggedStep` for `timeMs`. */
   #run(batch: Uint8Array, timeMs = 0): RunOutcome {
     const { limits, functions } = this.#parts;
     if (timeMs > 0) functions.beginStep(timeMs);
@@ -245,7 +245,7 @@ export class TransactionExecutor {
       outcome = this.#step(bound, batch.length, bounds);
     }
     if (outcome.kind === "broken") return { kind: "broken", failure: outcome.failure };
-    // Followers do not execute a step that Balsa refused, but open a savepoint in its place.
+    // Followers do not execute a step that Balsa rejected; they open a savepoint instead.
     const isRefused = outcome.kind === "failure" && !isSqlite(outcome.failure);
     if (isRefused && !outcome.guarded) this.#requests.touchSavepoint();
     const isRead = outcome.kind === "done" && !outcome.wrote;
@@ -261,7 +261,7 @@ export class TransactionExecutor {
     return { kind: "answer", result: outcome.result, index: 0 };
   }
 
-  /** `nowMs` and `result`: see TransactionAction. */
+  /** Commits the transaction. See `TransactionAction` for `nowMs` and `result`. */
   #commit(context: WriteContext, nowMs = 0, result: Uint8Array = EMPTY): StepOutcome {
     const { steps } = this.#current();
     this.#context = null;
@@ -273,8 +273,8 @@ export class TransactionExecutor {
   }
 
   /**
-   * Leader: executes an optimistic transaction from its beginning. Only a commit has effects. Fails with TRANSACTION_ABORTED if a
-   * step has another result than the client has seen.
+   * Executes an optimistic transaction from the start on the leader. Its changes are kept only if it commits. Fails with
+   * TRANSACTION_ABORTED if a step's result differs from the result that the client has seen.
    */
   repeat(context: WriteContext, replay: Replay): StepOutcome {
     return this.#runWhole(() => this.#repeat(context, replay));
@@ -286,7 +286,7 @@ export class TransactionExecutor {
     if (!isCurrent(replay, context.timeMs)) return { kind: "failure", failure: conflict(0) };
     const { timeMs: firstMs, seed } = replay.timeMs > 0 ? replay : context;
     if (seed.length !== SEED_BYTES) return { kind: "failure", failure: conflict(0) };
-    // It may see rows with the time of a later write. If the function has seen the earlier time, that is a conflict.
+    // The transaction may see timestamps from later writes. If the client has already seen the earlier time, this is a conflict.
     const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
     this.#parts.functions.beginRequest(timeMs, seed);
     this.#begin("optimistic");
@@ -314,7 +314,7 @@ export class TransactionExecutor {
     return failure === null ? DONE : { kind: "failure", failure };
   }
 
-  /** Follower: executes the steps that the leader noted. */
+  /** Executes the leader's recorded steps on a follower. */
   replay(context: WriteContext, transaction: TransactionAction, limits: Limits): ReplayOutcome {
     return this.#runWhole(() => this.#replay(context, transaction, limits));
   }
@@ -337,7 +337,7 @@ export class TransactionExecutor {
     return ending.kind === "done" ? ending : { difference: describe(ending.failure) };
   }
 
-  /** Null, or how the step differs from the leader's. */
+  /** Replays one step. Returns a description of how it diverged from the leader, or null if it matched. */
   #replayStep(step: LoggedStep, bounds: RequestBounds): string | null {
     const open = this.#current();
     if (step.kind !== "run") {
@@ -364,8 +364,8 @@ export class TransactionExecutor {
   }
 
   /**
-   * Executes a batch that continues after an error. `expected`: the statements that failed on the leader; null on the leader
-   * itself.
+   * Executes a batch that continues on error. On a follower, `expected` lists the statements that failed on the leader. On the
+   * leader, it is null.
    */
   runBatch(
     batch: BoundBatch,
@@ -415,7 +415,7 @@ export class TransactionExecutor {
     return { ...ending, digest: crc32(result), result, failed };
   }
 
-  /** Statements that Balsa refused are not tried again on followers: the refusal may depend on the leader's limits. */
+  /** Runs one statement of a batch. Followers skip statements that Balsa rejected, as that may depend on the leader's limits. */
   #runOne(
     batch: BoundBatch,
     batchBytes: number,
@@ -430,7 +430,7 @@ export class TransactionExecutor {
     return this.#step({ ...batch, script: false }, batchBytes, bounds);
   }
 
-  /** Null: nothing was done. */
+  /** Tries the fast path. Returns null without doing anything if the step does not qualify. */
   #runFast(batch: Uint8Array, limits: Limits): RequestOutcome | null {
     if (!this.#isFast) return null;
     const open = this.#current();
@@ -439,7 +439,7 @@ export class TransactionExecutor {
     return outcome;
   }
 
-  /** Runs a transaction from its beginning, and again if its steps cannot take the fast path. */
+  /** Runs a whole transaction on the fast path, and retries it without the fast path if a step needs a savepoint. */
   #runWhole<T>(run: () => T): T {
     this.#isFast = true;
     try {
@@ -483,7 +483,7 @@ export class TransactionExecutor {
     return outcome;
   }
 
-  /** Begins or ends a nested transaction. Null, or why it cannot. */
+  /** Begins or ends a nested transaction. Returns null on success, or the failure otherwise. */
   #nest(kind: keyof typeof NESTED): Failure | null {
     const open = this.#current();
     const { levels } = open;
@@ -509,7 +509,7 @@ export class TransactionExecutor {
     return null;
   }
 
-  /** Ends the transaction: all of its changes stay in SQLite's open transaction, or none. */
+  /** Ends the transaction, keeping either all or none of its changes in SQLite's open transaction. */
   #finish(): Done | Failed | Broken {
     const open = this.#current();
     try {
@@ -536,7 +536,7 @@ export class TransactionExecutor {
     if (levels.includes(true)) this.#requests.schemaUndone();
   }
 
-  /** Broken after a schema change: ANALYZE stores the sessions of earlier requests, and this rollback undoes that. */
+  /** Rolls back after an error. After a schema change the result is `broken`, as sessions flushed for ANALYZE are undone too. */
   #abandon(error: unknown): Failed | Broken {
     const failure = toStatementFailure(error, 0);
     const isBroken = this.#current().levels.includes(true);
@@ -557,7 +557,7 @@ export class TransactionExecutor {
     return this.#open;
   }
 
-  /** Notes a step for the log. Reads are left out, unless they ran in a savepoint. */
+  /** Records a step for the log. Reads are omitted unless they ran in a savepoint. */
   #note(open: Open, step: LoggedStep, outcome: Done | Failed): void {
     if (outcome.kind === "failure") {
       const { code } = outcome.failure;
@@ -581,8 +581,8 @@ export class TransactionExecutor {
 function refuseContinuing({ onError }: BoundBatch): void {
   if (onError === "stop") return;
   const message =
-    "a batch that continues after an error is not allowed in a transaction: send its statements one by one, each " +
-    "that fails is undone alone";
+    "a batch that continues after an error is not allowed in a transaction: send its statements one by one, and " +
+    "only those that fail will be rolled back";
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 
@@ -597,7 +597,7 @@ function differing(expected: string, outcome: RequestOutcome): string {
   return expected === "" ? found : `${found}; the leader's failed with ${expected}`;
 }
 
-/** On a follower, a lack of space or memory says nothing about the entry. @throws EngineFault */
+/** Running out of space or memory on a follower is a local fault, not a result of the entry. @throws EngineFault */
 function refuseExhausted(outcome: RequestOutcome): void {
   if (outcome.kind !== "broken" || !outcome.exhausted) return;
   const { code, message } = outcome.failure;

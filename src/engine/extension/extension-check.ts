@@ -1,4 +1,4 @@
-/** Loads extensions once in a separate process when a node starts, because they may crash or hang. */
+/** Test-loads extensions in a separate process when a node starts, because they may crash or hang. */
 
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension, KnownExtension } from "../../model/extension.ts";
@@ -10,16 +10,16 @@ import { EngineProcess } from "../ipc/child-process.ts";
 import { type ChildArguments, decodeJson, decodeText, encodeJson } from "../ipc/pipe-messages.ts";
 import { learnNames } from "./extension-names.ts";
 
-/** Child to node: `loading` with the name of each extension, then one of the others. */
+/** Messages from the child to the node. It sends `loading` with each extension's name, and then `done` or `fault`. */
 const FROM_CHECK = { loading: 1, done: 2, fault: 3 } as const;
-/** Time limit for one extension, including the start of the process. */
+/** Time limit for loading one extension, including process startup. */
 const LOAD_MS_MAX = 10_000;
 
 export interface ExtensionCheckParts {
   readonly logger: Logger;
-  /** Time limit for one extension in milliseconds. Default 10,000. */
+  /** Time limit for loading one extension, in milliseconds. Defaults to 10,000. */
   readonly loadMsMax?: number;
-  /** Replaces the built child in tests. */
+  /** Overrides the command that starts the child process in tests. */
   readonly command?: readonly string[];
 }
 
@@ -29,8 +29,8 @@ export async function checkExtensions(
   parts: ExtensionCheckParts,
 ): Promise<readonly KnownExtension[]> {
   if (extensions.length === 0) return [];
-  const known = await learnInChild(extensions, parts);
-  demandDistinct(known);
+  const known = await inspectInChild(extensions, parts);
+  checkDistinctNames(known);
   for (const { name, path, sha256, deterministic, functions, collations, modules } of known) {
     const facts = { extension: name, path, sha256, deterministic, functions, collations, modules };
     parts.logger.info(facts, "extension loaded");
@@ -38,12 +38,12 @@ export async function checkExtensions(
   return known;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if two extensions define the same name: the later would silently win */
-export function demandDistinct(known: readonly KnownExtension[]): void {
-  for (const kind of ["functions", "collations", "modules"] as const) demandOneOwner(known, kind);
+/** @throws BalsaError INVALID_ARGUMENT if two extensions define the same name, as one would silently override the other */
+export function checkDistinctNames(known: readonly KnownExtension[]): void {
+  for (const kind of ["functions", "collations", "modules"] as const) checkUniqueOwner(known, kind);
 }
 
-function demandOneOwner(
+function checkUniqueOwner(
   known: readonly KnownExtension[],
   kind: "functions" | "collations" | "modules",
 ): void {
@@ -60,7 +60,7 @@ function demandOneOwner(
   }
 }
 
-function learnInChild(
+function inspectInChild(
   extensions: readonly Extension[],
   { logger, loadMsMax = LOAD_MS_MAX, command }: ExtensionCheckParts,
 ): Promise<readonly KnownExtension[]> {
@@ -100,7 +100,7 @@ function learnInChild(
   });
 }
 
-/** The child's half. Never returns. */
+/** Runs the check in the child process. It never returns. */
 export function runExtensionCheck({ extensions }: ChildArguments): never {
   const channel = new ChildChannel(() => undefined);
   try {

@@ -1,4 +1,4 @@
-/** Extension files: resolves, hashes and loads them. */
+/** Resolves, hashes and loads extension files. */
 
 import { createHash } from "node:crypto";
 import { existsSync, readFileSync, statSync } from "node:fs";
@@ -8,14 +8,14 @@ import { BalsaError } from "../../model/errors.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
 import { messageOf } from "../../std/error-message.ts";
 
-/** Returns the extensions in the order of loading, by name. @throws BalsaError INVALID_ARGUMENT */
+/** Returns the extensions sorted by name, which is the order in which they are loaded. @throws BalsaError INVALID_ARGUMENT */
 export function readExtensions(given: readonly ExtensionOptions[]): Extension[] {
   const extensions = given.map(readExtension);
   extensions.sort((a, b) => (a.name < b.name ? -1 : 1));
   extensions.forEach(({ name, path }, at) => {
     const before = extensions[at - 1];
     if (before?.name !== name) return;
-    throw wrong(`two extensions are called ${name}: ${before.path} and ${path}; rename one file`);
+    throw invalid(`two extensions are called ${name}: ${before.path} and ${path}; rename one file`);
   });
   return extensions;
 }
@@ -25,14 +25,14 @@ function readExtension(given: ExtensionOptions): Extension {
   const name = basename(path, extname(path));
   if (!statSync(path, { throwIfNoEntry: false })?.isFile()) {
     const near = [".so", ".dylib", ".dll"].map((end) => path + end).find((one) => existsSync(one));
-    const hint = near === undefined ? "" : `; is ${near} meant?`;
-    throw wrong(`extension ${name}: there is no file ${path}${hint}`);
+    const hint = near === undefined ? "" : `; did you mean ${near}?`;
+    throw invalid(`extension ${name}: there is no file ${path}${hint}`);
   }
   const sha256 = hashOf(name, path);
   const expected = given.sha256?.toLowerCase() ?? sha256;
   if (expected !== sha256) {
-    const found = `${path} has the SHA-256 ${sha256}, not ${expected} as it was given`;
-    throw wrong(`extension ${name}: ${found}; put the right file there, or give its hash`);
+    const found = `${path} has the SHA-256 ${sha256}, not ${expected} as expected`;
+    throw invalid(`extension ${name}: ${found}; replace the file or correct the expected hash`);
   }
   const { entry = null, deterministic = false } = given;
   return { name, path, sha256, entry, deterministic };
@@ -42,15 +42,15 @@ function hashOf(name: string, path: string): string {
   try {
     return createHash("sha256").update(readFileSync(path)).digest("hex");
   } catch (error) {
-    throw wrong(`extension ${name}: cannot read ${path}: ${(error as Error).message}`, error);
+    throw invalid(`extension ${name}: cannot read ${path}: ${(error as Error).message}`, error);
   }
 }
 
-/** @throws Error if the file was changed since the node started */
+/** @throws Error if the file has changed since the node started */
 function checkUnchanged({ name, path, sha256 }: Extension): void {
   if (hashOf(name, path) === sha256) return;
   throw new Error(
-    `extension ${name}: ${path} was changed since the node started; start all nodes with the same file`,
+    `extension ${name}: ${path} has changed since the node started; start all nodes with the same file`,
   );
 }
 
@@ -59,7 +59,7 @@ interface WithEntry {
   loadExtension(path: string, entry: string): void;
 }
 
-/** Loads extensions into a new connection, before its settings. @throws Error if one cannot be loaded */
+/** Loads extensions into a new connection. Call it before applying settings. @throws Error if an extension fails to load */
 export function loadExtensions(database: Database, extensions: readonly Extension[]): void {
   if (extensions.length === 0) return;
   for (const extension of extensions) {
@@ -76,6 +76,6 @@ export function loadExtensions(database: Database, extensions: readonly Extensio
   database.pragma("trusted_schema = ON");
 }
 
-function wrong(message: string, cause?: unknown): BalsaError {
+function invalid(message: string, cause?: unknown): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message, { cause });
 }

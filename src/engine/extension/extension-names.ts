@@ -1,4 +1,4 @@
-/** Finds the names that an extension defines, and rejects those that Balsa needs itself. */
+/** Finds the names that an extension defines, and rejects an extension that overrides a function Balsa depends on. */
 
 import Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
@@ -6,12 +6,12 @@ import type { Extension, KnownExtension } from "../../model/extension.ts";
 import { DATE_FUNCTIONS } from "../execution/date-functions.ts";
 import { loadExtensions } from "./extension-files.ts";
 
-/** Functions whose results come from the log or the connection: if replaced, nodes would diverge. */
+/** Functions whose results come from the log or the connection. Replacing them would make nodes diverge. */
 const KEPT_FUNCTIONS: ReadonlySet<string> = new Set([
   ...DATE_FUNCTIONS,
   ...["current_date", "current_time", "current_timestamp", "random", "randomblob"],
   ...["changes", "total_changes", "last_insert_rowid", "load_extension", "fts3_tokenizer"],
-  // Used as operators.
+  // These functions implement operators.
   ...["->", "->>"],
 ]);
 
@@ -23,7 +23,7 @@ interface FunctionRow {
   readonly flags: number;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if it cannot be loaded, or replaces a function that Balsa needs */
+/** @throws BalsaError INVALID_ARGUMENT if the extension cannot be loaded or replaces a function that Balsa needs */
 export function learnNames(extension: Extension): KnownExtension {
   const database = new Database(":memory:");
   try {
@@ -35,8 +35,8 @@ export function learnNames(extension: Extension): KnownExtension {
     const taken = functions.find((name) => KEPT_FUNCTIONS.has(name ?? ""));
     if (taken !== undefined) {
       throw new Error(
-        `extension ${extension.name} replaces ${taken}(), which Balsa makes the same on every node; ` +
-          "use a build of it without that function",
+        `extension ${extension.name} replaces ${taken}(), which Balsa must control to keep nodes consistent; ` +
+          "use a build of the extension without that function",
       );
     }
     return {
@@ -53,8 +53,8 @@ export function learnNames(extension: Extension): KnownExtension {
 }
 
 /**
- * Marks the functions of SQLite's own extensions (FTS5, Geopoly, …) with unusual flags.
- * If an extension replaces one, only its flags change.
+ * Marks the functions of SQLite's bundled extensions (FTS5, Geopoly, …) with unusual flags.
+ * A change in flags is the only way to detect that an extension has replaced one of these functions.
  */
 function markFunctions(database: Database.Database): void {
   const rows = functionRows(database).filter(({ builtin }) => builtin === 0);
@@ -81,7 +81,7 @@ function namesOf(database: Database.Database) {
       [name, builtin, narg, enc, flags].join("\n"),
     ),
     collations: list("pragma_collation_list"),
-    // Tables of pragmas appear at their first use.
+    // Pragma tables appear in the list once they have been used.
     modules: list("pragma_module_list").filter((name) => !name.startsWith("pragma_")),
   };
 }

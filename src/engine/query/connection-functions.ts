@@ -1,11 +1,11 @@
-/** last_insert_rowid(), changes() and PRAGMA foreign_keys of a read-only connection: as the client has sent them. */
+/** Makes last_insert_rowid(), changes() and PRAGMA foreign_keys return the client's values on a read-only connection. */
 
 import type { Database } from "better-sqlite3";
 import { type ConnectionState, unknownValue } from "../../model/connection.ts";
 import { BalsaError } from "../../model/errors.ts";
 
 export class ConnectionFunctions {
-  /** Set it before each query. Undefined: the caller has no connection. */
+  /** The caller's connection state, or undefined if the caller has no connection. Set it before each query. */
   state: ConnectionState | undefined;
 
   constructor(database: Database) {
@@ -15,11 +15,11 @@ export class ConnectionFunctions {
     };
     database.function("last_insert_rowid", () => known("last_insert_rowid", this.state?.rowid));
     database.function("changes", () => known("changes", this.state?.changes));
-    // For PRAGMA foreign_keys: see readerPragmaText.
+    // This function implements PRAGMA foreign_keys (see `readerPragmaText`).
     database.function("balsa_keys_off", () => (this.state?.keys === "off" ? 1n : 0n));
     database.function("total_changes", () => {
       const message =
-        "total_changes() is not allowed: all clients share the connection that writes; use changes() or RETURNING";
+        "total_changes() is not allowed: all clients share the writer's connection; use changes() or RETURNING";
       throw new BalsaError("REFUSED", message);
     });
   }

@@ -1,7 +1,7 @@
 /**
  * Executes queries on one read-only connection, one at a time, and returns their rows in chunks.
  *
- * It has no deadline: the node kills the process instead.
+ * The executor does not enforce deadlines; the node kills the process instead.
  */
 
 import Database from "better-sqlite3";
@@ -30,14 +30,14 @@ import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
 export interface ReadExecutorOptions {
   readonly path: string;
   readonly limits?: Limits;
-  /** A chunk ends after the row with which it reaches this size. Bytes, default 64 KiB. */
+  /** A chunk ends with the row that brings it to this many bytes. Defaults to 64 KiB. */
   readonly chunkBytes?: number;
-  /** Loaded into the connection. Default none. */
+  /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly Extension[];
 }
 
 export interface ReadChunk {
-  /** Encoded balsa.v1.RowChunk. The first one contains the columns. */
+  /** An encoded balsa.v1.RowChunk. The first chunk also contains the columns. */
   readonly bytes: Buffer;
   readonly done: boolean;
 }
@@ -62,9 +62,9 @@ export class ReadExecutor {
   appliedIndex = 0;
   #rows: Iterator<SqliteValue[]> | null = null;
   #snapshot: ReadSnapshot | null = null;
-  /** The transaction of `hold` is open. A field, because asking SQLite takes a tenth of a read. */
+  /** Whether the transaction started by `hold` is open. It is cached because querying SQLite would add 10% to each read. */
   #isHeld = false;
-  /** The cached statements fit the schema of the held snapshot. */
+  /** Whether the cached statements match the schema of the held snapshot. */
   #isCurrent = false;
 
   /** The file must have been created by a writer. */
@@ -87,7 +87,7 @@ export class ReadExecutor {
       .safeIntegers(false);
   }
 
-  /** Begins a query with a new snapshot. The query before must be done or stopped. */
+  /** Starts a query on a new snapshot. The previous query must have finished or been stopped. */
   start(statement: Uint8Array): ReadChunk {
     invariant(this.#rows === null && this.#snapshot === null, "one query at a time");
     try {
@@ -122,7 +122,7 @@ export class ReadExecutor {
     return this.#fill(rows, first, dueAtMs);
   }
 
-  /** Fast path for queries with at most one row: one call instead of an iterator's four. */
+  /** Fast path for queries with at most one row. It makes one native call, whereas an iterator makes four. */
   #single(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
     const row = prepared.statement.get(...args);
     this.#writer.start(prepared.header);
@@ -131,7 +131,7 @@ export class ReadExecutor {
     return { bytes: this.#writer.finish(), done: true };
   }
 
-  /** Returns the next rows, or in a snapshot the answer to a step: an encoded balsa.v1.Batch. */
+  /** Returns the next rows. In a read-only transaction, it instead runs `step`, an encoded balsa.v1.Batch. */
   next(step?: Uint8Array): ReadChunk {
     if (step !== undefined) {
       invariant(this.#snapshot !== null, "a snapshot is held");
@@ -148,7 +148,7 @@ export class ReadExecutor {
     }
   }
 
-  /** Ends the open query, if any, and releases its snapshot unless that is held. */
+  /** Ends the open query, if any, and releases its snapshot unless `hold` is in effect. */
   stop(): void {
     this.#rows?.return?.();
     this.#rows = null;
@@ -160,7 +160,7 @@ export class ReadExecutor {
     this.#begin.run();
   }
 
-  /** Holds one snapshot for all queries until `release`: taking and releasing one takes as long as three reads by key. */
+  /** Shares one snapshot among all queries until `release`. Acquiring and releasing one costs as much as three point reads. */
   hold(): void {
     if (!this.#database.inTransaction) this.#begin.run();
     this.#isHeld = true;
@@ -182,7 +182,7 @@ export class ReadExecutor {
   #openSnapshot(): ReadChunk {
     const isOwn = !this.#database.inTransaction;
     if (isOwn) this.#begin.run();
-    // SQLite takes the snapshot at the first query, which is in here.
+    // SQLite takes the snapshot on the first query, which this call runs.
     this.#renewStatements();
     this.#snapshot = new ReadSnapshot(this.#cache, this.#functions, this.#limits, isOwn);
     return { bytes: Buffer.alloc(0), done: false };
@@ -219,11 +219,11 @@ export class ReadExecutor {
     return { bytes: this.#writer.finish(), done: true };
   }
 
-  /** Rows are not split, and a very large one would block the node for too long. */
+  /** Rejects an oversized row. Rows are never split, so a very large row would block the node for too long. */
   #checkRow(): void {
     const { resultBytes } = this.#limits;
     if (this.#writer.length <= resultBytes + this.#chunkBytes) return;
-    const advice = "select fewer columns, or a part of a large value with substr()";
+    const advice = "select fewer columns, or use substr() to read part of a large value";
     throw limitExceeded("resultBytes", resultBytes, "a single row", advice);
   }
 

@@ -18,7 +18,7 @@ import { DoesNotRead } from "../statement/statement-policy.ts";
 import type { ConnectionFunctions } from "./connection-functions.ts";
 
 export class ReadSnapshot {
-  /** The connection's transaction was opened for it, and ends with it. */
+  /** Whether the connection's transaction was opened for this snapshot, and must end with it. */
   readonly isOwn: boolean;
   readonly #cache: StatementCache;
   readonly #functions: ConnectionFunctions;
@@ -38,7 +38,7 @@ export class ReadSnapshot {
     this.isOwn = isOwn;
   }
 
-  /** @param batch an encoded balsa.v1.Batch. @returns its result or its failure. @throws other errors */
+  /** Runs an encoded balsa.v1.Batch and returns its encoded result or failure. Unexpected errors are rethrown. */
   run(batch: Uint8Array): Buffer {
     this.#index = 0;
     try {
@@ -101,7 +101,7 @@ export class ReadSnapshot {
 function notReading(): BalsaError {
   const message =
     "the transaction is read-only, and the statement does not read: " +
-    "begin a transaction that can write, in Balsa's client without the option readOnly";
+    "begin a read-write transaction (in Balsa's client, omit the readOnly option)";
   return new BalsaError("REFUSED", message);
 }
 
@@ -109,7 +109,7 @@ function withoutArgs(sql: string): BoundStatement {
   return { sql, args: { kind: "positional", values: [] } };
 }
 
-/** Takes a query from the cache, or checks and prepares it. @throws BalsaError, or SQLite's error */
+/** Returns a query from the cache, or checks and prepares it. @throws BalsaError, or SQLite's error */
 export function prepareQuery(
   cache: StatementCache,
   text: string,

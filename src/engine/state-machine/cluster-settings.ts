@@ -1,7 +1,7 @@
 /**
- * The cluster's settings on the writer's connection, and this program's engine version.
+ * Applies the cluster's settings to the writer's connection, and defines this build's engine version.
  *
- * Some settings are pragmas that SQLite changes only between transactions. They are set before the transaction that stores them.
+ * Some settings are pragmas that SQLite can change only between transactions, so they are applied before they are stored.
  */
 
 import { createRequire } from "node:module";
@@ -25,9 +25,9 @@ import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 const ENGINE = 1;
 
 /**
- * Identifies how this program applies log entries, such as `better-sqlite3 12.6.2, executor 1`. The version of better-sqlite3
- * determines SQLite's version and build options. Nodes with the same value get the same results; others may not, so only nodes
- * with the cluster's value execute (docs/decisions/settings-and-upgrades.md).
+ * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 1`. The better-sqlite3 version
+ * determines SQLite's version and build options. Results are guaranteed to match only between nodes with the same value, so only
+ * nodes that match the cluster's value execute requests (docs/decisions/settings-and-upgrades.md).
  */
 export function ownEngineVersion(): string {
   const manifest: unknown = createRequire(import.meta.url)("better-sqlite3/package.json");
@@ -46,12 +46,12 @@ export class ActiveSettings {
     this.#database = database;
   }
 
-  /** Foreign keys are off for the current request, whatever the cluster's setting. */
+  /** Whether foreign keys are off for the current request, regardless of the cluster's setting. */
   get areKeysSuspended(): boolean {
     return this.#isSuspended;
   }
 
-  /** Changes with each pragma after which SQLite compiles statements differently. */
+  /** Incremented by each pragma that affects how SQLite compiles statements. */
   get epoch(): number {
     return this.#epoch;
   }
@@ -64,7 +64,7 @@ export class ActiveSettings {
     this.#database.pragma("foreign_keys = OFF");
   }
 
-  /** After each transaction. */
+  /** Restores the cluster's foreign key setting. Call it after each transaction. */
   resumeKeys(): void {
     if (!this.#isSuspended) return;
     this.#isSuspended = false;
@@ -81,27 +81,27 @@ export class ActiveSettings {
     return this.#current;
   }
 
-  /** Why a node with the engine version `own` must not execute; null if it may. It still applies the entries of others. */
+  /** Returns a failure if a node with engine version `own` must not execute requests. Such a node still applies log entries. */
   otherEngine(own: string): Failure | null {
     const { engineVersion: cluster } = this.#current;
     if (own === "" || cluster === "" || own === cluster) return null;
     return toStatementFailure(new BalsaError("NO_LEADER", otherEngineText(own, cluster)), 0);
   }
 
-  /** The setting has this value already. */
+  /** Whether the setting already has this value. */
   has(setting: Setting): boolean {
     const next = withSetting(this.#current, setting);
     return typeof next !== "string" && encodeSettings(next) === encodeSettings(this.#current);
   }
 
-  /** @param text the stored settings; null: none were ever set */
+  /** @param text the stored settings, or null if no setting has ever been changed */
   load(text: string | null): void {
     this.#stored = text === null ? DEFAULT_SETTINGS : decodeSettings(text);
     this.#current = this.#stored;
     for (const name of Object.keys(SWITCHES) as SwitchName[]) this.#applyPragma(name);
   }
 
-  /** Changes a setting; the next COMMIT must store it. @returns why that is not possible; null: it is done */
+  /** Changes a setting, which the next COMMIT must store. @returns null on success, or the reason for the failure */
   set(setting: Setting): string | null {
     const next = withSetting(this.#current, setting);
     if (typeof next === "string") return next;
@@ -110,7 +110,7 @@ export class ActiveSettings {
     return null;
   }
 
-  /** The settings that the next COMMIT must store; null if they are unchanged. */
+  /** Returns the settings that the next COMMIT must store, or null if they are unchanged. */
   unsaved(): string | null {
     return this.#current === this.#stored ? null : encodeSettings(this.#current);
   }
@@ -134,13 +134,13 @@ export function encodeSettings(settings: ClusterSettings): string {
   return JSON.stringify(settings);
 }
 
-/** Settings that are missing have their defaults. @throws EngineFault */
+/** Decodes stored settings, using defaults for any that are missing. @throws EngineFault */
 export function decodeSettings(text: string): ClusterSettings {
   try {
     const found = JSON.parse(text) as Partial<ClusterSettings>;
     return { ...DEFAULT_SETTINGS, ...found };
   } catch (error) {
-    throw new EngineFault(`balsa_meta: settings that cannot be read: ${text}`, { cause: error });
+    throw new EngineFault(`balsa_meta: cannot parse the settings: ${text}`, { cause: error });
   }
 }
 

@@ -1,8 +1,8 @@
 /**
- * Entries that are applied under a majority's verdict (docs/decisions/divergence.md).
+ * Tracks entries that are applied under a majority verdict (docs/decisions/divergence.md).
  *
- * If the effects of an entry differ on its leader from those on a majority of the nodes, a later entry, the verdict, says so.
- * From the first of these entries up to the second, no digest counts but the verdict's own.
+ * If an entry's effects on its leader differ from its effects on a majority of the nodes, a later entry, the verdict, records the
+ * majority's result. From the disputed entry up to the verdict, only the verdict's digest is checked.
  */
 
 import type {
@@ -17,9 +17,9 @@ import { invariant } from "../../std/invariant.ts";
 import type { LoggedVerdict } from "../../wire/generated/messages.ts";
 import { decodeNodeAction, encodeNodeAction, type NodeAction } from "../../wire/log-codec.ts";
 
-/** The verdict in force, and the last one that was applied. */
+/** Holds the active verdict and the last applied verdict. */
 export class VerdictState {
-  /** The last applied verdict, which the database file contains. */
+  /** The last applied verdict, which is stored in the database file. */
   applied: Verdict | null = null;
   #verdict: Verdict | null = null;
 
@@ -27,7 +27,7 @@ export class VerdictState {
     this.#verdict = verdict;
   }
 
-  /** Positions of the entries that are under the verdict: from ≤ position < to. */
+  /** Returns the positions of the entries that the verdict covers, as the range from ≤ position < to. */
   rangeIn(entries: readonly Entry[]): { readonly from: number; readonly to: number } {
     const verdict = this.#verdict;
     if (verdict === null) return { from: entries.length, to: entries.length };
@@ -36,20 +36,20 @@ export class VerdictState {
     return { from: before, to: entries.filter((entry) => entry.index < at).length };
   }
 
-  /** The verdict that this entry is under. */
+  /** Returns the verdict that covers this entry. */
   at(index: LogIndex): Verdict {
     const verdict = this.#verdict;
     invariant(verdict !== null && index >= verdict.index && index < verdict.at, "under a verdict");
     return verdict;
   }
 
-  /** Why this entry cannot be applied: the entry before it that began the verdict was not applied under it. */
+  /** Returns a mismatch if this entry cannot be applied because the disputed entry was not applied under the verdict. */
   problem(index: LogIndex): DigestMismatch | null {
     const verdict = this.at(index);
     return index === verdict.index ? null : this.check(verdict, index);
   }
 
-  /** Null if the verdict's first entry was applied here as the verdict says. `at`: the entry to report. */
+  /** Returns null if this node applied the disputed entry in line with the verdict, or otherwise a mismatch for entry `at`. */
   check(verdict: LoggedVerdict, at: LogIndex): DigestMismatch | null {
     const { applied } = this;
     const { index, digest } = verdict;
@@ -59,12 +59,12 @@ export class VerdictState {
   }
 }
 
-/** Without a digest, `detail` says what happened. */
+/** Compares two effects by digest, or by `detail` if they have no digest. */
 function isSame(one: EntryEffect, other: EntryEffect): boolean {
   return one.digest === other.digest && (one.digest !== 0 || one.detail === other.detail);
 }
 
-/** Null if the entry had the verdict's effects. `difference`: from its leader's effects; null: it had those. */
+/** Returns null if the entry's effects match the verdict. `difference` is null if they matched the original leader's. */
 export function compare(
   verdict: Verdict,
   difference: DigestMismatch | null,
@@ -76,7 +76,7 @@ export function compare(
   return isSame(verdict, effect) ? null : { ...difference, expected };
 }
 
-// --- codecs of the entries that a node proposes without its state machine --------------------------------------------
+// --- codecs for entries that a node proposes without its state machine -----------------------------------------------
 
 export const verdictCodec: VerdictCodec = {
   encode: (verdict) => encodeNodeAction({ kind: "verdict", verdict }),
@@ -94,7 +94,7 @@ export const contentCodec: ContentCodec = {
   },
 };
 
-/** Null also for an entry that this program cannot decode: applying it fails later. */
+/** Decodes a node action. Returns null for other entries, including undecodable ones, which fail later when applied. */
 function read({ kind, payload }: Entry): NodeAction | null {
   if (kind !== "command") return null;
   try {

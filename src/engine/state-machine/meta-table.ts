@@ -1,7 +1,7 @@
 /**
- * Balsa's own row in the database file: the last applied log entry and the state that belongs to it.
+ * Balsa's metadata row in the database file, which records the last applied log entry and the associated state.
  *
- * It is written in the same transaction as the data. It is not content: it may differ between nodes.
+ * The row is written in the same transaction as the data. It is not user data, and it may differ between nodes.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -11,7 +11,7 @@ import { upgradeAdvice } from "../../std/upgrade-advice.ts";
 import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
 import { SESSION_SCHEMA } from "./sessions.ts";
 
-/** Version of Balsa's own tables. A file with another one is refused. */
+/** The format version of Balsa's internal tables. A file with a different version is rejected. */
 const FORMAT_VERSION = 5;
 
 const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
@@ -38,9 +38,9 @@ export interface MetaState {
 }
 
 export interface StoredMeta extends MetaState {
-  /** The argument of `configure`; null: none yet. */
+  /** The value last passed to `configure`, or null if it has never been called. */
   readonly configuration: string | null;
-  /** Null: none were ever set. */
+  /** The encoded settings, or null if no setting has ever been changed. */
   readonly settings: string | null;
   readonly originIndex: number;
   readonly settled: Verdict | null;
@@ -69,10 +69,10 @@ export class MetaTable {
   readonly #set: Statement;
   readonly #setVerdict: Statement;
   readonly #version: Statement<unknown[], bigint>;
-  /** SQLite's data version at the start. It changes only when another connection commits. */
+  /** SQLite's data version when the file was opened. It changes only when another connection commits. */
   #opened: bigint | undefined;
   #epoch = 0n;
-  /** Stored with the next commit. */
+  /** The configuration to store with the next commit. */
   #configuration: string | null = null;
 
   /** The tables must exist: see `prepareFile`. */
@@ -99,10 +99,10 @@ export class MetaTable {
   }
 
   /**
-   * Takes the file over by raising the epoch: an earlier writer finds it changed, and stops. On a full disk the epoch stays: the
-   * node must still start, nothing can be written, and writer.lock keeps other writers out.
+   * Takes over the file by incrementing the epoch, which makes any earlier writer stop. If the disk is full, the epoch is left
+   * unchanged so that the node can still start. This is safe because nothing can be written and writer.lock excludes others.
    *
-   * Without RETURNING, because better-sqlite3 does not report a COMMIT that fails after the row. @throws SQLite's error
+   * RETURNING is avoided because better-sqlite3 does not report a COMMIT that fails after returning a row. @throws SQLite's error
    */
   claim(database: Database): void {
     try {
@@ -118,7 +118,7 @@ export class MetaTable {
   read(): StoredMeta {
     const row = this.#select.get();
     if (row === undefined)
-      throw new EngineFault("balsa_meta is empty: this is not a database of Balsa");
+      throw new EngineFault("balsa_meta is empty: this is not a Balsa database");
     const [, index, term, timeMs, nextSession, , configuration, settings, origin, verdict] = row;
     const applied = { index: Number(index), term: Number(term) };
     const [time, session] = [Number(timeMs), Number(nextSession)];
@@ -128,8 +128,8 @@ export class MetaTable {
   }
 
   /**
-   * BEGIN IMMEDIATE, which locks out other writers. @throws EngineFault if a later writer has taken the file over; FileChanged
-   * if another program has written to it since it was opened, or keeps it locked
+   * Runs BEGIN IMMEDIATE, which locks out other writers. @throws EngineFault if a newer writer has taken over the file, or
+   * FileChanged if another program has written to the file since it was opened or is keeping it locked
    */
   begin(appliedIndex: number): void {
     this.#lock();
@@ -137,8 +137,8 @@ export class MetaTable {
     if (row?.[5] !== this.#epoch) {
       this.#rollback.run();
       throw new EngineFault(
-        `the file was changed by another writer: it has applied ${row?.[1]} in epoch ${row?.[5]}, ` +
-          `this one ${appliedIndex} in ${this.#epoch}`,
+        `the file was changed by another writer: it is at index ${row?.[1]} in epoch ${row?.[5]}, ` +
+          `but this writer is at index ${appliedIndex} in epoch ${this.#epoch}`,
       );
     }
     if (row[1] === BigInt(appliedIndex) && this.#version.get() === this.#opened) return;
@@ -146,7 +146,7 @@ export class MetaTable {
     throw new FileChanged(WRITTEN);
   }
 
-  /** Waits up to the connection's busy timeout. No other process of the node holds this lock for long. */
+  /** Acquires the write lock, waiting up to the busy timeout. The node's other processes never hold this lock for long. */
   #lock(): void {
     try {
       this.#begin.run();
@@ -157,7 +157,7 @@ export class MetaTable {
   }
 
   /** Call it outside a transaction. @throws FileChanged if another program has written to the file */
-  demandUnchanged(): void {
+  checkUnchanged(): void {
     if (this.#version.get() !== this.#opened) throw new FileChanged(WRITTEN);
   }
 
@@ -170,7 +170,7 @@ export class MetaTable {
     this.#configuration = configuration;
   }
 
-  /** `settings`: null if unchanged. */
+  /** Stores the state and commits the transaction. `settings` is null if the settings are unchanged. */
   commit({ applied, timeMs, nextSession }: MetaState, settings: string | null): void {
     this.#update.run(
       BigInt(applied.index),
@@ -185,8 +185,8 @@ export class MetaTable {
   }
 }
 
-/** @throws EngineFault if Balsa's tables have another format */
-function demandFormat(database: Database): void {
+/** @throws EngineFault if Balsa's tables have a different format version */
+function checkFormat(database: Database): void {
   const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
   if (format === undefined || Number(format) === FORMAT_VERSION) return;
   const what = `format version ${format}`;
@@ -194,7 +194,7 @@ function demandFormat(database: Database): void {
   throw new EngineFault(`cannot open the database: ${why}`);
 }
 
-/** Adds Balsa's own tables where they are missing. `at`: the last entry that a new database has applied. */
+/** Creates Balsa's internal tables if they are missing. A new database records the given entry as its last applied entry. */
 export function addOwnTables(database: Database, { index, term }: EntryId): void {
   database.exec(`
     BEGIN IMMEDIATE;
@@ -209,8 +209,8 @@ export function addOwnTables(database: Database, { index, term }: EntryId): void
 /**
  * Prepares a database file for a writer.
  *
- * @throws EngineFault if the file has tables, but none of Balsa's: the other nodes would not have them; or if Balsa's tables
- * have another format.
+ * @throws EngineFault if the file has user tables but no Balsa tables, since the other nodes would lack that data, or if Balsa's
+ * tables have a different format version.
  */
 export function prepareFile(database: Database): void {
   const [own, all] = database
@@ -224,6 +224,6 @@ export function prepareFile(database: Database): void {
       "the database was not created by Balsa; to start a cluster with it, use balsa import",
     );
   }
-  if (own > 0n) demandFormat(database);
+  if (own > 0n) checkFormat(database);
   addOwnTables(database, { index: 0, term: 0 });
 }

@@ -1,11 +1,11 @@
 /**
- * Deduplicates writes: stores the answers of each session's writes until the client has acknowledged them.
+ * Deduplicates writes by storing each session's results until the client acknowledges them.
  *
  * Sessions are part of the replicated state, so every decision depends only on the log.
  *
- * The answers of a session form blocks, in the order of the log. The open block is stored in the session's row. A full block gets
- * a row of its own, which is written once, and deleted when all of its answers are acknowledged. So a COMMIT writes only new
- * answers and at most one open block for each session, and the rows do not depend on when COMMITs happen.
+ * A session's results are grouped into blocks in log order. The open block is stored in the session's row. A full block gets its
+ * own row, which is written once and deleted when all of its results are acknowledged. A COMMIT therefore writes only new results
+ * and at most one open block per session, and the rows do not depend on the timing of commits.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -18,19 +18,19 @@ import { STORED_ANSWERS } from "../../wire/generated/tags.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
 
-/** Limits of sessions. They must be the same on all nodes, because they affect the results of log entries. */
+/** Session limits. They must be the same on all nodes, because they affect the results of log entries. */
 export interface SessionLimits {
-  /** Log time after which an unused session expires. Milliseconds, default 1 hour. */
+  /** Milliseconds of log time after which an idle session expires. Defaults to 1 hour. */
   readonly ttlMs: number;
-  /** Number of sessions; another one ends the least recently used of the user with the most. Default 10,000. */
+  /** Maximum number of sessions. At the limit, the user with the most sessions loses the stalest one. Defaults to 10,000. */
   readonly sessions: number;
-  /** Unacknowledged answers of a session. Bytes, default 16 MiB. */
+  /** Maximum bytes of unacknowledged results per session. Defaults to 16 MiB. */
   readonly rememberedBytes: number;
-  /** Number of unacknowledged writes of a session. Default 10,000. */
+  /** Maximum number of unacknowledged writes per session. Defaults to 10,000. */
   readonly remembered: number;
   /**
-   * Unacknowledged answers of all sessions. Bytes, default 256 MiB. Above it, the user with the most loses its sessions with more
-   * than its average, the least recently used first.
+   * Maximum bytes of unacknowledged results across all sessions. Defaults to 256 MiB. Above this limit, the heaviest user's
+   * sessions of at least average size are evicted, starting with the least recently used.
    */
   readonly allRememberedBytes: number;
 }
@@ -43,38 +43,38 @@ export const DEFAULT_SESSION_LIMITS: SessionLimits = {
   allRememberedBytes: 256 * 1024 * 1024,
 };
 
-/** Answers of a session that are stored together, in the order of the log. */
+/** A group of a session's results that are stored together, in log order. */
 interface Block {
   readonly session: Session;
-  /** The sequence of its first answer, which is its key in the table. */
+  /** The sequence number of the block's first result, which is its key in the table. */
   readonly first: number;
-  /** The highest sequence. When it is acknowledged, all of its answers are. */
+  /** The highest sequence number in the block. Acknowledging it acknowledges the whole block. */
   last: number;
   bytes: number;
-  /** A log index that includes all of its answers; 0 while one of them is not in the log. Not stored. */
+  /** A log index that covers all of the block's results, or 0 if one of them has not been logged yet. It is not persisted. */
   index: number;
-  /** Answers that are not encoded yet. */
+  /** Results that have not been encoded yet. */
   sequences: number[];
   results: Uint8Array[];
-  /** The answers before those; null: they are only in the file. */
+  /** The earlier results in encoded form, or null if none are held in memory. */
   encoded: Uint8Array | null;
-  /** The file may have a row for it. */
+  /** Whether the file may contain a row for this block. */
   isStored: boolean;
 }
 
 interface Session {
   readonly id: number;
-  /** The user that opened it; empty: its connection needed no credentials. */
+  /** The user who opened the session. It is empty if the connection did not require credentials. */
   readonly owner: string;
-  /** Log time of its last write. */
+  /** The log time of the session's last write. */
   usedMs: number;
-  /** Answers up to this sequence are acknowledged. */
+  /** Results up to this sequence number have been acknowledged. */
   floor: number;
-  /** The block of each unacknowledged answer, by sequence. */
+  /** Maps the sequence number of each unacknowledged result to its block. */
   readonly answers: Map<number, Block>;
-  /** The block for the next answer; null: a new one. */
+  /** The block that receives the next result, or null if a new block is needed. */
   open: Block | null;
-  /** Size of its blocks. */
+  /** Total size of the session's blocks. */
   bytes: number;
   isDirty: boolean;
 }
@@ -82,17 +82,17 @@ interface Session {
 type SessionRow = [id: bigint, usedMs: bigint, floor: bigint, answers: Uint8Array, owner: string];
 type BlockKey = [session: bigint, first: bigint];
 
-/** Approximate overhead of an answer in memory and on disk. */
+/** Approximate overhead per result in memory and on disk. */
 const ANSWER_BYTES = 64;
 /** An open block is closed at this size. */
 const BLOCK_BYTES = 16 * 1024;
-/** An answer of this size has a block of its own. */
+/** A result of at least this size gets its own block. */
 const LARGE_BYTES = 4 * 1024;
-/** Larger blocks are split into rows of this size: to compare a key, SQLite reads the whole row of a WITHOUT ROWID table. */
+/** Larger blocks are split into rows of this size, because SQLite reads a whole WITHOUT ROWID row to compare its key. */
 const PART_BYTES = 32 * 1024;
 const NO_ANSWERS = Buffer.alloc(0);
 
-/** The row of sequence 0 is the session with its open block; the others are the parts of its closed blocks. */
+/** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */
 export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
   id INTEGER NOT NULL,
   first_sequence INTEGER NOT NULL,
@@ -106,13 +106,13 @@ export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
 
 export class Sessions {
   readonly #limits: SessionLimits;
-  /** In the order of their last use. */
+  /** All sessions, ordered by last use. */
   readonly #sessions = new Map<number, Session>();
   /** Cache for the next lookup, which is often for the same session. */
   #last: Session | null = null;
-  /** Size of all sessions. */
+  /** Total size of all sessions. */
   #bytes = 0;
-  /** Blocks with answers that are not in the log yet. */
+  /** Blocks with results that are not in the log yet. */
   #executed: Block[] = [];
   // Changes since the last COMMIT.
   #dirty: Session[] = [];
@@ -187,17 +187,17 @@ export class Sessions {
   }
 
   /**
-   * Looks for a duplicate before a write is executed. Returns the first answer, or null if the write must be executed.
+   * Checks for a duplicate before a write is executed. Returns the original result, or null if the write must be executed.
    *
    * @throws BalsaError SESSION_EXPIRED, SEQUENCE_EXPIRED, LIMIT_EXCEEDED, OVERLOADED or INVALID_ARGUMENT.
    */
   admit(write: WriteContext): { result: Uint8Array; index: number } | null {
     const { sequence, acknowledgedThrough } = write;
     const session = this.#findUnexpired(write);
-    // With another user's session, one could use up its numbers, so that its writes would pass as duplicates.
-    // Without a user, the caller is an administrator or a node that does not check credentials.
+    // Access to another user's session would let a caller consume its sequence numbers, making real writes look like duplicates.
+    // If there is no user, the caller is an administrator or a node that does not check credentials.
     if (session === undefined || (write.user !== "" && write.user !== session.owner)) {
-      const message = `the session ${write.session} does not exist, or was unused for too long`;
+      const message = `session ${write.session} does not exist or has expired`;
       throw new BalsaError("SESSION_EXPIRED", message);
     }
     if (sequence < 1 || acknowledgedThrough >= sequence) {
@@ -207,8 +207,8 @@ export class Sessions {
     const block = session.answers.get(sequence);
     if (block !== undefined) return { result: this.#resultOf(block, sequence), index: block.index };
     if (sequence <= session.floor) {
-      const message = `the answer to write ${sequence} was acknowledged before`;
-      // Only the client that acknowledged it knows whether it was applied.
+      const message = `the result of write ${sequence} has already been acknowledged`;
+      // Only the client that acknowledged the write can determine whether it was applied.
       throw new BalsaError("SEQUENCE_EXPIRED", message, { outcome: "unknown" });
     }
     this.#refuseFull(session, write);
@@ -224,7 +224,7 @@ export class Sessions {
     return invariant(false, `the answer to write ${sequence} is stored`) as never;
   }
 
-  /** Stores the answer of a write that took effect. `index`: 0 if it is not in the log yet. */
+  /** Stores the result of a write that took effect. `index` is 0 if the write is not in the log yet. */
   remember(write: WriteContext, result: Uint8Array, index: number): void {
     const { timeMs } = write;
     const session = this.#find(write.session);
@@ -270,7 +270,7 @@ export class Sessions {
     if (sequence > session.floor) session.answers.set(sequence, block);
   }
 
-  /** Opens a session, and ends those that have expired or exceed the limit. */
+  /** Opens a session, and removes sessions that have expired or exceed the limit. */
   open(id: number, timeMs: number, owner: string): void {
     const { ttlMs, sessions } = this.#limits;
     for (const session of this.#sessions.values()) {
@@ -286,13 +286,13 @@ export class Sessions {
     this.#touch(session);
   }
 
-  /** All executed writes are in the log now, up to `lastIndex`. */
+  /** Records that all executed writes are now in the log, which ends at `lastIndex`. */
   logged(lastIndex: number): void {
     for (const block of this.#executed) block.index = lastIndex;
     this.#executed = [];
   }
 
-  /** Writes the changes since the last COMMIT into the open transaction. Can be called more than once before the next. */
+  /** Writes the changes since the last COMMIT to the open transaction. It can be called several times per transaction. */
   flush(): void {
     for (const id of this.#removed) this.#delete.run(BigInt(id));
     for (const { session, first } of this.#acknowledged) {
@@ -316,7 +316,7 @@ export class Sessions {
     }
   }
 
-  /** The flushed changes were committed. */
+  /** Call it after the flushed changes have been committed. */
   committed(): void {
     for (const session of this.#dirty) session.isDirty = false;
     for (const block of this.#closed) block.encoded = null;
@@ -350,7 +350,7 @@ export class Sessions {
       const what = `the number of unacknowledged writes (${ahead})`;
       throw limitExceeded("remembered", remembered, what, "wait for answers before sending more");
     }
-    // The oldest write without an answer is always executed: until it has one, the client cannot acknowledge more.
+    // The oldest pending write is always executed, because the client cannot acknowledge anything until it completes.
     if (session.bytes < rememberedBytes || ahead === 1) return;
     let { bytes } = session;
     for (const [each, block] of session.answers) {
@@ -363,7 +363,7 @@ export class Sessions {
   #acknowledge(session: Session, through: number): void {
     const { floor, answers } = session;
     session.floor = through;
-    // Usually by one or two; for a larger step it is faster to visit the answers.
+    // The floor usually advances by one or two. For a larger jump, iterating over the results is faster.
     if (through - floor <= answers.size) {
       for (let sequence = floor + 1; sequence <= through; sequence += 1) {
         this.#acknowledgeOne(session, sequence);
@@ -399,11 +399,11 @@ export class Sessions {
     this.#removed.add(session.id);
   }
 
-  /** Removes the least recently used session of those for which `canRemove` is true. */
+  /** Removes the least recently used session for which `canRemove` returns true. */
   #removeOldest(canRemove: (session: Session) => boolean): void {
     let oldest: Session | null = null;
     for (const session of this.#sessions.values()) {
-      // Sessions with the same time are not in the same order on all nodes: take the lowest id.
+      // The order of sessions with the same time differs between nodes, so choose the lowest ID.
       if (oldest !== null && session.usedMs > oldest.usedMs) break;
       if (canRemove(session) && (oldest === null || session.id < oldest.id)) oldest = session;
     }
@@ -412,7 +412,7 @@ export class Sessions {
   }
 }
 
-/** The user whose sessions weigh most, and their average weight. Names break ties, so that all nodes choose the same user. */
+/** Returns the user with the highest total weight, and their average. Ties are broken by name, so that all nodes agree. */
 function heaviestOwner(
   sessions: Iterable<Session>,
   weigh: (session: Session) => number,
@@ -451,10 +451,10 @@ function newBlock(session: Session, first: number): Block {
   };
 }
 
-// Answers are encoded as balsa.v1.StoredAnswers, by hand because its two fields alternate.
+// Results are encoded as balsa.v1.StoredAnswers. This is done by hand because its two fields alternate.
 const writer = new MessageWriter();
 
-/** Encodes new answers after those that are encoded already. */
+/** Appends the new results to the block's encoded results. */
 function encodeAnswers(block: Block): Uint8Array {
   const { sequences, results, encoded } = block;
   if (encoded !== null && sequences.length === 0) return encoded;

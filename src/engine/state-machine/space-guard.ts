@@ -1,6 +1,6 @@
 /**
- * Refuses a write that adds more data than the disks can hold, before it enters the log (docs/decisions/full-disks.md).
- * It counts the database's used pages, so free pages inside the file are usable, and deletions pass unless they add pages.
+ * Rejects a write before it enters the log if it adds more data than the disks can hold (docs/decisions/full-disks.md).
+ * Only used pages are counted, so free pages inside the file can be reused, and deletions succeed unless they add pages.
  */
 
 import { dirname } from "node:path";
@@ -13,22 +13,22 @@ import { fileSize } from "../../std/files.ts";
 import { DiskReserve } from "../data-dir/disk-reserve.ts";
 
 const MIB = 1024 * 1024;
-/** A measurement is valid for this time per `AMPLE_BYTES` that are left. Far less can be written in that time. */
+/** A measurement stays valid this long for each `AMPLE_BYTES` of remaining space. Far less data can be written in that time. */
 const VALID_MS = 20;
 const VALID_MS_MAX = 250;
 const AMPLE_BYTES = 64 * MIB;
-/** On a tight disk, a larger WAL file is truncated. */
+/** When disk space is low, a WAL file larger than this is truncated. */
 const TIGHT_WAL_BYTES = 4 * MIB;
 const SMALL_COMMIT_BYTES = 256 * 1024;
 const DELETE_FIX = "DELETE and DROP still work, and make space";
 const DROP_FIX =
   "This deletion adds more data than it removes, as triggers and full-text indexes can: " +
-  "first make space in another table, or DROP a table or a trigger that you do not need";
+  "first free up space in another table, or DROP a table or trigger that you do not need";
 
 export interface SpaceGuardOptions {
   readonly path: string;
   readonly minFreeBytes: number;
-  /** The limit that the node has set; null while entries are applied, which are never refused. */
+  /** Returns the limit set by the node, or null while log entries are being applied, because those are never rejected. */
   limit(): SpaceLimit | null;
 }
 
@@ -39,7 +39,7 @@ export class SpaceGuard {
   readonly #pages: Statement<unknown[], bigint>;
   readonly #freePages: Statement<unknown[], bigint>;
   readonly #pageBytes: number;
-  /** These three are from the last measurement. */
+  /** The next three fields hold the results of the last measurement. */
   #disk: DiskUsage | null = null;
   #usedBytes = 0;
   #validUntilMs = Number.NEGATIVE_INFINITY;
@@ -55,12 +55,12 @@ export class SpaceGuard {
     this.#pageBytes = Number(pragma("page_size").get());
   }
 
-  /** Bytes of the pages that hold data, with those of the open transaction. */
+  /** Returns the total size of the pages in use, including pages written by the open transaction. */
   usedBytes(): number {
     return Number((this.#pages.get() ?? 0n) - (this.#freePages.get() ?? 0n)) * this.#pageBytes;
   }
 
-  /** Whether a refusal is so unlikely that a write may run without a savepoint. */
+  /** Whether there is so much space left that a write can run without a savepoint. */
   isAmple(): boolean {
     if (this.#isStale()) this.#measure();
     return this.#wasAmple();
@@ -70,11 +70,11 @@ export class SpaceGuard {
   begin(onlyDeletes: boolean): void {
     if (this.isAmple()) return;
     this.#measure();
-    if (!onlyDeletes) this.#demandSpace(this.#usedBytes, DELETE_FIX);
+    if (!onlyDeletes) this.#requireSpace(this.#usedBytes, DELETE_FIX);
     else if (this.#disk !== null && this.#reserve.isNeeded(this.#disk)) this.#reserve.releaseHalf();
   }
 
-  /** Sessions and empty transactions need a few pages of WAL, also if the disk has no byte left. */
+  /** Frees reserved space if needed. Sessions and empty transactions need a few WAL pages even when the disk is full. */
   beforeCommit(): void {
     if (this.isAmple() || this.#disk?.capacityBytes !== 0) return;
     if (this.#walBytes() < SMALL_COMMIT_BYTES && this.#disk.freeBytes < SMALL_COMMIT_BYTES) {
@@ -87,11 +87,11 @@ export class SpaceGuard {
     if (this.#options.limit() === null || (this.#wasAmple() && !this.#isStale())) return;
     const before = this.#usedBytes;
     this.#measure();
-    if (!onlyDeletes) this.#demandSpace(before, DELETE_FIX);
-    else if (this.#usedBytes > before) this.#demandSpace(before, DROP_FIX);
+    if (!onlyDeletes) this.#requireSpace(before, DELETE_FIX);
+    else if (this.#usedBytes > before) this.#requireSpace(before, DROP_FIX);
   }
 
-  #demandSpace(before: number, fix: string): void {
+  #requireSpace(before: number, fix: string): void {
     const limit = this.#options.limit();
     if (limit === null) return;
     const used = this.#usedBytes;
@@ -100,11 +100,11 @@ export class SpaceGuard {
     if (this.#disk !== null && exceeds(this.#disk.capacityBytes, used)) {
       throw noSpace("the leader's disk is full", fix);
     }
-    // Other nodes need the space twice, in their WAL and in the file. Here, the measurement includes the WAL.
+    // Other nodes need the space twice, in the WAL and in the file. The local measurement already includes the WAL.
     if (exceeds(limit.bytes, used + (used - before))) throw noSpace(limit.reason, fix);
   }
 
-  /** Whether the WAL should be checkpointed and truncated now, to return its space. */
+  /** Whether the WAL should be checkpointed and truncated now to reclaim its space. */
   isWalTooLarge(): boolean {
     if (this.#database.inTransaction) return false;
     if (this.#isStale()) this.#measure();
@@ -137,7 +137,7 @@ export class SpaceGuard {
   }
 }
 
-/** The message has no byte counts: a transaction that is executed again must get the same error. */
+/** Builds the error. It omits byte counts, because a replayed transaction must get an identical message. */
 function noSpace(reason: string, fix: string): BalsaError {
   const message = `no space for this write: ${reason}. ${fix} (${runbookOf("DISK_FULL")})`;
   return new BalsaError("NO_SPACE", message);

@@ -1,8 +1,8 @@
 /**
  * The replicated state machine on one SQLite connection.
  *
- * A leader executes requests in an open transaction before they are in the log: `execute`, then `commit`. A follower executes the
- * entries of the log: `apply`. Both lead to the same content. The caller decides when to commit.
+ * The leader executes requests in an open transaction before they are logged, using `execute` and then `commit`. A follower
+ * executes log entries with `apply`. Both paths produce the same data. The caller decides when to commit.
  */
 
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";
@@ -52,21 +52,21 @@ import { type Checkpoint, NO_WAL, type WalSize } from "./wal-state.ts";
 import { WriterConnection } from "./writer-connection.ts";
 
 export interface StateMachineOptions {
-  /** The database file, created if missing; `:memory:` for tests. */
+  /** The database file, which is created if it is missing. Tests can use `:memory:`. */
   readonly path: string;
   readonly limits?: Limits;
   readonly sessionLimits?: SessionLimits;
-  /** This program's engine version: it does not execute for a cluster with another one. Default empty: for any cluster. */
+  /** This build's engine version. If it is set and differs from the cluster's version, requests are rejected. */
   readonly engineVersion?: string;
-  /** Describes this program for restores. It is logged with the first SQL of each leadership. Default empty: never. */
+  /** A description of this build for use in restores. If set, it is logged with the first SQL after each election. */
   readonly engine?: string;
-  /** Mode of a new file. Default none. May differ between nodes. */
+  /** The auto-vacuum mode of a new file. It defaults to "none" and may differ between nodes. */
   readonly autoVacuum?: AutoVacuum;
-  /** Free disk space that new data must leave. Default 0: the disk is not checked. May differ between nodes. */
+  /** Disk space that writes must leave free. It may differ between nodes. The default of 0 disables the check. */
   readonly minFreeBytes?: number;
-  /** Number of statements kept prepared. Default 500. May differ between nodes. */
+  /** Maximum number of cached prepared statements. It defaults to 500 and may differ between nodes. */
   readonly preparedStatements?: number;
-  /** Loaded into the connection. Default none. */
+  /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly KnownExtension[];
 }
 
@@ -76,34 +76,34 @@ export interface Applied {
   readonly mismatch: DigestMismatch | null;
 }
 
-/** An entry had other effects than on the leader. */
+/** Describes an entry whose effects differed from its effects on the leader. */
 interface Difference {
   readonly mismatch: DigestMismatch;
-  /** Remembers the entry's result. Null if its effects are not complete, so that they must be undone. */
+  /** Stores the entry's result. It is null if the entry was only partly applied and must be rolled back. */
   readonly keep: (() => void) | null;
 }
 
 /** Actions that change the state. */
 type EffectiveAction = Exclude<LoggedAction, { readonly kind: "verdict" | "content" }>;
 
-/** What an entry did here. */
+/** The effect of an entry on this node. */
 type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
 
-/** Length bound of a mismatch's `detail`, which nodes compare. */
+/** Maximum length of a mismatch's `detail`, which nodes compare. */
 const DETAIL_MAX = 500;
 const NO_DELAY = (): number => 0;
 const NONE_FAILED: readonly FailedStatement[] = [];
-/** Answer to the begin of a transaction whose sequence is already known. */
+/** The response to a request that begins a transaction with a sequence number that has already been used. */
 const ALREADY_ENDED: ExecuteOutcome = {
   kind: "failure",
   failure: failure(
     "SEQUENCE_EXPIRED",
-    "a late duplicate: the transaction with this sequence has ended",
+    "this request is a late duplicate: the transaction with this sequence number has already ended",
     "unknown",
   ),
 };
 
-/** Throws EngineFault if the file or the machine fails. It must not be used after that. */
+/** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
 export class StateMachine {
   readonly #options: StateMachineOptions;
   readonly #limits: Limits;
@@ -113,17 +113,17 @@ export class StateMachine {
   #originIndex = 0;
   #applied: EntryId = { index: 0, term: 0 };
   #timeMs = 0;
-  /** Of the job that is being executed: see `execute`. */
+  /** The log time of the current job (see `execute`). */
   #jobMs = 0;
   #delayMs = NO_DELAY;
   #nextSession = 1;
-  /** In the file, or stored with the next commit. */
+  /** The configuration that is stored in the file or will be stored by the next commit. */
   #configuration: Configuration | null = null;
   /** The open transaction contains requests that are not in the log yet. */
   #leading = false;
-  /** The last SQL in the log is this writer's, so the log names its engine. */
+  /** Whether this writer produced the last SQL in the log, in which case the log already names its engine. */
   #isEngineLogged = false;
-  /** Why the open transaction was lost; empty if it was not. */
+  /** The reason that the open transaction was lost, or null if it is intact. */
   #broken: string | null = null;
   #spaceLimit = NO_SPACE_LIMIT;
 
@@ -158,13 +158,13 @@ export class StateMachine {
   }
 
   /**
-   * Leader: executes a job in the open transaction, and begins one if none is open.
-   * @param delayMs returns the time that has passed since the job's log time. It is added to the commit time of its entry
+   * Executes a job on the leader, beginning a transaction if none is open.
+   * @param delayMs returns the time elapsed since the job's log time, which is added to the entry's commit time
    */
   execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
     this.#jobMs = job.timeMs;
     this.#delayMs = delayMs;
-    // Log time never runs back.
+    // Log time never goes backward.
     const context = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
     const { action } = job;
     const denial = this.#denial(job);
@@ -192,7 +192,7 @@ export class StateMachine {
     }
   }
 
-  /** The user may have lost its role or token while the request waited. Neither changes during an open transaction. */
+  /** Rechecks the role and token, which may be revoked while a request waits, but never during an open transaction. */
   #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
     if (user === "" || this.#on.transactions.isOpen) return null;
     const needed = action.kind === "setting" ? "admin" : "write";
@@ -233,7 +233,7 @@ export class StateMachine {
     return this.#propose(this.#executedCommand(context, digest, action), result);
   }
 
-  /** The log entry for SQL that was just executed. */
+  /** Builds the log entry for SQL that was just executed. */
   #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
     const seed = this.#on.functions.logRequest(context.timeMs);
     const endMs = Math.max(this.#jobMs + this.#delayMs(), lastNowOf(context.timeMs, action));
@@ -249,7 +249,7 @@ export class StateMachine {
     return engine === "" ? command : { ...command, engine };
   }
 
-  /** Changes a setting. A switch changes between transactions, and the next one begins with it. */
+  /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
   #set(context: WriteContext, setting: Setting): ExecuteOutcome {
     if (this.#on.settings.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
     const problem = this.#on.settings.set(setting);
@@ -271,7 +271,7 @@ export class StateMachine {
     return { kind: "proposal", payload, result, warning };
   }
 
-  /** The answer to a duplicate, or to a write that its session does not allow; null if the write must be executed. */
+  /** Returns the response to a duplicate or to a write that its session rejects, or null if the write must be executed. */
   #deduplicate(context: WriteContext): ExecuteOutcome | null {
     invariant(!this.#on.transactions.isOpen, "an open transaction excludes other writes");
     if (context.session === 0) return null;
@@ -284,8 +284,8 @@ export class StateMachine {
   }
 
   /**
-   * Leader: commits in SQLite what was executed. The log contains all of it, up to `last`. `committed` is called before an
-   * interactive transaction goes on: only then a checkpoint is possible.
+   * Commits the leader's executed requests in SQLite. They must all be in the log, which ends at `last`. `committed` is called
+   * before an interactive transaction resumes, which is the only time when a checkpoint is possible.
    */
   commit(last: EntryId, committed = (): void => {}): void {
     invariant(last.index >= this.#applied.index, "commit goes forward");
@@ -300,22 +300,22 @@ export class StateMachine {
     this.#on.transactions.resume(interrupted);
   }
 
-  /** Stores the cluster's members in the file, because the log may drop the entries that contain them. */
+  /** Stores the cluster membership in the file, because the log entries that contain it may be compacted. */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
     this.#on.meta.configure(encodeConfiguration(configuration));
   }
 
-  /** Applies the entries that this verdict is about under it (majority-verdict.ts). */
+  /** Registers a verdict, which then governs how the entries it covers are applied (majority-verdict.ts). */
   settle(verdict: Verdict): void {
     this.#verdicts.begin(verdict);
   }
 
-  /** Follower: executes entries and commits them as one transaction; those under a verdict one by one. */
+  /** Applies entries on a follower in a single transaction. Entries covered by a verdict are committed one at a time. */
   apply(entries: readonly Entry[]): Applied {
     invariant(!this.#leading, "no leader's transaction is open");
     this.#on.requests.keys.user = null;
-    // Each leadership begins with an entry that is applied.
+    // Every leader starts its term by applying an entry, so the engine is logged again after each election.
     this.#isEngineLogged = false;
     const { from, to } = this.#verdicts.rangeIn(entries);
     let applied: Applied = { last: this.#applied, mismatch: null };
@@ -330,8 +330,8 @@ export class StateMachine {
   }
 
   /**
-   * Keeps the entry's effects whatever its digest, except for the verdict's first entry, whose effects must be the verdict's. An
-   * entry that fails here changes only the log time, and the connection is replaced.
+   * Applies an entry regardless of its digest, except that the verdict's first entry must match the verdict. If the entry fails
+   * on this node, it only advances the log time, and the connection is replaced.
    */
   #applyUnderVerdict(entry: Entry): Applied {
     const { index, term } = entry;
@@ -371,7 +371,7 @@ export class StateMachine {
     return { last, mismatch: null };
   }
 
-  /** `before`: the last entry that was executed. Null if the entry had the same effects as on the leader. */
+  /** Applies the entry that follows `before`. Returns null if it had the same effects as on the leader. */
   #applyEntry(entry: Entry, before: EntryId): Difference | null {
     let command: Command;
     try {
@@ -398,13 +398,13 @@ export class StateMachine {
     return this.#on.database.inTransaction ? NO_WAL : this.#on.wal.size();
   }
 
-  /** Copies the WAL into the database file as far as readers allow, and syncs. Null while a transaction is open. */
+  /** Copies as much of the WAL as readers allow into the database file, and syncs it. Returns null if a transaction is open. */
   checkpoint(): Checkpoint | null {
     const { database, wal, space } = this.#on;
     if (database.inTransaction) return null;
     const isTooLarge = space.isWalTooLarge();
     if (isTooLarge) {
-      wal.demandSameFiles();
+      wal.checkSameFiles();
       wal.trim();
     }
     const checkpoint = wal.checkpoint();
@@ -414,13 +414,13 @@ export class StateMachine {
 
   /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
   detectChange(): void {
-    // After a full disk SQLite discards its cache, which changes the data version as another program's write does.
+    // When the disk is full, SQLite discards its cache, which changes the data version just like an external write.
     if (this.#on.database.inTransaction || this.#broken !== null) return;
-    this.#on.wal.demandSameFiles();
-    this.#on.meta.demandUnchanged();
+    this.#on.wal.checkSameFiles();
+    this.#on.meta.checkUnchanged();
   }
 
-  /** Rolls back an open transaction, and copies all of the WAL into the file. False: a reader was in the way. */
+  /** Rolls back any open transaction and copies the whole WAL into the file. Returns false if a reader blocked it. */
   emptyWal(): boolean {
     this.#rollback();
     return this.#on.wal.empty();
@@ -478,7 +478,7 @@ export class StateMachine {
 
   // --- requests -----------------------------------------------------------------------------------------------
 
-  /** `expected`: on a follower, the statements that failed on the leader; null on the leader itself. */
+  /** On a follower, `expected` lists the statements that failed on the leader. On the leader, it is null. */
   #runBatch(
     context: WriteContext,
     encoded: Uint8Array,
@@ -513,7 +513,7 @@ export class StateMachine {
     return known ?? this.#finishStep(this.#on.transactions.begin(context, batch, isEarly));
   }
 
-  /** The transaction was not committed, or its result would be known. The entry makes every node refuse a late commit. */
+  /** Logs an entry that makes every node reject a late commit. The transaction has not committed, as it has no stored result. */
   #resolveTransaction(context: WriteContext): ExecuteOutcome {
     if (context.session === 0) {
       const message = "only the outcome of a write with a session can be requested";
@@ -540,7 +540,7 @@ export class StateMachine {
 
   #openSession(context: WriteContext): { readonly result: Buffer; readonly digest: number } {
     const { timeMs, seed, user } = context;
-    // The first one is random: clients of an earlier cluster at these addresses may still use its ids.
+    // The first ID is random, because clients of an earlier cluster at the same addresses may still be using their IDs.
     const id =
       this.#nextSession === 1
         ? 1 + (Buffer.concat([seed], 4).readUInt32LE() >>> 2)
@@ -584,7 +584,7 @@ export class StateMachine {
     if (command.session !== 0) this.#on.sessions.remember(command, result, index);
   }
 
-  /** Executes the action. A string describes why it failed. */
+  /** Executes the action and returns its effect, or a string that describes why it failed. */
   #effectOf(command: Command, action: EffectiveAction): Effect | string {
     switch (action.kind) {
       case "batch": {
@@ -611,7 +611,7 @@ export class StateMachine {
     }
   }
 
-  /** Why this node would not have admitted the write, which the leader did: then their states differ. */
+  /** Returns the reason this node would have rejected a write that the leader accepted, which means they have diverged. */
   #admissionProblem(command: Command): string | null {
     try {
       const known = this.#on.sessions.admit(command);
@@ -622,27 +622,27 @@ export class StateMachine {
   }
 
   /**
-   * Undoes an entry whose effects differ. They cannot be undone alone, so the whole transaction is rolled back, the connection is
-   * replaced, and the entries before are applied again.
+   * Undoes an entry that diverged. It cannot be undone in isolation, so the whole transaction is rolled back, the connection is
+   * replaced, and the preceding entries are reapplied.
    */
   #applyBefore(entries: readonly Entry[], differing: Entry, mismatch: DigestMismatch): Applied {
     this.#rollback();
     this.#reopen();
-    // Some may be committed already, as those before a setting are.
+    // Some entries may already be committed, such as those that precede a setting.
     const { index: from } = this.#applied;
     const before = entries.filter(({ index }) => index > from && index < differing.index);
     if (before.length === 0) return { last: this.#applied, mismatch };
-    const { last, mismatch: again } = this.#applyTogether(before);
-    return { last, mismatch: again ?? mismatch };
+    const { last, mismatch: earlier } = this.#applyTogether(before);
+    return { last, mismatch: earlier ?? mismatch };
   }
 
   // --- the connection -----------------------------------------------------------------------------------------
 
   #reopen(): void {
     this.detectChange();
-    // It may not be stored yet, and is not sent again.
+    // Preserve the configuration, which may not have been stored yet and will not be sent again.
     const configuration = this.#configuration;
-    // A database in memory ends with its connection.
+    // An in-memory database would be lost if its connection were closed.
     if (this.#options.path !== ":memory:") {
       this.#on.database.close();
       this.#on = this.#connect();
@@ -658,7 +658,7 @@ export class StateMachine {
   }
 }
 
-/** Field by field: spreads are slow in V8, and took a sixth of the writer's time. */
+/** Builds a command field by field, because object spreads are slow in V8 and took a sixth of the writer's time. */
 function commandOf(
   context: WriteContext,
   digest: number,
@@ -680,7 +680,7 @@ function commandOf(
   };
 }
 
-/** For an entry that this program cannot decode. */
+/** Builds the mismatch for an entry that this build cannot decode. */
 function unknownEntry({ index }: Entry, detail: string): Difference {
   return { mismatch: { index, expected: 0, found: 0, detail, isUnknown: true }, keep: null };
 }
@@ -696,7 +696,7 @@ function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null
   }
 }
 
-/** The latest value of 'now' in an entry. A transaction has the log time of its beginning, and its steps may be later. */
+/** Returns the latest value of 'now' in an entry. A transaction's log time is its start time, so its steps may be later. */
 function lastNowOf(timeMs: number, action: LoggedAction): number {
   if (action.kind !== "transaction") return timeMs;
   return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);

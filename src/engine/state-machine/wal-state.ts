@@ -1,22 +1,22 @@
-/** The write-ahead log (WAL) of the writer's connection: its size, checkpoints, and whether its files were replaced. */
+/** Measures and checkpoints the writer's write-ahead log (WAL), and detects whether its files have been replaced. */
 
 import { statSync, truncateSync } from "node:fs";
 import type { Database, Statement } from "better-sqlite3";
 import { FileChanged } from "../engine-fault.ts";
 
 export interface Checkpoint {
-  /** Everything is in the database file, and synced: the log may be compacted up to the applied index. */
+  /** Whether everything has been copied to the database file and synced, so the log can be compacted up to the applied index. */
   readonly complete: boolean;
-  /** Pages in the WAL, and how many of them are in the database file. */
+  /** The number of pages in the WAL. `copiedPages` of them have been copied to the database file. */
   readonly walPages: number;
   readonly copiedPages: number;
 }
 
-/** In bytes. */
+/** The size of the WAL in bytes. */
 export interface WalSize {
-  /** Written since SQLite last restarted the WAL. */
+  /** Bytes written since SQLite last restarted the WAL. */
   readonly all: number;
-  /** The part of it that is not in the database file yet. */
+  /** Bytes that have not been copied to the database file yet. */
   readonly uncopied: number;
 }
 
@@ -24,7 +24,7 @@ export const NO_WAL: WalSize = { all: 0, uncopied: 0 };
 
 const WAL_HEADER_BYTES = 32;
 const FRAME_HEADER_BYTES = 24;
-/** A frame of the WAL is a page and its header. */
+/** The size of a WAL frame, which consists of a page and a header. */
 export const WAL_FRAME_BYTES = 4096 + FRAME_HEADER_BYTES;
 /** Suffixes of the WAL and its index. */
 const SUFFIXES = ["-wal", "-shm"];
@@ -32,7 +32,7 @@ const SHORT_READ_MS = 10;
 
 type CheckpointRow = [busy: bigint, log: bigint, checkpointed: bigint];
 
-/** Use it only while no transaction is open. */
+/** Manages the WAL. Its methods may be called only while no transaction is open. */
 export class WalState {
   readonly #database: Database;
   readonly #path: string;
@@ -67,13 +67,13 @@ export class WalState {
     return { complete, walPages: Number(log), copiedPages: Number(copied) };
   }
 
-  /** Copies all of the WAL and truncates it. Waits for readers up to the busy timeout. False: a reader was in the way. */
+  /** Copies and truncates the whole WAL, waiting for readers up to the busy timeout. Returns false if a reader blocked it. */
   empty(): boolean {
     const [busy] = this.#truncate.get() ?? [1n, 0n, 0n];
     return busy === 0n;
   }
 
-  /** Cuts off the frames of rolled-back writes. SQLite does so only after a checkpoint, which needs space. */
+  /** Truncates the frames of rolled-back writes. SQLite does this only after a checkpoint, which itself needs disk space. */
   trim(): void {
     const [busy, frames] = this.#size.get() ?? [1n, 0n, 0n];
     if (busy !== 0n || frames < 0n) return;
@@ -83,7 +83,7 @@ export class WalState {
     if (statSync(path).size > bytes) truncateSync(path, bytes);
   }
 
-  /** As `empty`, but waits only for short reads. */
+  /** Copies and truncates the WAL like `empty`, but waits only for short reads. */
   truncateUnlessRead(): void {
     const usualMs = this.#database.pragma("busy_timeout", { simple: true });
     this.#database.pragma(`busy_timeout = ${SHORT_READ_MS}`);
@@ -95,11 +95,11 @@ export class WalState {
   }
 
   /**
-   * Other programs find the WAL by its name, or create a new one and read old data.
+   * Checks that the WAL files are still in place. Otherwise, other programs would create a new WAL and read stale data.
    *
    * @throws FileChanged if another program has removed or replaced a file
    */
-  demandSameFiles(): void {
+  checkSameFiles(): void {
     for (const [at, suffix] of SUFFIXES.entries()) {
       if (this.#inode(suffix) === this.#inodes[at]) continue;
       throw new FileChanged(`${this.#path}${suffix} was removed while the node had it open`);

@@ -1,6 +1,6 @@
 /**
- * The writer's connection to the database file, and the objects that use it. After a failure that may have changed its state, the
- * whole connection is replaced. Readers use another one: see read-executor.ts.
+ * The writer's connection to the database file, and the objects that use it. The whole connection is replaced after any failure
+ * that may have changed its state. Readers use separate connections (see read-executor.ts).
  */
 
 import Database from "better-sqlite3";
@@ -13,14 +13,14 @@ import { DeterministicFunctions } from "../execution/deterministic-functions.ts"
 import { RequestExecutor } from "../execution/request-executor.ts";
 import { TransactionExecutor } from "../execution/transaction-executor.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
-import { demandDeclared, undeclaredNames } from "../statement/nondeterministic-names.ts";
+import { checkSchemaDeclared, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import { ActiveSettings } from "./cluster-settings.ts";
 import { MetaTable, prepareFile } from "./meta-table.ts";
 import { type SessionLimits, Sessions } from "./sessions.ts";
 import { SpaceGuard } from "./space-guard.ts";
 import { WalState } from "./wal-state.ts";
 
-/** Only another writer that is closing holds the lock for long. */
+/** The lock is held for a long time only when another writer is shutting down. */
 const BUSY_TIMEOUT_MS = 1000;
 const PREPARED_STATEMENTS = 500;
 
@@ -28,7 +28,7 @@ const PRAGMAS = [
   "journal_mode = WAL",
   "synchronous = NORMAL",
   "wal_autocheckpoint = 0",
-  // A reader with an old snapshot makes the WAL grow: when SQLite restarts it, it is cut to this, twice its usual size.
+  // A reader with an old snapshot makes the WAL grow. When SQLite restarts the WAL, it truncates it to twice its usual size.
   "journal_size_limit = 134217728",
   "foreign_keys = ON",
   "trusted_schema = ON",
@@ -44,7 +44,7 @@ export interface WriterConnectionOptions {
   readonly extensions?: readonly KnownExtension[];
   readonly autoVacuum?: AutoVacuum;
   readonly minFreeBytes?: number;
-  /** Null while entries are applied. */
+  /** Returns the space limit, or null while log entries are being applied. */
   spaceLimit(): SpaceLimit | null;
 }
 
@@ -91,7 +91,7 @@ export class WriterConnection {
 }
 
 /**
- * `autoVacuum` applies only to a new file.
+ * Opens the writer's connection. `autoVacuum` applies only to a new file.
  *
  * @throws EngineFault if the file cannot be opened, or is not a database.
  */
@@ -107,9 +107,9 @@ export function openWriterConnection(
     const database = new Database(path, { timeout: BUSY_TIMEOUT_MS });
     loadExtensions(database, extensions);
     const undeclared = undeclaredNames(extensions);
-    if (undeclared !== null) demandDeclared(database, undeclared);
+    if (undeclared !== null) checkSchemaDeclared(database, undeclared);
     database.defaultSafeIntegers(true);
-    // Must come first: the first page that is written fixes it.
+    // Set auto_vacuum first, because the mode is fixed once the first page is written.
     const isNew = database.pragma("page_count", { simple: true }) === 0n;
     if (isNew) database.pragma(`auto_vacuum = ${autoVacuum}`);
     for (const pragma of PRAGMAS) database.pragma(pragma);
@@ -117,7 +117,7 @@ export function openWriterConnection(
     return database;
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
-    // The node recognizes a full disk by the code.
+    // Include the code, which the node uses to recognize a full disk.
     const code = error instanceof Database.SqliteError ? ` (${error.code})` : "";
     throw new EngineFault(`cannot open ${path}: ${reason}${code}`, { cause: error });
   }

@@ -15,7 +15,7 @@ const FAIL = 3n;
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
 
 /**
- * `message` is SQLite's constraint error. `hasCounted` is true if the statement increased total_changes().
+ * `message` is SQLite's constraint error. `hasChanges` is true if the statement increased total_changes().
  *
  * @returns the error to report instead of SQLite's, or null if SQLite would definitely not have kept any changes
  */
@@ -23,7 +23,7 @@ export function refusalOfFail(
   database: Database,
   prepared: PreparedStatement,
   message: string,
-  hasCounted: boolean,
+  hasChanges: boolean,
 ): BalsaError | null {
   const programs = splitPrograms(programOf(database, prepared));
   const direct = programs[0]?.filter(({ opcode }) => opcode === "Program").length ?? 0;
@@ -32,7 +32,7 @@ export function refusalOfFail(
     if (isGuard || !failsWith(program, message)) return false;
     // SQLite does not count changes made by a trigger statement that the error interrupted.
     const isInWrite = at > direct || (at > 0 && program.some(({ opcode }) => WRITES.has(opcode)));
-    return hasCounted || isInWrite;
+    return hasChanges || isInWrite;
   });
   if (!mayKeep) return null;
   return new BalsaError(

@@ -7,7 +7,7 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
-import { type Fts5IndexFacts, meets } from "./schema-facts.ts";
+import { type Fts5IndexFacts, intersects } from "./schema-facts.ts";
 import { programOf } from "./statement-program.ts";
 
 /** @throws BalsaError REFUSED if a virtual table uses an FTS5 index table as its content, because its reads cannot be checked */
@@ -25,19 +25,19 @@ export function readsFts5Index(
   const { names, strings, verb, pragma } = prepared.shape;
   if (pragma !== null) return false;
   const writes = prepared.class === "replicated";
-  const isNamed = meets(names, facts.fts5Indexes) || meets(strings, facts.fts5Indexes);
+  const isNamed = intersects(names, facts.fts5Indexes) || intersects(strings, facts.fts5Indexes);
   if (!isNamed && !(writes && facts.fts5IndexInTriggers)) return false;
   // The bytecode does not show which tables a virtual table reads.
   const isOver = isNamed && verb === "create" && names.has("virtual");
   if (!isOver) {
-    prepared.opensFts5Index ??= opensOne(database, prepared, facts);
+    prepared.opensFts5Index ??= opensIndexTable(database, prepared, facts);
     if (!prepared.opensFts5Index) return false;
   }
   if (writes) throw refused("the table in which FTS5 keeps its index");
   return true;
 }
 
-function opensOne(
+function opensIndexTable(
   database: Database,
   prepared: PreparedStatement,
   { fts5Indexes }: Fts5IndexFacts,

@@ -49,7 +49,7 @@ export function refuseUndeclared(shape: StatementShape, undeclared: UndeclaredNa
 }
 
 /** Checks the schema when a writer starts. @throws EngineFault if an object uses an undeclared name */
-export function demandDeclared(database: Database, undeclared: UndeclaredNames): void {
+export function checkSchemaDeclared(database: Database, undeclared: UndeclaredNames): void {
   const objects = database
     .prepare<unknown[], { type: string; name: string; sql: string }>(
       "SELECT type, name, sql FROM main.sqlite_schema WHERE sql IS NOT NULL",

@@ -71,7 +71,8 @@ const OTHER_PRAGMAS = "see docs/SQL.md for the supported pragmas";
 const PRAGMA_ADVICE: { readonly [name: string]: string } = {
   case_sensitive_like:
     "indexes and CHECKs that use LIKE would no longer match their rows; use GLOB, or COLLATE in the schema",
-  encoding: "the encoding is fixed when a file is created, so create a file with that encoding and load it with balsa import",
+  encoding:
+    "the encoding is fixed when a file is created, so create a file with that encoding and load it with balsa import",
   query_only: "reads are always read-only",
   locking_mode: "reads and writes do not block each other",
   ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",

@@ -271,8 +271,7 @@ function bindNamed(
   const missing: string[] = [];
   for (const name of parameters.names) {
     if (name === null) {
-      const message =
-        "the statement has unnamed parameters (?); pass all values by position";
+      const message = "the statement has unnamed parameters (?); pass all values by position";
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
     if (!Object.hasOwn(values, name)) missing.push(name);

@@ -10,15 +10,15 @@ export interface ReadingText {
   /** The text to prepare. */
   readonly text: string;
   /** True for an EXPLAIN or a read-only pragma, which changes nothing even if SQLite's `readonly` flag is false. */
-  readonly onlyTells: boolean;
+  readonly isInformational: boolean;
 }
 
 /** @throws BalsaError REFUSED if the statement is not allowed, or INVALID_ARGUMENT if the text is not a single statement */
 export function readingText(sql: string): ReadingText {
   const shape = shapeOf(onlyStatement(sql));
   const found = classify(shape, "read");
-  const onlyTells = found === "inspection" || found === "readonly";
-  return { text: readerText(shape), onlyTells };
+  const isInformational = found === "inspection" || found === "readonly";
+  return { text: readerText(shape), isInformational };
 }
 
 /** The text that a reader prepares for an allowed statement. */

@@ -290,7 +290,7 @@ function findOverShadowTable(objects: readonly SchemaObject[]): string | null {
     ),
   );
   if (shadows.size === 0) return null;
-  return objects.find(({ changedTables }) => meets(changedTables, shadows))?.name ?? null;
+  return objects.find(({ changedTables }) => intersects(changedTables, shadows))?.name ?? null;
 }
 
 function pick<T>(all: ReadonlyMap<string, T>, names: Iterable<string>): ReadonlyMap<string, T> {
@@ -326,11 +326,13 @@ export function findFts5Indexes(objects: readonly SchemaObject[]): Fts5IndexFact
   const views = viewsByMention(objects);
   // The loop also visits the views that it adds, and so finds views over views.
   for (const name of found) for (const view of views.get(name) ?? []) found.add(view);
-  const over = objects.find(({ module, mentions }) => module !== null && meets(mentions, found));
+  const over = objects.find(
+    ({ module, mentions }) => module !== null && intersects(mentions, found),
+  );
   return {
     fts5Indexes: found,
     fts5IndexInTriggers: objects.some(
-      ({ type, mentions }) => type === "trigger" && meets(mentions, found),
+      ({ type, mentions }) => type === "trigger" && intersects(mentions, found),
     ),
     overFts5Index: over?.name ?? null,
   };
@@ -351,7 +353,7 @@ function viewsByMention(objects: readonly SchemaObject[]): ReadonlyMap<string, r
 }
 
 /** Whether the sets have a name in common. */
-export function meets(some: ReadonlySet<string>, others: ReadonlySet<string>): boolean {
+export function intersects(some: ReadonlySet<string>, others: ReadonlySet<string>): boolean {
   const [fewer, more] = some.size < others.size ? [some, others] : [others, some];
   for (const name of fewer) if (more.has(name)) return true;
   return false;

@@ -291,7 +291,7 @@ describe("a single node", () => {
     // A node that cannot write the seal logs it, and starts as after a kill.
     mkdirSync(`${fileOf(node)}.seal.new`);
     await node.stop();
-    expect(newLogOf(node)).toContain("main.db has no seal");
+    expect(newLogOf(node)).toContain("cannot seal main.db");
     rmdirSync(`${fileOf(node)}.seal.new`);
     expect(await minds(node)).toBe(false);
   });

@@ -139,7 +139,7 @@ test("a failed sync of a background checkpoint is reported once, and the writer 
   for (let time = 0; time < 40; time += 1) await bench.fill(300_000);
   const index = await bench.fill(300_000);
   await until(() => bench.one.checkpoints.includes(index));
-  expect(bench.warnings).toEqual([expect.stringMatching(/copies its WAL by itself.*EIO/)]);
+  expect(bench.warnings).toEqual([expect.stringMatching(/background checkpointing failed.*EIO/)]);
   bench.one.writer.close();
   expect((await bench.one.expect("exited")).reason).toBe("closed");
   expect(new FileSeal(join(dir, "main.db")).check()).toEqual({ kind: "intact" });

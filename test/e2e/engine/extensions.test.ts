@@ -66,7 +66,7 @@ describe("a node's start", () => {
     const extensions = readExtensions([{ path }]);
     appendFileSync(path, "x");
     await expect(checkExtensions(extensions, { logger: SILENT })).rejects.toThrow(
-      /changing.so was changed since the node started/,
+      /changing.so has changed since the node started/,
     );
   });
 });
