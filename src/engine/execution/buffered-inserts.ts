@@ -6,7 +6,7 @@ import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow, rowByRowTargets } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 
-/** `triggers` names the triggers that the statement may fire. @throws BalsaError REFUSED if the result could differ from SQLite */
+/** Rejects inserts whose result could differ from SQLite. The statement may fire `triggers`. @throws BalsaError REFUSED */
 export function refuseBufferedRows(
   prepared: PreparedStatement,
   facts: SchemaFacts,

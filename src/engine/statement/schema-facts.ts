@@ -57,7 +57,7 @@ export interface SchemaFacts extends Fts5IndexFacts {
   /** Tables in which virtual tables store their rows. */
   readonly shadowTables: ReadonlySet<string>;
   /**
-   * A table whose name makes SQLite mistake it for a shadow table, such as `t_content` next to an external-content FTS5 table `t`.
+   * A table that SQLite mistakes for a shadow table by name, such as `t_content` next to an external-content FTS5 table `t`.
    * Most programs would be unable to open the file if this table had triggers.
    */
   readonly mistakenTable: string | null;
