@@ -25,7 +25,8 @@ export const NEEDS_WRITER = failure(
 );
 
 export function conflict(step: number): Failure {
-  const message = "another client has changed data that the transaction has read; it is safe to retry";
+  const message =
+    "another client has changed data that the transaction has read; it is safe to retry";
   return failure("TRANSACTION_ABORTED", message, "not-applied", {
     reason: "conflict",
     step: String(step),
