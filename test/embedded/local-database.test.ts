@@ -145,7 +145,7 @@ describe("local reads of a node's database file", () => {
     ]) {
       expect([sql, codeOf(() => local.prepare(sql).get())]).toEqual([sql, "REFUSED"]);
     }
-    expect(() => local.prepare("DELETE FROM t")).toThrow(/node.db.*DELETE does not read/);
+    expect(() => local.prepare("DELETE FROM t")).toThrow(/node.db.*DELETE is not read-only/);
     expect(() => local.prepare("PRAGMA query_only = ON")).toThrow(/always read-only/);
     expect(local.prepare("SELECT count(*) FROM t").pluck().get()).toBe(1);
   });

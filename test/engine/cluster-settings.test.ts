@@ -127,7 +127,7 @@ test("a reader returns the cluster's setting, also if it was opened before the c
   expect(readAll(reader, "PRAGMA foreign_keys")).toStrictEqual([{ foreign_keys: 0 }]);
   expect(readAll(reader, "PRAGMA recursive_triggers")).toStrictEqual([{ recursive_triggers: 0 }]);
   expect(() => readAll(reader, "SELECT * FROM pragma_foreign_keys")).toThrow(/PRAGMA foreign_keys/);
-  expect(() => readAll(reader, OFF)).toThrow(/does not read/);
+  expect(() => readAll(reader, OFF)).toThrow(/is not read-only/);
 });
 
 test.each(["PRAGMA foreign_keys = of", "PRAGMA foreign_keys = 2", "PRAGMA foreign_keys = -1"])(

@@ -100,7 +100,7 @@ export class ReadSnapshot {
 
 function notReading(): BalsaError {
   const message =
-    "the transaction is read-only, and the statement does not read: " +
+    "the transaction is read-only, but the statement is not a query: " +
     "begin a read-write transaction (in Balsa's client, omit the readOnly option)";
   return new BalsaError("REFUSED", message);
 }

@@ -201,7 +201,7 @@ export class Sessions {
       throw new BalsaError("SESSION_EXPIRED", message);
     }
     if (sequence < 1 || acknowledgedThrough >= sequence) {
-      const message = `sequence ${sequence} cannot follow an acknowledgement up to ${acknowledgedThrough}`;
+      const message = `sequence ${sequence} must be greater than the last acknowledged sequence, ${acknowledgedThrough}`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
     const block = session.answers.get(sequence);

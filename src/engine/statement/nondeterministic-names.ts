@@ -61,7 +61,7 @@ export function checkSchemaDeclared(database: Database, undeclared: UndeclaredNa
       if (found === null) continue;
       throw new EngineFault(
         `${type} ${name} uses ${found}, which is not declared deterministic; start all nodes with ` +
-          "--extension PATH#deterministic as before, and drop it first",
+          "--extension PATH#deterministic as before, and drop this object before removing the declaration",
       );
     }
   }

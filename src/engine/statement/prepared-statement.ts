@@ -289,7 +289,7 @@ function wrongCount(parameters: ParameterList, given: number): BalsaError {
   const facts = { parameters: String(count), values: String(Math.max(given, 0)) };
   const has = count === 1 ? "1 parameter" : `${count} parameters`;
   const values =
-    given < 0 ? "values by name were given" : `${given} ${given === 1 ? "was" : "were"} given`;
-  const message = `the statement has ${has}, ${values}`;
+    given < 0 ? "named values were given" : `${given} ${given === 1 ? "was" : "were"} given`;
+  const message = `the statement has ${has}, but ${values}`;
   return new BalsaError("INVALID_ARGUMENT", message, { facts });
 }

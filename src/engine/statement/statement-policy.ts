@@ -89,7 +89,7 @@ export const SEND_AS_WRITE = "send it as a write; with Balsa's client use run(),
 /** Thrown when a statement writes where only reads are allowed. */
 export class DoesNotRead extends BalsaError {
   constructor(what: string) {
-    super("REFUSED", `${what} does not read: ${SEND_AS_WRITE}`);
+    super("REFUSED", `${what} is not read-only: ${SEND_AS_WRITE}`);
   }
 }
 

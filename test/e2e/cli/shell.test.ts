@@ -302,7 +302,7 @@ test("closing the output stops a script with status 1 and undoes its partly comm
   command.child.stdout?.destroy();
   command.child.stdin?.write(`BEGIN;\nCREATE TABLE cut (a);\n${rows}\n.print unread\n`);
   expect((await command.ended).code).toBe(1);
-  expect(command.err).toMatch(/in parts.*the output was closed: .*rolled back/s);
+  expect(command.err).toMatch(/too large for one commit.*the output was closed: .*rolled back/s);
   expect((await shell(".tables cut")).out).toBe("");
 });
 
