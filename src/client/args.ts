@@ -1,16 +1,16 @@
 /**
- * Normalizes the forms of parameters: `run(1, "a")`, `run([1, "a"])` and `run({ id: 1 })`. Their types and sizes are
- * checked by the encoder.
+ * Normalizes the ways to pass parameters: `run(1, "a")`, `run([1, "a"])` and `run({ id: 1 })`. The encoder checks their types
+ * and sizes.
  */
 
 import { BalsaError } from "../model/errors.ts";
 import { tokenize } from "../model/tokenizer.ts";
 import type { Args, BindValue } from "../model/value.ts";
 
-/** One parameter by position, or, alone, all of them as a list or by name. */
+/** The arguments of a statement method: positional values, a single array of values, or an object of named values. */
 export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];
 
-/** Parameters by name whose type is an interface, which has no index signature and so is no `Args`. */
+/** Named parameters typed as an interface. An interface has no index signature, so it is not assignable to `Args`. */
 type Named<N> = object & { readonly [name in keyof N]: BindValue };
 
 export function toArgs(given: readonly unknown[]): Args {
@@ -21,7 +21,7 @@ export function toArgs(given: readonly unknown[]): Args {
   return given as readonly BindValue[];
 }
 
-/** A plain object of any realm, such as a result of `response.json()` in jest. A Date, a blob or another instance is a value. */
+/** Whether the value is a plain object from any realm (Jest has its own). Dates, blobs and other instances are not. */
 function isNamed(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   return (
@@ -31,12 +31,16 @@ function isNamed(value: object): boolean {
   );
 }
 
-/** For the arguments of `exec`. @throws BalsaError INVALID_ARGUMENT if the second one seems to be parameters, and not options */
+/**
+ * Validates the arguments of `exec`.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the second argument looks like parameters rather than options
+ */
 export function refuseParameters(sql: unknown, second: unknown): void {
   if (second === undefined) return;
   const isObject = typeof second === "object" && second !== null && !Array.isArray(second);
   if (isObject && Object.keys(second).every((name) => !hasParameter(String(sql), name))) return;
-  const message = "exec takes no parameters: use prepare(sql).run(…), or the template sql`…`";
+  const message = "exec does not accept parameters: use prepare(sql).run(…) or the sql`…` template";
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 

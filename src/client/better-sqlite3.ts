@@ -1,4 +1,4 @@
-/** Values and errors as better-sqlite3 has them, for the adapters that replace it. See docs/decisions/adapters.md. */
+/** Converts values and errors for the adapters that emulate better-sqlite3. See docs/decisions/adapters.md. */
 
 import { SqlError } from "../model/errors.ts";
 import { type BindValue, Real } from "../model/value.ts";
@@ -6,7 +6,7 @@ import { type BindValue, Real } from "../model/value.ts";
 /**
  * Converts a parameter: every number is a REAL, and `undefined` is NULL.
  *
- * @throws TypeError for what better-sqlite3 refuses, such as a boolean or a Date
+ * @throws TypeError for a value that better-sqlite3 rejects, such as a boolean or a Date
  */
 export function toParameter(value: unknown): BindValue {
   if (typeof value === "number") return new Real(value);
@@ -19,7 +19,7 @@ export function toParameter(value: unknown): BindValue {
   );
 }
 
-/** Converts the bigints of a row to numbers, in place. Beyond 2^53 that is the nearest number. */
+/** Converts the bigints of a row to numbers, in place. Values beyond 2^53 are rounded to the nearest number. */
 export function withNumbers<R extends object>(row: R): R {
   const values = row as Record<string, unknown>;
   for (const column in values) {
@@ -29,7 +29,7 @@ export function withNumbers<R extends object>(row: R): R {
   return row;
 }
 
-/** Throws an error again. One of SQLite gets the name `SqliteError`, by which libraries such as Objection recognize it. */
+/** Rethrows an error, naming SQLite errors `SqliteError` so that libraries such as Objection recognize them. */
 export function throwAsSqliteError(error: unknown): never {
   throw error instanceof SqlError ? Object.assign(error, { name: "SqliteError" }) : error;
 }

@@ -1,4 +1,4 @@
-/** Orders the concurrent calls of one SQLite connection. docs/decisions/connections.md has the guarantees. */
+/** Orders the concurrent calls of one SQLite connection. See docs/decisions/connections.md for the guarantees. */
 
 import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.ts";
 import { withResolvers } from "../std/with-resolvers.ts";
@@ -9,7 +9,7 @@ export type CallKind = "read" | "write" | "transaction" | "snapshot";
 
 /** Calls in progress. */
 class Pending {
-  /** Resolves when all have ended; null: they have. */
+  /** Resolves when all calls have finished. Null if no call is in progress. */
   ended: Promise<void> | null = null;
 
   add(call: Promise<unknown>): void {
@@ -20,10 +20,10 @@ class Pending {
   }
 }
 
-/** The calls of one callback of the event loop and of its microtasks, such as those in a `Promise.all`. */
+/** The calls issued during one event loop callback and its microtasks, such as the calls in a `Promise.all`. */
 interface Turn {
   readonly reads: Pending;
-  /** Also transactions. */
+  /** Includes transactions. */
   readonly writes: Pending;
 }
 
@@ -31,17 +31,20 @@ export class CallOrder {
   readonly #writes = new Pending();
   /** Writes that were issued while no transaction was open, and so cannot be waiting for one. */
   readonly #unblockedWrites = new Pending();
-  /** Writes until they are sent. From there the session keeps their order. */
+  /** Writes that have not been sent yet. Once they are sent, the session preserves their order. */
   readonly #unsentWrites = new Pending();
   readonly #allTransactions = new Pending();
-  /** Transactions that have sent nothing yet, from old to new, as the functions that send their begin. */
+  /** For each transaction that has not sent anything yet, the function that sends its begin request, oldest first. */
   readonly #unopened = new Set<() => void>();
   #turn: Turn | null = null;
   #pragma: Promise<void> | null = null;
   #transactions = 0;
   #running = 0;
 
-  /** Later calls wait for it, and for one more turn, in which a query builder releases the connection that has sent it. */
+  /**
+   * Executes a pragma. Later calls wait for it, plus one event loop turn so that a query builder can release the connection
+   * that sent it.
+   */
   async pragma(execute: () => Promise<void>): Promise<void> {
     while (this.#pragma !== null) await this.#pragma;
     const done = execute();
@@ -71,24 +74,24 @@ export class CallOrder {
       return await result;
     } finally {
       if (kind === "transaction") this.#transactions -= 1;
-      // Responses arrive together. If their callers continued in one turn, their next calls would wait for each other.
+      // Responses arrive in batches. If their callers resumed in the same turn, their next calls would wait for each other.
       if (this.#running > 1) await nextTurn();
       this.#running -= 1;
     }
   }
 
-  /** Resolves when earlier writes have ended. Call it before closing the client. */
+  /** Resolves when earlier writes have finished. Call it before closing the client. */
   async drain({ transactions }: { readonly transactions: boolean }): Promise<void> {
-    // A query builder may not have passed its calls on yet.
+    // A query builder may not have forwarded its calls yet.
     await nextTurn();
     if (transactions) await this.#allTransactions.ended;
     await this.#writes.ended;
   }
 
   /**
-   * Keeps the place of a transaction that has sent nothing yet: `open` is called before a later write is sent.
+   * Reserves the position of a transaction that has not sent anything yet. `open` is called before any later write is sent.
    *
-   * @returns a function for the moment when the transaction sends its begin itself (true), or ends (false)
+   * @returns a function to call with true when the transaction sends its own begin request, or with false when it ends
    */
   reserve(open: () => void): (isOpening: boolean) => void {
     this.#unopened.add(open);
@@ -106,7 +109,7 @@ export class CallOrder {
     }
   }
 
-  /** An open transaction may be waiting for this read, so the read waits only for as much as it must. */
+  /** Sends a read. An open transaction may be waiting for the read, so it waits for as few writes as possible. */
   #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
     const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
     const ofTurn = isInTransaction() ? null : turn.writes.ended;
@@ -128,7 +131,7 @@ export class CallOrder {
   currentTurn(): Turn {
     if (this.#turn !== null) return this.#turn;
     this.#turn = { reads: new Pending(), writes: new Pending() };
-    // A tick that a microtask requests runs after all microtasks.
+    // A `nextTick` callback scheduled from a microtask runs after all microtasks.
     queueMicrotask(() => {
       nextTick(() => {
         this.#turn = null;
@@ -138,7 +141,7 @@ export class CallOrder {
   }
 }
 
-/** The place of a connection's first statement. */
+/** The queue position of a connection's first statement. */
 export interface IssuePlace {
   readonly ready: Promise<void>;
   /** Call it when the statement is issued. */
@@ -146,9 +149,9 @@ export interface IssuePlace {
 }
 
 /**
- * Keeps first statements in the order in which their connections were requested, as a pool of one connection does.
- * A query builder takes longer to reach that of a stream or a transaction,
- * so each waits for the one before, or for the next turn.
+ * Issues the first statements of connections in the order in which the connections were requested, as a pool of size one would.
+ * A query builder takes longer to issue the first statement of a stream or a transaction, so each statement waits for its
+ * predecessor or for the next event loop turn.
  */
 export class IssueQueue {
   #last: Promise<void> = Promise.resolve();

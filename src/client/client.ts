@@ -1,6 +1,6 @@
 /**
- * Sends calls to nodes, retries them, and resolves each exactly once: by a response, a refusal, its deadline, its
- * abort signal or the closing of the client. All objects that a caller has from one `connect` share one client.
+ * Sends calls to nodes and retries them. Each call completes exactly once: on a response, a rejection, its deadline, its abort
+ * signal, or when the client closes. All objects derived from one `connect` call share a client.
  */
 
 import type { SqlError } from "../model/errors.ts";
@@ -39,45 +39,45 @@ import {
 import { isInTransaction, refuseInside, warnInside } from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
 
-/** Attempts without a pause: enough to follow an outdated leader and a hint. */
-const HASTY_ATTEMPTS_MAX = 3;
+/** Maximum attempts without backoff. This is enough to try an outdated leader and then follow its hint. */
+const IMMEDIATE_ATTEMPTS_MAX = 3;
 
-/** How often `close` checks whether all work has ended. Polling costs the calls nothing. */
+/** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
 const CLOSE_POLL_MS = 2;
 
 const NOTHING = new Uint8Array(0);
-/** Estimated memory of a request, without its bytes. */
+/** Estimated memory use of a request, excluding its payload. */
 const CALL_BYTES = 256;
 
 export interface WriteResponse extends ExecuteResponse {
-  /** On a SQLite connection: its last_insert_rowid() before the write. */
+  /** The value of last_insert_rowid() before the write, if the caller emulates a SQLite connection. */
   readonly rowidBefore?: Rowid;
 }
 
 export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueueOwner {
-  /** Called with each new client. A test cluster finds those of a service this way. */
+  /** Callbacks invoked for each new client. A test cluster uses them to find the clients of the service under test. */
   static readonly observers = new Set<(client: Client) => void>();
   readonly options: ClientOptions;
-  /** The last `interrupt`, as a new object each time; null: there was none. */
+  /** A new object for each call to `interrupt`, or null if the client has never been interrupted. */
   interruption: { readonly message: string } | null = null;
-  /** In the form that the encoders need. */
+  /** The limits in the form that the encoders expect. */
   readonly requestLimits: Limits;
   readonly #pools = new Pools();
   readonly #router: Router;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueue(this);
   readonly turns = new Turns();
-  /** Calls that wait for a leader, or for any node. */
+  /** Calls that are waiting for a leader, or for any node to become available. */
   readonly #parked = new Set<Call>();
-  /** Calls that wait for the end of a pause. */
+  /** Calls that are backing off before a retry. */
   readonly #paused = new Set<Call>();
   #pauseTimer: NodeJS.Timeout | null = null;
   #pendingRequests = 0;
   #pendingBytes = 0;
   #seenIndex = 0;
-  /** Work of several calls that is in progress, such as transactions. */
+  /** Number of multi-call operations in progress, such as transactions. */
   #operations = 0;
-  /** `close` waits, or has ended. */
+  /** Whether `close` has been called. */
   #isClosing = false;
   #closed = false;
 
@@ -98,11 +98,11 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     if (index > this.#seenIndex) this.#seenIndex = index;
   }
 
-  // --- what callers ask for ------------------------------------------------------------------------------------
+  // --- requests ------------------------------------------------------------------------------------------------
 
   /**
-   * Executes an encoded balsa.v1.Batch. Not async: an additional promise costs a write three turns of the microtask
-   * queue.
+   * Executes an encoded balsa.v1.Batch. This method is not async because an extra promise would cost each write three turns of
+   * the microtask queue.
    */
   write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
     refuseInside(this, "a write");
@@ -123,7 +123,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return call.promise;
   }
 
-  /** If a foreign key refers to blobs before the first one is written, creates their tables and repeats the write. */
+  /** Creates the blob tables and retries the write if a foreign key references them before any blob has been written. */
   readonly #withBlobTables: Remedy = (error, batch, terms) => {
     if (!isKeyWithoutTables(error)) return null;
     const write = (bytes: Uint8Array): Promise<ExecuteResponse> => {
@@ -134,10 +134,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return write(encodeScript(BLOB_TABLES, this.requestLimits)).then(() => write(batch));
   };
 
-  /** Only the client of an embedded node has it: waits until that node has applied `seenIndex`. */
+  /** Waits until the local node has applied `seenIndex`. Defined only on the client of an embedded node. */
   awaitLocal?(options: ResolvedCallOptions): Promise<void>;
 
-  /** Begins a transaction. `batch`: its first step, or empty. `endTransaction` must follow in any case. */
+  /** Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction`. */
   begin(
     { call: options, foreignKeys, tracked: _, ...fields }: ResolvedTransactionOptions,
     batch: Uint8Array,
@@ -151,7 +151,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return call;
   }
 
-  /** Sent at once, on the transaction's connection. */
+  /** Sends a step immediately on the transaction's connection. */
   step(
     begin: TransactionBeginCall,
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
@@ -162,34 +162,34 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return call;
   }
 
-  /** Repeats an optimistic transaction, without an effect. Returns an encoded balsa.v1.BatchResult. */
+  /** Replays an optimistic transaction without applying it. Returns an encoded balsa.v1.BatchResult. */
   replay(batch: Uint8Array, options: ResolvedCallOptions): Promise<Uint8Array> {
     const call = new ReplayCall(this, termsOf(batch, options), batch);
     this.#submit(call);
     return call.promise;
   }
 
-  /** Commits an optimistic transaction. `endTransaction` must follow in any case. */
+  /** Commits an optimistic transaction. The caller must always call `endTransaction`. */
   commit(batch: Uint8Array, options: ResolvedCallOptions): CommitCall {
     const call = new CommitCall(this, termsOf(batch, options), batch);
     this.#submit(call);
     return call;
   }
 
-  /** Queries the outcome of a write by its number. If it was not applied, it never will be. */
+  /** Queries the outcome of a write by its sequence number. If it was not applied, it never will be. */
   resolveTransaction(numbered: NumberedCall, terms: CallerTerms): Promise<ExecuteResponse> {
     const call = new ResolveTransactionCall(numbered, termsOf(NOTHING, terms));
     this.#submit(call);
     return call.promise;
   }
 
-  /** Rolls it back if it is still open, and releases its sequence number. */
+  /** Rolls back the transaction if it is still open, and releases its sequence number. */
   endTransaction(numbered: TransactionBeginCall | CommitCall): void {
     this.abandon(numbered);
     if (numbered.readConsistency === null) this.#writes.settled(numbered);
   }
 
-  /** Reads an encoded balsa.v1.Statement. */
+  /** Executes an encoded balsa.v1.Statement as a read and collects all rows. */
   read(statement: Uint8Array, options: ResolvedCallOptions): AllRowsCall {
     const { resultBytes } = this.options.limits;
     const call = new AllRowsCall(this, this.#readTerms(statement, options), resultBytes);
@@ -197,7 +197,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return call;
   }
 
-  /** The same for its first row. */
+  /** Executes an encoded balsa.v1.Statement as a read and returns the first row. */
   readFirst(statement: Uint8Array, options: ResolvedCallOptions): Promise<Row | undefined> {
     const { resultBytes } = this.options.limits;
     const call = new FirstRowCall(this, this.#readTerms(statement, options), resultBytes);
@@ -220,7 +220,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return { now, deadlineMs, signal, clientAddress, observed, bytes, request, integers, raw };
   }
 
-  /** The request for a read. A transaction's BeginRequest takes the fields of the same names from it. */
+  /** Builds a read request. A transaction's BeginRequest copies the fields that it has in common with a read. */
   #query(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms["request"] {
     const { consistency } = options;
     return {
@@ -238,7 +238,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   async status(options: ResolvedCallOptions): Promise<ClusterStatus> {
     if (this.#closed) throw closedError(null);
     if (options.signal?.aborted === true) {
-      throw new BalsaError("CANCELLED", "the caller gave up", { cause: options.signal.reason });
+      throw new BalsaError("CANCELLED", "the call was cancelled", { cause: options.signal.reason });
     }
     const { endpoints, discover, tls, connectTimeoutMs } = this.options;
     const timeoutMs = Math.min(options.deadlineMs, connectTimeoutMs);
@@ -267,7 +267,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
           this.#router.learn(status);
           resolve({ endpoint, status, error: null });
         } else {
-          const unknown = new BalsaError("UNAVAILABLE", `${endpoint}: no answer`);
+          const unknown = new BalsaError("UNAVAILABLE", `${endpoint}: no response`);
           resolve({ endpoint, status: null, error: error ?? unknown });
         }
       });
@@ -334,7 +334,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.#dispatch(call);
   }
 
-  /** Its transaction has ended: it was not sent. */
+  /** Fails a step that was never sent because its transaction has ended. */
   #settleLost(call: TransactionStepCall): void {
     this.#settle(call);
     call.fail(new BalsaError("TRANSACTION_ABORTED", "the transaction has ended"));
@@ -368,7 +368,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     if (call instanceof NumberedCall && !call.keepsNumber) this.#writes.settled(call);
   }
 
-  // --- attempts that failed ------------------------------------------------------------------------------------
+  // --- failed attempts -----------------------------------------------------------------------------------------
 
   lost(call: Call, error: BalsaError, sent: "sent" | "unsent"): void {
     if (call.settled) return;
@@ -420,8 +420,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   /**
-   * An earlier attempt of a refused write may still be on its way to a node. Before the error is reported, the nodes record that
-   * the write was not applied, and so never will be; or they return the result of that attempt.
+   * Determines the outcome of a rejected write whose earlier attempt may still be in flight. Before the error is reported, the
+   * nodes either record that the write must never be applied or return the result of the earlier attempt.
    */
   #exclude(call: WriteCall, failure: Failure): void {
     const { deadline, signal, writeOptions } = call;
@@ -443,16 +443,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     );
   }
 
-  /** Avoids the node that refused for this call, or stops treating it as the leader. */
+  /** Stops treating the node that rejected the call as the leader and, for a read, avoids that node on the next attempt. */
   #doubt(call: Call, failure: Failure, from: string): void {
     this.#router.refuted(from, call.epoch, failure.facts["leader"]);
     if (call.readConsistency === null) return;
     call.avoided ??= new Set();
     call.avoided.add(from);
-    // When all nodes have refused it, all are tried again after a pause.
+    // Once every node has rejected the call, back off and then try them all again.
     if (this.#router.isEachAvoided(call.avoided)) {
       call.avoided = null;
-      call.attempts = Math.max(call.attempts, HASTY_ATTEMPTS_MAX + 1);
+      call.attempts = Math.max(call.attempts, IMMEDIATE_ATTEMPTS_MAX + 1);
     }
   }
 
@@ -466,7 +466,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #retry(call: Call): void {
-    if (call.attempts > HASTY_ATTEMPTS_MAX) this.#pause(call);
+    if (call.attempts > IMMEDIATE_ATTEMPTS_MAX) this.#pause(call);
     else this.#dispatch(call);
   }
 
@@ -545,7 +545,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     call.fail(this.#withdraw(call, () => cancelledError(call)));
   }
 
-  /** Ends a call without a response. The error depends on whether the call was sent. */
+  /** Removes a call that has no response and returns its error, which depends on whether the call was sent. */
   #withdraw(call: Call, makeError: () => BalsaError): BalsaError {
     if (call.connection?.drop(call) === true) {
       call.attempts += 1;
@@ -562,7 +562,12 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   // --- closing -------------------------------------------------------------------------------------------------
 
-  /** @throws BalsaError CLOSED after `close`, except for the steps of an operation; CANCELLED for those after `interrupt` */
+  /**
+   * Checks that the client accepts a call.
+   *
+   * @throws BalsaError CLOSED after `close`, unless the call is part of a running operation
+   * @throws BalsaError CANCELLED if the call is part of an operation that began before `interrupt`
+   */
   checkOpen(options: ResolvedCallOptions): void {
     const refusal = this.#refusal(options);
     if (refusal !== null) throw refusal;
@@ -576,7 +581,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return isClosed ? closedError(null) : null;
   }
 
-  /** Begins work of several calls. `close` waits for `end`, and until then accepts calls with the options `steps`. */
+  /** Begins a multi-call operation. Until `end` is called, `close` waits and calls made with the `steps` options are accepted. */
   beginOperation(options: ResolvedCallOptions) {
     this.checkOpen(options);
     this.#operations += 1;
@@ -588,7 +593,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return { steps: { ...options, operation }, end };
   }
 
-  /** The same for a function, which must be async. */
+  /** Runs an async function as a multi-call operation; see `beginOperation`. */
   operation<T>(
     options: ResolvedCallOptions,
     run: (steps: ResolvedCallOptions) => Promise<T>,
@@ -599,7 +604,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return result;
   }
 
-  /** Fails pending calls with CANCELLED, later steps of operations, and transactions when they end. The client stays usable. */
+  /**
+   * Fails pending calls and later steps of running operations with CANCELLED. Open transactions fail when they end. The client
+   * remains usable.
+   */
   interrupt(message: string): void {
     this.interruption = { message };
     for (const call of this.#deadlines.calls()) {
@@ -609,7 +617,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     }
   }
 
-  /** Refuses new calls, and waits for the others. Then fails those that are left with CLOSED, and ends all connections. */
+  /** Rejects new calls and waits up to `waitMs` for pending ones, then fails the rest with CLOSED and closes all connections. */
   async close(waitMs = 0): Promise<void> {
     this.#isClosing = true;
     const deadline = performance.now() + waitMs;
@@ -641,7 +649,7 @@ function ruleFor(call: Call, { code }: Failure): RetryRule {
   return now < endsAt ? RETRY[code] : "never";
 }
 
-/** It needs a sequence number before it is sent. */
+/** Whether the call needs a sequence number before it can be sent. */
 function isUnnumbered(call: Call): call is NumberedCall {
   return call instanceof NumberedCall && call.session === null && call.readConsistency === null;
 }

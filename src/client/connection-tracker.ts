@@ -1,6 +1,6 @@
 /**
- * Keeps what SQLite keeps for a connection, and sends it with each request: last_insert_rowid(), changes() and
- * `PRAGMA foreign_keys`. See docs/decisions/connections.md.
+ * Tracks SQLite's per-connection state and sends it with each request: last_insert_rowid(), changes() and `PRAGMA
+ * foreign_keys`. See docs/decisions/connections.md.
  */
 
 import type { ConnectionKeys, ConnectionState } from "../model/connection.ts";
@@ -10,16 +10,16 @@ import { withConnection } from "../wire/statement-codec.ts";
 import { type CallKind, CallOrder } from "./call-order.ts";
 import type { StepRowids } from "./transaction/rowids.ts";
 
-/** A connection that has just been opened. */
+/** The state of a newly opened connection. */
 const OPENED: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
 
-/** The last values, and the calls that may change them. */
+/** The latest values, and the calls that may change them. */
 interface History {
   rowid: Rowid;
   isRowidKnown: boolean;
   changes: number | null;
   defersNext: boolean;
-  /** Numbers of calls. */
+  /** Call counters. */
   started: number;
   running: number;
   writing: number;
@@ -27,19 +27,19 @@ interface History {
   readonly order: CallOrder;
 }
 
-/** A value of `PRAGMA foreign_keys` that a fork has shared, in a list from old to new. */
+/** A value of `PRAGMA foreign_keys` that a fork has shared. The values form a linked list from oldest to newest. */
 interface SharedKeys {
   readonly keys: ConnectionKeys;
-  /** The number of that fork. */
+  /** The number of the fork that shared the value. */
   readonly fork: number;
   next: SharedKeys | null;
 }
 
 export class ConnectionTracker {
   #history: History;
-  /** Null: it has not set the pragma. */
+  /** Null if this tracker has not set the pragma. */
   #ownKeys: ConnectionKeys | null = null;
-  /** For a fork, the last value before it was made; else the last value. */
+  /** The latest shared value or, for a fork, the latest value at the time it was created. */
   #sharedKeys: SharedKeys;
   #parent: ConnectionTracker | null = null;
   #number = 0;
@@ -60,7 +60,7 @@ export class ConnectionTracker {
     };
   }
 
-  /** A tracker with the same last_insert_rowid() and changes(), now and later, but with `keys` of its own. */
+  /** Creates a tracker that shares last_insert_rowid() and changes() with this one but has its own `keys`. */
   fork(): ConnectionTracker {
     const fork = new ConnectionTracker();
     fork.#history = this.#history;
@@ -70,7 +70,7 @@ export class ConnectionTracker {
     return fork;
   }
 
-  /** As in a pool of one connection, a fork has the value that earlier forks leave, but not that of later ones. */
+  /** The foreign key setting. As in a pool of size one, a fork inherits it from earlier forks but not from later ones. */
   get keys(): ConnectionKeys {
     let { keys, next } = this.#sharedKeys;
     for (; next !== null; next = next.next) if (next.fork < this.#number) keys = next.keys;
@@ -81,7 +81,7 @@ export class ConnectionTracker {
     this.#ownKeys = keys;
   }
 
-  /** Passes the `keys` of a fork on to later forks. */
+  /** Shares this fork's `keys` with later forks. */
   shareKeys(): void {
     const parent = this.#parent;
     if (parent === null) return;
@@ -99,14 +99,14 @@ export class ConnectionTracker {
     return this.#history.rowid;
   }
 
-  /** For a request that begins now. During a write, the values are not known. */
+  /** The state to send with a request that begins now. The values are unknown while a write is in progress. */
   get state(): ConnectionState {
     const { rowid, isRowidKnown, changes, writing } = this.#history;
     if (writing > 0) return { rowid: null, changes: null, keys: this.keys };
     return { rowid: isRowidKnown ? BigInt(rowid) : null, changes, keys: this.keys };
   }
 
-  /** The last statement was `PRAGMA defer_foreign_keys = ON`: as in SQLite, it applies to a transaction that begins next. */
+  /** Whether the last statement was `PRAGMA defer_foreign_keys = ON`. As in SQLite, it applies to the next transaction. */
   get defersNext(): boolean {
     return this.#history.defersNext;
   }
@@ -116,10 +116,10 @@ export class ConnectionTracker {
   }
 
   /**
-   * Runs a request or a transaction, in its order with other calls.
+   * Runs a request or a transaction in order with the connection's other calls.
    *
-   * With a synchronous driver, no other caller runs between two statements of one caller. Here one can, so values that were set
-   * while another call was running are not known afterwards: the next statement may be that of either caller.
+   * With a synchronous driver, a caller's consecutive statements are never interleaved with another caller's. Here they can be,
+   * so values set while another call was running become unknown: the next statement could come from either caller.
    */
   async track<T>(kind: CallKind, run: (call: TrackedCall) => Promise<T>): Promise<T> {
     const history = this.#history;
@@ -154,9 +154,9 @@ export class ConnectionTracker {
 
 /** One request, or all steps of a transaction. */
 export class TrackedCall {
-  /** `lastInsertRowid` of results until it has inserted a row. */
+  /** The `lastInsertRowid` that results report until the call inserts a row. */
   readonly rowidBefore: Rowid;
-  /** Null: it has not set changes(). */
+  /** Null if the call has not set changes(). */
   changes: number | null = null;
   /** A failed insert has left last_insert_rowid() unknown, unless `rowid` was set since. */
   isRowidLost = false;
@@ -170,7 +170,7 @@ export class TrackedCall {
     this.rowidBefore = rowidBefore;
   }
 
-  /** Null: it has not set last_insert_rowid(). */
+  /** Null if the call has not set last_insert_rowid(). */
   get rowid(): Rowid | null {
     const rowid = this.#rowid;
     return rowid !== null && typeof rowid === "object" ? rowid.last : rowid;
@@ -181,7 +181,7 @@ export class TrackedCall {
     return withConnection(bytes, kind, { ...this.#state, keys: this.keys });
   }
 
-  /** Notes the values that an encoded batch leaves, also if it fails. `rowids`: they may change until the commit. */
+  /** Sends an encoded batch and records the resulting values, even if it fails. `rowids` may change until the commit. */
   async send<R extends { readonly result: Uint8Array; readonly rowids?: StepRowids | null }>(
     batch: Uint8Array,
     send: (batch: Uint8Array) => Promise<R>,
@@ -205,7 +205,7 @@ export class TrackedCall {
     }
   }
 
-  /** The transaction runs again from its beginning. */
+  /** Resets the recorded values before the transaction is retried. */
   restart(): void {
     this.isRowidLost = false;
     this.#rowid = null;

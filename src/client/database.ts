@@ -28,7 +28,7 @@ import { runTransaction } from "./transaction/run-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 import { type ConnectTarget, toConnectOptions } from "./url.ts";
 
-/** One statement's part of a batch. */
+/** The result of one statement in a batch. */
 export interface BatchStatementResult<R extends object = Row> extends StatementResult<R> {
   /** Log index at which the batch took effect; the same for all its statements. */
   readonly index: number;
@@ -37,13 +37,14 @@ export interface BatchStatementResult<R extends object = Row> extends StatementR
 }
 
 /**
- * A client of a cluster. Returns at once: connections are opened when they are needed, and a cluster that cannot be
- * reached fails the first call, not this one. Once connected, it keeps the process alive until `close`.
+ * Creates a client for a cluster. Connections are opened lazily, so this function returns immediately and an unreachable
+ * cluster is reported by the first call. Once connected, the client keeps the process alive until you call `close`.
  *
- * @param target options, or a URL: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE&…]`. The default port is 4001.
- * Parameters have the names of the options, such as `consistency`, `tls.ca` (which turns TLS on) and `limits.resultBytes`.
- * @param options win over the parameters of the URL
- * @throws BalsaError INVALID_ARGUMENT for an undefined or malformed URL, and naming a bad or misspelt option.
+ * @param target an options object, or a URL of the form `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE&…]`. The
+ * default port is 4001. URL parameters are named after the options, such as `consistency`, `tls.ca` (which enables TLS) and
+ * `limits.resultBytes`.
+ * @param options override the URL's parameters
+ * @throws BalsaError INVALID_ARGUMENT if the URL is undefined or malformed, or an option is invalid or unknown
  * @example
  * const db = connect("balsa://db-1:4001,db-2:4001?consistency=session");
  * const secure = connect(process.env.DATABASE_URL, { tls: { ca: "ca.pem" } });
@@ -53,36 +54,38 @@ export function connect(target: ConnectTarget, options?: ConnectOptions): Databa
   return new Database(new Client(client), call);
 }
 
-/** A client of a cluster; see `connect`. */
+/** A client for a cluster; see `connect`. */
 export class Database {
   readonly #client: Client;
   readonly #options: ResolvedCallOptions;
 
-  /** Made by `connect` and `with`. */
+  /** Use `connect` or `with` to create a `Database`. */
   constructor(client: Client, options: ResolvedCallOptions) {
     this.#client = client;
     this.#options = options;
   }
 
   /**
-   * The same client with other options for its calls. Both share connections and session; closing either closes both.
-   * @throws BalsaError INVALID_ARGUMENT for a bad option
+   * Returns a view of this client with different default options. The two share their connections and session, so closing
+   * either closes both.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    */
   with(options: CallOptions): Database {
     return new Database(this.#client, resolveCallOptions(this.#options, options));
   }
 
-  /** A statement that can be executed many times. Nothing is sent yet: a syntax error is reported on execution. */
+  /** Creates a reusable statement. Nothing is sent to the cluster yet, so syntax errors are reported on execution. */
   prepare<R extends object = Row>(sql: string): Statement<R> {
     return new Statement<R>(this.#client, sql, this.#options);
   }
 
   /**
-   * The tag for a statement with its values, which are always bound as parameters. An array after `IN` becomes a list, and
-   * another template becomes a part of the statement. Nothing is sent until a method of the `Query` is called, or it is awaited.
+   * A template tag that builds a statement and binds the interpolated values as parameters. An array after `IN` expands to a
+   * list, and a nested template is inlined. Nothing is sent until you await the `Query` or call one of its methods.
    *
-   * @throws BalsaError INVALID_ARGUMENT for a value that is undefined or inside quotes or a comment, for an array elsewhere,
-   * and if it is called as a function
+   * @throws BalsaError INVALID_ARGUMENT if a value is undefined or appears inside quotes or a comment, if an array does not
+   * follow `IN`, or if the tag is called as a function
    * @example
    * const cities = await db.sql<City>`SELECT * FROM city WHERE country IN (${codes})`.all();
    * await db.sql`UPDATE city SET name = ${name} WHERE id = ${id}`.run();
@@ -92,8 +95,8 @@ export class Database {
   }
 
   /**
-   * Executes a script, statements separated by semicolons and without parameters, as one atomic write: all of it takes
-   * effect, or nothing. Returns the changes of all statements together, the rowid of the last insert, and each one's result.
+   * Executes a script of semicolon-separated statements as one atomic write. The statements cannot have parameters. Returns the
+   * total number of changed rows, the rowid of the last insert, and the result of each statement.
    */
   async exec(sql: string, options: CallOptions = {}): Promise<ExecResult> {
     refuseParameters(sql, options);
@@ -108,9 +111,9 @@ export class Database {
   }
 
   /**
-   * Executes statements with parameters as one atomic write in one round trip, and returns a result for each. Reads
-   * among them see the writes before them. With `onError: "continue"` a failed statement is undone and the others take
-   * effect together; its result then holds the error.
+   * Executes parameterized statements as one atomic write in a single round trip, and returns a result for each. Reads in the
+   * batch see the writes that precede them. With `onError: "continue"`, a failed statement is rolled back and its result
+   * contains the error, while the other statements are committed together.
    */
   async batch<R extends object = Row>(
     statements: readonly StatementInput[],
@@ -118,7 +121,7 @@ export class Database {
   ): Promise<BatchStatementResult<R>[]> {
     const { call: resolved, onError } = resolveBatchOptions(this.#options, options);
     if (!Array.isArray(statements)) {
-      throw new BalsaError("INVALID_ARGUMENT", "batch() takes a list of { sql, args }");
+      throw new BalsaError("INVALID_ARGUMENT", "batch() expects an array of { sql, args }");
     }
     if (statements.length === 0) return [];
     return await observe(resolved, "batch", statements, (call) =>
@@ -146,17 +149,18 @@ export class Database {
   }
 
   /**
-   * Runs the function in a transaction on the leader. Reads and writes through its `tx` see each other and no other
-   * client's changes. When the function has returned, all its writes take effect together. If it throws, nothing does,
-   * and its error is thrown again. A nested `tx.transaction` can be rolled back alone. Other writes wait meanwhile, so
-   * keep it short, or set `locking: "optimistic"`. With `retries` the function may run more than once.
+   * Runs a function in a transaction on the leader. Statements executed through `tx` see the transaction's own writes and are
+   * isolated from other clients. The transaction commits when the function returns. If the function throws, the transaction is
+   * rolled back and the error is rethrown. A nested `tx.transaction` can be rolled back on its own.
    *
-   * Fails with TRANSACTION_TIMEOUT if it is open or idle for too long; with TRANSACTION_ABORTED if the leader or the
-   * connection was lost before the commit (nothing was applied); with outcome `unknown` only if the response to the
-   * commit was lost and no node can be reached to query its outcome; with NESTED_CALL if `db` is used for a write
-   * inside the function, because that would wait for the transaction itself.
+   * Other writes wait while the transaction is open, so keep it short or set `locking: "optimistic"`. With `retries`, the
+   * function may run more than once.
    *
-   * With `readOnly` it reads one snapshot on any node, and no write waits for it.
+   * Fails with TRANSACTION_TIMEOUT if the transaction is open or idle for too long, and with TRANSACTION_ABORTED if the leader
+   * or the connection is lost before the commit. The outcome is `unknown` only if the commit response is lost and no node can
+   * be reached to determine the result. Writing through `db` inside the function would deadlock, so it fails with NESTED_CALL.
+   *
+   * With `readOnly`, the transaction reads from a single snapshot on any node and does not block writes.
    */
   async transaction<T>(
     run: (tx: Transaction) => Promise<T>,
@@ -171,14 +175,14 @@ export class Database {
   }
 
   /**
-   * Values of hundreds of megabytes: streamed in and out, visible completely or not at all, stored in the ordinary
-   * tables `db_blob`, `db_blob_content` and `db_blob_chunk` (docs/SQL.md).
+   * Storage for large values of up to hundreds of megabytes. Blobs are streamed in and out, become visible atomically, and are
+   * stored in the ordinary tables `db_blob`, `db_blob_content` and `db_blob_chunk` (docs/SQL.md).
    */
   get blob(): BlobStore {
     return new BlobStore(this.#client, this.#options);
   }
 
-  /** Resolves when the cluster is available: a linearizable read succeeded, which needs a leader and a majority. */
+  /** Resolves when the cluster is available, that is, when a leader with a majority has served a linearizable read. */
   async ready(options: CallOptions = {}): Promise<void> {
     const resolved = resolveCallOptions(this.#options, options);
     await new Statement(this.#client, "SELECT 1", resolved)
@@ -188,11 +192,11 @@ export class Database {
   }
 
   /**
-   * Resolves when the continuous backup contains all writes up to this log index, such as the `index` of a write's result. The
-   * nodes upload it at once. For the few writes that must survive the loss of all nodes.
+   * Resolves when the continuous backup contains all writes up to the given log index, such as the `index` of a write result.
+   * Calling it triggers an immediate upload. Use it for the few writes that must survive the loss of all nodes.
    *
-   * Fails with REFUSED if the nodes have no archive; with DEADLINE_EXCEEDED and the reason if it cannot be written. The
-   * `outcome` of each error is `applied`, because the write itself has taken effect: do not repeat it.
+   * Fails with REFUSED if no archive is configured, and with DEADLINE_EXCEEDED and the reason if the archive cannot be written.
+   * The error's `outcome` is always `applied` because the write itself has taken effect, so do not retry the write.
    */
   async archived(
     index: number,
@@ -200,7 +204,10 @@ export class Database {
   ): Promise<void> {
     try {
       if (!Number.isSafeInteger(index) || index < 0) {
-        throw new BalsaError("INVALID_ARGUMENT", "archived() takes the index of a write's result");
+        throw new BalsaError(
+          "INVALID_ARGUMENT",
+          "archived() expects the index of a write's result",
+        );
       }
       const call = resolveCallOptions(this.#options, options);
       await this.#client.operation(call, () => this.#client.archived(index, call));
@@ -212,7 +219,7 @@ export class Database {
   }
 
   /**
-   * The status of every known node, and the cluster's problems. A node that cannot be reached is listed with the error.
+   * Returns the status of every known node and any problems with the cluster. Unreachable nodes are listed with their error.
    *
    * @example
    * const { problems } = await db.status();
@@ -224,23 +231,23 @@ export class Database {
   }
 
   /**
-   * The highest log index in any response to this client. Given as `atLeast` to a session read of another client, it
-   * makes that read see everything that this client has seen.
+   * The highest log index in any response to this client. Pass it as `atLeast` to another client's session read to make that
+   * read see everything this client has seen.
    */
   get seenIndex(): number {
     return this.#client.seenIndex;
   }
 
-  /** The option `integers` of this object. */
+  /** The value of the `integers` option for this object. */
   get integers(): IntegerMode {
     return this.#options.integers;
   }
 
   /**
-   * Waits for the calls, transactions, iterators and transfers of blobs that have begun, and then closes all connections.
-   * New calls fail with CLOSED at once, and so do those that are unfinished at the deadline. `await using` calls it.
+   * Waits for running calls, transactions, iterators and blob transfers, and then closes all connections. New calls fail
+   * immediately with CLOSED, and so does anything still running at the deadline. `await using` calls this method automatically.
    *
-   * @param options `deadlineMs`: the longest wait, 0 to 86 400 000. Default: the `deadlineMs` of this object's calls.
+   * @param options `deadlineMs` is the maximum time to wait, from 0 to 86,400,000. It defaults to this object's `deadlineMs`.
    * @example
    * process.once("SIGTERM", () => db.close({ deadlineMs: 5_000 }));
    */

@@ -1,4 +1,4 @@
-/** Publishes calls, retries and leader changes on `node:diagnostics_channel`. docs/guides/observability.md has examples. */
+/** Publishes calls, retries and leader changes on `node:diagnostics_channel`. See docs/guides/observability.md for examples. */
 
 import { channel } from "node:diagnostics_channel";
 import { BalsaError, type Failure, type SqlError, toError } from "../model/errors.ts";
@@ -6,47 +6,50 @@ import type { StatementInput } from "../model/statement.ts";
 import { performance } from "../std/timers.ts";
 import { withoutValues } from "../wire/statement-text.ts";
 
-/** The method that the application or an adapter has called. */
+/** The method that the application or an adapter called. */
 export type CallMethod =
   | ("run" | "get" | "all" | "query" | "iterate" | "exec" | "batch" | "transaction")
   | `blob.${"write" | "stage" | "publish" | "discard" | "delete" | "sweep"}`
   | `blob.${"read" | "createReadStream" | "stat" | "list"}`
   | `local.${"get" | "all" | "iterate"}`;
 
-/** One call with all its retries. Its start, its retries and its end have the same object, so it can be the key of a WeakMap. */
+/** A call, including its retries. All messages about a call use the same object, so it can serve as a WeakMap key. */
 export interface CallMessage {
   readonly method: CallMethod;
-  /** The first 4 000 characters of its SQL, with `?` for each literal and without comments. Empty for transactions and blobs. */
+  /**
+   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Empty for transactions and
+   * blobs.
+   */
   readonly sql: string;
-  /** The transaction that it is part of. */
+  /** The transaction that the call belongs to. */
   readonly transaction: CallMessage | undefined;
-  /** HOST:PORT to which it was last sent; undefined if it was not sent. */
+  /** The HOST:PORT that the call was last sent to, or undefined if it has not been sent. */
   readonly address: string | undefined;
   /** Retries so far. */
   readonly retries: number;
-  /** Milliseconds from its start to its end; 0 until then. */
+  /** Duration of the call in milliseconds, or 0 while it is running. */
   readonly durationMs: number;
-  /** At its end: whether it has failed. A ROLLBACK of a query builder is no failure. */
+  /** Whether the call failed; set when it ends. A ROLLBACK from a query builder does not count as a failure. */
   readonly hasFailed: boolean;
-  /** What the caller gets if it has failed. Its message and `sql` may contain values. */
+  /** The error thrown to the caller if the call failed. Its message and `sql` may contain user data. */
   readonly error: unknown;
-  /** Its statements as they were given, with literals and parameter values. */
+  /** Returns the original statements, including literals and parameter values. */
   statements(): readonly StatementInput[];
 }
 
-/** An attempt has failed, and the client tries again. */
+/** Published when an attempt has failed and the client retries. */
 export interface RetryMessage {
-  /** Undefined for a request of the client itself, such as opening a session. */
+  /** Undefined for the client's internal requests, such as opening a session. */
   readonly call: CallMessage | undefined;
-  /** `request`: it is sent again. `transaction`: the function of the transaction runs again. */
+  /** `request` if the request is resent, or `transaction` if the transaction's function is rerun. */
   readonly kind: "request" | "transaction";
-  /** Why the attempt has failed. */
+  /** Why the attempt failed. */
   readonly error: BalsaError | SqlError;
 }
 
-/** A client has learned of its first leader, or of another one. */
+/** Published when a client first discovers the leader and whenever the leader changes. */
 export interface LeaderMessage {
-  /** HOST:PORT of the leader, as the cluster knows it. */
+  /** The leader's advertised HOST:PORT. */
   readonly leader: string;
   /** Undefined for the first leader. */
   readonly previous: string | undefined;
@@ -54,7 +57,7 @@ export interface LeaderMessage {
   readonly endpoints: readonly string[];
 }
 
-/** The names of the channels, and their messages. */
+/** Maps each channel name to its message type. */
 export interface ChannelMessages {
   "balsa:call:start": CallMessage;
   "balsa:call:end": CallMessage;
@@ -78,15 +81,15 @@ const { "balsa:retry": retries, "balsa:leader": leaders } = CHANNELS;
 
 const SQL_LENGTH_MAX = 4_000;
 
-/** Ends the function of a transaction whose client has sent ROLLBACK. */
+/** Thrown to exit a transaction's function when the client sends ROLLBACK. */
 export const ROLLED_BACK = new Error("ROLLBACK");
 
 /**
- * Subscribes to a channel for all clients of this thread, like `subscribe` of `node:diagnostics_channel`, but with types.
- * An error of the listener is not an uncaught exception: the first one becomes a warning of the process.
+ * Subscribes to a channel for all clients in this thread. This is a typed version of `subscribe` from
+ * `node:diagnostics_channel`. Errors thrown by the listener are caught, and the first one is emitted as a process warning.
  *
- * @returns a function that ends the subscription
- * @throws BalsaError INVALID_ARGUMENT for an unknown name, or without a listener
+ * @returns a function that unsubscribes
+ * @throws BalsaError INVALID_ARGUMENT if the channel name is unknown or the listener is missing
  * @example
  * subscribe("balsa:call:end", ({ sql, durationMs }) => console.log(sql, durationMs));
  */
@@ -95,7 +98,7 @@ export function subscribe<Name extends keyof ChannelMessages>(
   listener: (message: ChannelMessages[Name]) => unknown,
 ): () => void {
   if (!Object.hasOwn(CHANNELS, name) || typeof listener !== "function") {
-    const message = `subscribe() takes one of ${Object.keys(CHANNELS).join(", ")}, and a function`;
+    const message = `subscribe() expects one of ${Object.keys(CHANNELS).join(", ")}, and a function`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
   let hasWarned = false;
@@ -104,7 +107,7 @@ export function subscribe<Name extends keyof ChannelMessages>(
     hasWarned = true;
     const detail = error instanceof Error ? error.stack : undefined;
     const options = { type: "BalsaWarning", code: "BALSA_SUBSCRIBER_FAILED", detail };
-    process.emitWarning(`a subscriber of ${name} has thrown an error`, options);
+    process.emitWarning(`a subscriber of ${name} threw an error`, options);
   };
   const guarded = (message: unknown): void => {
     try {
@@ -118,41 +121,41 @@ export function subscribe<Name extends keyof ChannelMessages>(
   return () => void CHANNELS[name].unsubscribe(guarded);
 }
 
-/** Whether calls are published. Without subscribers, this test is all that a call pays. */
+/** Whether any call channel has subscribers. Without subscribers, this check is the only overhead per call. */
 export function hasSubscribers(): boolean {
   return starts.hasSubscribers || ends.hasSubscribers || retries.hasSubscribers;
 }
 
-/** Whether a call with these options must be published: it has subscribers, and is not part of a published call. */
-export function isToObserve(options: Observable): boolean {
+/** Whether to publish a call with these options: there are subscribers, and it is not part of another published call. */
+export function shouldObserve(options: Observable): boolean {
   return hasSubscribers() && options.observed === undefined;
 }
 
-/** Runs a call with options that refer to its message, or with the same options if it is not to be published. */
+/** Runs a call and publishes it if necessary. The options passed to `run` then refer to the published message. */
 export function observe<O extends Observable, T>(
   options: O,
   method: CallMethod,
   statements: readonly StatementInput[],
   run: (options: O) => Promise<T>,
 ): Promise<T> {
-  if (!isToObserve(options)) return run(options);
+  if (!shouldObserve(options)) return run(options);
   const observed = new ObservedCall(method, statements);
   return observed.observe(() => run({ ...options, observed }));
 }
 
-/** The same for a call that returns an iterator. */
+/** Like `observe`, for a call that returns an iterator. */
 export function observeIterator<O extends Observable, I extends AsyncIterator<unknown>>(
   options: O,
   method: CallMethod,
   statements: readonly StatementInput[],
   open: (options: O) => I,
 ): I {
-  if (!isToObserve(options)) return open(options);
+  if (!shouldObserve(options)) return open(options);
   const observed = new ObservedCall(method, statements);
   return observed.observeIterator(open({ ...options, observed }));
 }
 
-/** A call that is published. The requests that it makes refer to it, and are not published themselves. */
+/** A published call. The requests that it makes refer to it and are not published separately. */
 export class ObservedCall implements CallMessage {
   readonly method: CallMethod;
   readonly sql: string;
@@ -166,7 +169,7 @@ export class ObservedCall implements CallMessage {
   #startedAt = 0;
   #state: "new" | "started" | "ended" = "new";
 
-  /** @param statements as the caller has given them: they are validated later */
+  /** @param statements the caller's statements, which have not been validated yet */
   constructor(
     method: CallMethod,
     statements: readonly StatementInput[] = [],
@@ -180,7 +183,7 @@ export class ObservedCall implements CallMessage {
     this.transaction = transaction;
   }
 
-  /** A getter, so that a logged message has no values. */
+  /** This is a getter so that logging the message does not expose user data. */
   get error(): unknown {
     return this.#error;
   }
@@ -189,7 +192,7 @@ export class ObservedCall implements CallMessage {
     return this.#statements;
   }
 
-  /** Publishes the start, runs the function at once, and publishes the end. */
+  /** Publishes the start message, calls the function synchronously, and publishes the end message when it finishes. */
   async observe<T>(run: () => Promise<T>): Promise<T> {
     this.start();
     try {
@@ -201,7 +204,7 @@ export class ObservedCall implements CallMessage {
     }
   }
 
-  /** Changes the iterator: the call lasts from its first `next` until it is done, fails or is left. */
+  /** Instruments the iterator in place. The call lasts from the first `next` until the iterator finishes, fails or is closed. */
   observeIterator<I extends AsyncIterator<unknown>>(iterator: I): I {
     for (const name of ["next", "return", "throw"] as const) {
       const step = iterator[name]?.bind(iterator);
@@ -213,7 +216,7 @@ export class ObservedCall implements CallMessage {
           if (result.done === true) this.end();
           return result;
         } catch (error) {
-          // `throw` passes on an error of the consumer.
+          // `throw` propagates an error from the consumer.
           if (name === "throw") this.end();
           return this.fail(error);
         }
@@ -229,7 +232,7 @@ export class ObservedCall implements CallMessage {
     starts.publish(this);
   }
 
-  /** Ends it, and throws the error again. */
+  /** Ends the call and rethrows the error. */
   fail(error: unknown): never {
     if (this.#state === "started" && error !== ROLLED_BACK) {
       this.hasFailed = true;
@@ -243,7 +246,7 @@ export class ObservedCall implements CallMessage {
     if (this.#state !== "started") return;
     this.#state = "ended";
     this.durationMs = performance.now() - this.#startedAt;
-    // The requests of a statement are those of its transaction.
+    // A statement in a transaction is sent to the transaction's node.
     for (let outer = this.transaction; outer !== undefined; outer = outer.transaction) {
       this.address ??= outer.address;
     }
@@ -251,7 +254,7 @@ export class ObservedCall implements CallMessage {
   }
 }
 
-/** Each text once, because a batch often repeats one statement. */
+/** Joins the statements' SQL and removes duplicates, because a batch often repeats one statement. */
 function textOf(statements: readonly StatementInput[]): string {
   const texts = new Set<string>();
   let left = SQL_LENGTH_MAX;
@@ -263,7 +266,7 @@ function textOf(statements: readonly StatementInput[]): string {
   return [...texts].join("; ");
 }
 
-/** As `observed` of a client, it hides the calls that Balsa makes for itself. */
+/** Set as a client's `observed` option to hide Balsa's internal calls from subscribers. */
 export const UNPUBLISHED = new ObservedCall("query");
 
 export function publishRetry(
@@ -278,7 +281,7 @@ export function publishRetry(
   retries.publish({ call, kind, error } satisfies RetryMessage);
 }
 
-/** Publishes each change of the leader that one client learns of, once. */
+/** Publishes each leader change that a client observes, without duplicates. */
 export class LeaderChanges {
   readonly #endpoints: readonly string[];
   #leader: string | undefined;
@@ -288,7 +291,7 @@ export class LeaderChanges {
     this.#endpoints = endpoints;
   }
 
-  /** @param term unknown for the hint of a node that has refused a request */
+  /** @param term undefined if the leader is known only from the hint in a rejected request */
   note(leader: string | undefined, term?: number): void {
     if (leader === undefined || leader === "" || (term !== undefined && term <= this.#term)) return;
     const previous = this.#leader;

@@ -1,4 +1,4 @@
-/** The package's entry "balsa": the client and its types. */
+/** The "balsa" entry point: the client and its types. */
 
 export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../model/errors.ts";
 export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";

@@ -1,4 +1,4 @@
-/** Options of clients and calls: types, defaults and validation. */
+/** Types, defaults and validation for client and call options. */
 
 import { BalsaError } from "../model/errors.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX } from "../model/limits.ts";
@@ -17,27 +17,27 @@ const LOCKINGS = ["pessimistic", "optimistic"] as const;
 /** How a transaction is isolated from other writes; see `CallOptions.locking`. */
 export type Locking = (typeof LOCKINGS)[number];
 
-/** Options of a call. Given to `connect` or `with`, they apply to all calls of that object. */
+/** Options for a call. When passed to `connect` or `with`, they apply to all calls on the returned object. */
 export interface CallOptions {
   /**
-   * Deadline of a call including all retries, in milliseconds; of `iterate`, for each next row. Default 10 000, range
-   * 1 to 86 400 000.
+   * Deadline for a call, including all retries, in milliseconds. For `iterate`, it applies to each row. Default 10,000, range 1
+   * to 86,400,000.
    */
   readonly deadlineMs?: number | undefined;
-  /** Cancels the call when it aborts; the call fails with CANCELLED. */
+  /** Aborting this signal cancels the call, which then fails with CANCELLED. */
   readonly signal?: AbortSignal | undefined;
-  /** How fresh reads are. Default `linearizable`. Writes always go through the leader. */
+  /** How fresh reads must be. Default `linearizable`. Writes always go through the leader. */
   readonly consistency?: Consistency | undefined;
-  /** With `stale`: how far behind the leader a node may be, in milliseconds, 0 to 86 400 000. Default 0: no limit. */
+  /** For `stale` reads, how far a node may lag behind the leader, in milliseconds. Default 0 (no limit), maximum 86,400,000. */
   readonly maxStalenessMs?: number | undefined;
   /**
-   * With `session`: reads also see this log index, such as the `RunResult.index` of another client's write. Default 0:
-   * only what this client has written and read.
+   * For `session` reads, the minimum log index that the read must see, such as the `RunResult.index` of another client's write.
+   * By default, a read is only guaranteed to see what this client has written and read.
    */
   readonly atLeast?: number | undefined;
   /**
-   * Type of INTEGER values in results: `auto` (a number if it is a safe integer, else a bigint; default), `number` or
-   * `bigint`.
+   * The JavaScript type of INTEGER values in results: `auto`, `number` or `bigint`. The default, `auto`, returns a number for a
+   * safe integer and a bigint otherwise.
    */
   readonly integers?: IntegerMode | undefined;
   /**
@@ -46,106 +46,109 @@ export interface CallOptions {
    */
   readonly raw?: boolean | undefined;
   /**
-   * For transactions. `pessimistic` (default): all other writes wait until the transaction ends. `optimistic`: they do
-   * not wait, and the transaction fails with TRANSACTION_ABORTED if they change what it has read. Both are serializable.
+   * How a transaction is isolated. With `pessimistic` (the default), all other writes wait until the transaction ends. With
+   * `optimistic`, other writes proceed, and the transaction fails with TRANSACTION_ABORTED if they change data that it has
+   * read. Both modes are serializable.
    *
    * @example
    * await db.transaction(transfer, { locking: "optimistic", retries: 10 });
    */
   readonly locking?: Locking | undefined;
   /**
-   * For transactions: how often the function runs again after TRANSACTION_ABORTED, when nothing of it took effect.
-   * Default 0, because it may have other side effects. The last retry is always pessimistic. Range 0 to 100.
+   * Maximum number of times a transaction's function is rerun after TRANSACTION_ABORTED, from 0 to 100. The default is 0
+   * because the function may have side effects outside the database. The last retry is always pessimistic.
    */
   readonly retries?: number | undefined;
 }
 
-/** Options of `batch`. */
+/** Options for `batch`. */
 export interface BatchOptions extends CallOptions {
   /**
-   * What happens when a statement fails. `stop` (default): the batch fails, and nothing of it takes effect.
-   * `continue`: the failed statement is undone, the following ones run, and all that succeeded take effect together.
+   * What happens when a statement fails. With `stop` (the default), the batch fails and has no effect. With `continue`, the
+   * failed statement is rolled back, the remaining statements run, and the successful ones are committed together.
    */
   readonly onError?: OnError | undefined;
 }
 
-/** Options of a transaction. `deadlineMs` applies to its start, each step and its commit, not to the whole. */
+/** Options for a transaction. `deadlineMs` applies separately to the start, each step and the commit. */
 export interface TransactionOptions extends CallOptions {
   /**
-   * Idle time after which it is rolled back, in milliseconds, because other writes wait for it. Default 5 000, from 1;
-   * the nodes have a limit too.
+   * How long the transaction may be idle before it is rolled back to unblock other writes, in milliseconds. Default 5,000,
+   * minimum 1. The nodes also enforce their own limit.
    */
   readonly idleMs?: number | undefined;
-  /** Longest time that it may be open, in milliseconds. Default 30 000, from 1; the nodes have a limit too. */
+  /**
+   * How long the transaction may stay open, in milliseconds. Default 30,000, minimum 1. The nodes also enforce their own limit.
+   */
   readonly totalMs?: number | undefined;
   /**
-   * A transaction that only reads. It blocks no writes, and all its reads see one snapshot, on any node that is as
-   * fresh as `consistency` demands. Default false.
+   * Makes the transaction read-only. It does not block writes, and it reads from a single snapshot on any node that satisfies
+   * `consistency`. Default false.
    */
   readonly readOnly?: boolean | undefined;
   /**
-   * False disables foreign keys during the transaction and checks them before the commit. For rebuilding tables: `DROP
-   * TABLE` then deletes no child rows. Default: the cluster's setting.
+   * Set to false to disable foreign keys during the transaction and check them before the commit. This is useful for rebuilding
+   * tables, because `DROP TABLE` then does not delete child rows. Defaults to the cluster's setting.
    */
   readonly foreignKeys?: boolean | undefined;
 }
 
-/** How a client and the nodes identify themselves to each other. */
+/** How a client and the nodes authenticate each other. */
 export interface SecurityOptions {
   /**
-   * Encrypts the connections, if the nodes have certificates. `ca`, and `cert` with `key` for a client that has a certificate:
-   * each the path of a file, or PEM text. Files that change are used for new connections.
+   * Enables TLS for a cluster that has certificates. Set `ca`, plus `cert` and `key` if the client has a certificate. Each
+   * value is a file path or PEM text. If a file changes, new connections use the new contents.
    */
   readonly tls?: { readonly [name in keyof TlsOptions]?: string | undefined } | undefined;
-  /** API token of a user, from `balsa user token`, instead of a certificate; empty: none. Requires `tls`. */
+  /** An API token from `balsa user token`, used instead of a client certificate. An empty string is ignored. Requires `tls`. */
   readonly token?: string | undefined;
 }
 
-/** Options of a client. */
+/** Options for a client. */
 export interface ConnectOptions extends CallOptions, SecurityOptions {
-  /** A connection URL instead of `endpoints`; see `connect`. The other options win over its parameters. */
+  /** A connection URL to use instead of `endpoints`; see `connect`. Other options override its parameters. */
   readonly url?: string | URL | undefined;
   /**
-   * Addresses of nodes, `HOST:PORT`, as a list or separated by commas. The default port is 4001. At least one; better all.
-   * Other nodes of the cluster are discovered. The address of a load balancer works too.
+   * Node addresses (`HOST:PORT`), as an array or a comma-separated string. The default port is 4001. One address is enough
+   * because the client discovers the other nodes, but it is safer to list them all. A load balancer's address also works.
    */
   readonly endpoints?: readonly string[] | string | undefined;
   /**
-   * Whether to use nodes besides `endpoints` that the cluster names. Default true. Set it to false to read from one node
-   * alone; that node then relays writes to the leader.
+   * Whether to also use cluster members that are not listed in `endpoints`. Default true. Set it to false to read from a single
+   * node, which then relays writes to the leader.
    */
   readonly discover?: boolean | undefined;
-  /** Timeout of one connection attempt, in milliseconds. Default 2 000, range 10 to 60 000. */
+  /** Timeout for each connection attempt, in milliseconds. Default 2,000, range 10 to 60,000. */
   readonly connectTimeoutMs?: number | undefined;
   /**
-   * A node with pending requests that sends nothing for this long is treated as failed, in milliseconds. After half of
-   * this time the client probes the node (for at least 500 ms), and the others for a new leader. Default 1 000, range
-   * 50 to 600 000.
+   * How long a node with pending requests may stay silent before it is treated as failed, in milliseconds. After half of this
+   * time, the client probes the node (for at least 500 ms) and asks the other nodes for a new leader. Default 1,000, range 50
+   * to 600,000.
    */
   readonly silenceMs?: number | undefined;
-  /** Limits of a request and of pending requests. */
+  /** Limits on request size and on pending requests. */
   readonly limits?: { readonly [name in keyof ClientLimits]?: number | undefined } | undefined;
 }
 
-/** Limits, each an integer from 1. The nodes have limits for a request too: a larger one here has no effect there. */
+/** Client-side limits, each a positive integer. Raising them does not raise the limits that the nodes enforce. */
 export interface ClientLimits {
-  /** Bytes of one request's statements and parameters together. Default 7 MiB. */
+  /** Maximum total size of a request's statements and parameters, in bytes. Default 7 MiB. */
   readonly requestBytes: number;
-  /** Bytes of one text or blob value. Default 6 MiB. */
+  /** Maximum size of a text or blob value, in bytes. Default 6 MiB. */
   readonly valueBytes: number;
-  /** Bytes of the text of one statement or script. Default 1 MiB. */
+  /** Maximum size of the SQL text of a statement or script, in bytes. Default 1 MiB. */
   readonly statementBytes: number;
-  /** Statements in one batch. Default 10 000. */
+  /** Maximum number of statements in a batch. Default 10,000. */
   readonly statements: number;
-  /** Bytes of the rows that `all` collects; use `iterate` for more. Default 64 MiB. */
+  /** Maximum size of the rows that `all` returns, in bytes. Use `iterate` for larger results. Default 64 MiB. */
   readonly resultBytes: number;
-  /** Pending requests of this client; one more fails with OVERLOADED. Default 20 000. */
+  /** Maximum number of pending requests. Further requests fail with OVERLOADED. Default 20,000. */
   readonly pendingRequests: number;
-  /** Bytes of the pending requests; one more beyond that fails with OVERLOADED. Default 64 MiB. */
+  /** Maximum total size of pending requests, in bytes. Further requests fail with OVERLOADED. Default 64 MiB. */
   readonly pendingBytes: number;
 }
 
-/** Options of a call with defaults applied. */
+/** Call options with defaults applied. */
 export interface ResolvedCallOptions {
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
@@ -154,18 +157,18 @@ export interface ResolvedCallOptions {
   readonly atLeast: number;
   readonly integers: IntegerMode;
   readonly raw: boolean;
-  /** Undefined: not chosen, which means pessimistic. */
+  /** Undefined if the caller did not choose a mode, which means pessimistic. */
   readonly locking: Locking | undefined;
   readonly retries: number;
   /** Sent with each write, and stored in its log entry; undefined if none is set. */
   readonly writeOptions: WriteOptions | undefined;
-  /** HOST:PORT of the libSQL client for which a node makes the call. */
+  /** HOST:PORT of the libSQL client on whose behalf a node makes the call. */
   readonly clientAddress?: string | undefined;
   /** Set for the steps of an operation that `close` waits for. */
   readonly operation?:
     | { readonly isOpen: boolean; readonly interruption: object | null }
     | undefined;
-  /** Undefined: the caller has no SQLite connection. */
+  /** Undefined unless the caller emulates a SQLite connection. */
   readonly tracker?: ConnectionTracker | undefined;
   /** The published call that this one is part of. */
   readonly observed?: ObservedCall | undefined;
@@ -173,28 +176,28 @@ export interface ResolvedCallOptions {
 
 const TRACKER = Symbol("tracker");
 
-/** Options for `db.with` that make all calls those of one SQLite connection. For adapters. */
+/** Returns options for `db.with` that make all calls behave as if they shared one SQLite connection. Used by adapters. */
 export function trackedBy(tracker: ConnectionTracker): CallOptions {
   return { [TRACKER]: tracker } as CallOptions;
 }
 
-/** Options for calls that run as on a connection with `PRAGMA foreign_keys = OFF`: rows may be left without a parent. */
+/** Returns options that run calls as if `PRAGMA foreign_keys = OFF` were set, which can leave orphaned rows. */
 export function withKeysOff(): CallOptions {
   return trackedBy(new ConnectionTracker({ rowid: null, changes: null, keys: "off" }));
 }
 
-/** Options of a transaction with defaults applied. */
+/** Transaction options with defaults applied. */
 export interface ResolvedTransactionOptions {
   readonly call: ResolvedCallOptions;
   readonly idleMs: number;
   readonly totalMs: number;
   readonly readOnly: boolean;
   readonly foreignKeys: boolean;
-  /** Set while it runs on a SQLite connection. */
+  /** Set while the transaction runs on an emulated SQLite connection. */
   readonly tracked?: TrackedCall;
 }
 
-/** Options of the client with defaults applied. */
+/** Client options with defaults applied. */
 export interface ClientOptions {
   readonly endpoints: readonly string[];
   readonly tls: ChannelTls | null;
@@ -249,7 +252,7 @@ export const CONNECT_NAMES = [
   ...CALL_NAMES,
 ];
 
-/** Validates the result of `toConnectOptions`. @throws BalsaError INVALID_ARGUMENT that names the option */
+/** Validates the result of `toConnectOptions`. @throws BalsaError INVALID_ARGUMENT if an option is invalid */
 export function resolveConnectOptions(options: ConnectOptions): {
   readonly client: ClientOptions;
   readonly call: ResolvedCallOptions;
@@ -268,23 +271,23 @@ export function resolveConnectOptions(options: ConnectOptions): {
   return { client, call: mergeCallOptions(CALL_DEFAULTS, options) };
 }
 
-/** Null without TLS. @throws BalsaError INVALID_ARGUMENT that names the option or the file */
+/** Loads the credentials, or returns null without TLS. @throws BalsaError INVALID_ARGUMENT for an invalid option or file */
 export function openCredentials({ tls, token: given }: SecurityOptions): TlsCredentials | null {
   const token = given === "" ? undefined : given;
   if (token !== undefined && !isToken(token)) {
-    throw invalid("token", "must be a token that balsa user token has printed");
+    throw invalid("token", "must be a token created by balsa user token");
   }
   if (tls === undefined) {
     if (token === undefined) return null;
     throw invalid(
       "token",
-      "needs the option tls (in a URL: tls.ca=FILE): without it, others could read the token",
+      "requires the tls option (tls.ca=FILE in a URL), because the token would otherwise be sent unencrypted",
     );
   }
   checkNames("tls", tls, TLS_NAMES);
   const { ca, cert, key } = tls;
   if (ca === undefined) {
-    throw invalid("tls", "needs the certificate of the CA: { ca }, or tls.ca=FILE in a URL");
+    throw invalid("tls", "requires the CA certificate: pass { ca }, or tls.ca=FILE in a URL");
   }
   return new TlsCredentials({ ca, cert, key }, { token });
 }
@@ -295,13 +298,13 @@ function checkLimits(given: NonNullable<ConnectOptions["limits"]>): ClientLimits
   for (const name of LIMIT_NAMES) {
     const value = given[name];
     if (value === undefined) continue;
-    const most = name === "requestBytes" ? LIMITS_MAX.requestBytes : undefined;
-    limits[name] = integerIn(`limits.${name}`, value, 1, most ?? Number.MAX_SAFE_INTEGER);
+    const max = name === "requestBytes" ? LIMITS_MAX.requestBytes : undefined;
+    limits[name] = integerIn(`limits.${name}`, value, 1, max ?? Number.MAX_SAFE_INTEGER);
   }
   return limits;
 }
 
-/** Merges a call's options into those of its object. @throws BalsaError INVALID_ARGUMENT that names the option */
+/** Merges a call's options into the defaults. @throws BalsaError INVALID_ARGUMENT if an option is invalid */
 export function resolveCallOptions(
   base: ResolvedCallOptions,
   options: CallOptions,
@@ -310,13 +313,13 @@ export function resolveCallOptions(
   return mergeCallOptions(base, options);
 }
 
-/** How long `close` waits. */
+/** Returns how long `close` waits. */
 export function resolveCloseMs(base: ResolvedCallOptions, options: CallOptions): number {
   checkNames("close", options, ["deadlineMs"]);
   return integerIn("deadlineMs", options.deadlineMs ?? base.deadlineMs, 0, DAY_MS);
 }
 
-/** The same for a batch. */
+/** Validates a batch's options and merges them into the defaults. */
 export function resolveBatchOptions(
   base: ResolvedCallOptions,
   options: BatchOptions,
@@ -326,7 +329,7 @@ export function resolveBatchOptions(
   return { call: mergeCallOptions(base, call), onError: oneOf("onError", onError, ON_ERROR) };
 }
 
-/** The same for a transaction. */
+/** Validates a transaction's options and merges them into the defaults. */
 export function resolveTransactionOptions(
   base: ResolvedCallOptions,
   options: TransactionOptions,
@@ -381,11 +384,11 @@ export function mergeCallOptions(
   if (maxStalenessMs !== undefined && maxStalenessMs > 0 && merged.consistency !== "stale") {
     throw invalid(
       "maxStalenessMs",
-      `only bounds reads of consistency "stale", and this is "${merged.consistency}"`,
+      `applies only to "stale" reads, but the consistency is "${merged.consistency}"`,
     );
   }
   if (atLeast !== undefined && atLeast > 0 && merged.consistency === "stale") {
-    throw invalid("atLeast", 'is for reads of consistency "session", and this is "stale"');
+    throw invalid("atLeast", 'applies only to "session" reads, but the consistency is "stale"');
   }
   return merged;
 }
@@ -399,22 +402,22 @@ function checkEndpoints(endpoints: unknown): readonly string[] {
     const address = typeof endpoint === "string" ? toAddress(endpoint) : null;
     if (address !== null) return address;
     const wrong = String(endpoint).includes("://")
-      ? 'a URL: pass that as in connect("balsa://db-1:4001")'
+      ? 'a URL: pass a URL directly, as in connect("balsa://db-1:4001")'
       : showValue(endpoint);
     throw invalid("endpoints", `must be addresses like "127.0.0.1:4001", not ${wrong}`);
   });
   return [...new Set(addresses)];
 }
 
-/** `HOST` or `HOST:PORT` as `HOST:PORT`; null for anything else. */
+/** Normalizes `HOST` or `HOST:PORT` to `HOST:PORT`. Returns null for anything else. */
 export function toAddress(text: string): string | null {
   const given = text.trim();
   const address = /:\d+$/.test(given) ? given : `${given}:${DEFAULT_PORT}`;
-  // A port alone would resolve as an IPv4 address, and a token would be sent to the name server.
+  // A bare port would resolve as an IPv4 address, and a token mistaken for a host would leak to the DNS server.
   return isAddress(address) && !/^\d+:|balsa_[\w-]{43}/.test(address) ? address : null;
 }
 
-/** `host:port` with a name, an IPv4 address or an IPv6 address in brackets. */
+/** Whether the value is `host:port`, where the host is a name, an IPv4 address or a bracketed IPv6 address. */
 export function isAddress(address: unknown): address is string {
   if (typeof address !== "string") return false;
   const match = /^(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):(\d{1,5})$/.exec(address);

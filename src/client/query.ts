@@ -1,11 +1,11 @@
-/** What the tag `sql` of a database or a transaction returns: a statement with its parameters. */
+/** The statement and parameters that `db.sql` and `tx.sql` return. */
 
 import type { ColumnDefinition, RunResult, StatementResult } from "../model/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
 import type { BindValue, Row, Value } from "../model/value.ts";
 import type { RowIterator } from "./statement.ts";
 
-/** The type of `db.sql` and `tx.sql`. `R` is the type of a row; it is not checked. */
+/** The type of `db.sql` and `tx.sql`. `R` is the row type, which is not checked at runtime. */
 export type SqlTag = <R extends object = Row>(
   strings: TemplateStringsArray,
   ...values: readonly TemplateValue[]
@@ -26,20 +26,20 @@ interface Preparing {
   prepare<R extends object>(sql: string): Prepared<R>;
 }
 
-/** The tag for the statements of this database or transaction. */
+/** Creates the `sql` template tag for a database or transaction. */
 export function tagOf(owner: Preparing): SqlTag {
   return (strings, ...values) => new Query(strings, values, (sql) => owner.prepare(sql));
 }
 
 /**
- * A statement with its values, and the methods of `Statement` without arguments. Each call of a method executes it.
- * Awaiting it executes it once and gives its rows, which are none for a write without RETURNING.
+ * A statement with bound values. It has the methods of `Statement`, without their arguments, and each method call executes it.
+ * Awaiting the query executes it once and returns its rows, or an empty array for a write without RETURNING.
  */
 export class Query<R extends object = Row> extends SqlFragment implements Promise<R[]> {
   readonly #prepare: (sql: string) => Prepared<R>;
   #rows: Promise<R[]> | undefined;
 
-  /** Made by `db.sql` and `tx.sql`. */
+  /** Use `db.sql` or `tx.sql` to create a `Query`. */
   constructor(
     strings: TemplateStringsArray,
     values: readonly TemplateValue[],
@@ -49,17 +49,17 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
     this.#prepare = prepare;
   }
 
-  /** Executes it and returns its changes. */
+  /** Executes the query and returns the number of changed rows and the last inserted rowid. */
   run(...none: readonly never[]): Promise<RunResult> {
     return this.#statement(none).run(this.args);
   }
 
-  /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
+  /** Returns the first row, or undefined if there is none. A write must have a RETURNING clause. */
   get(...none: readonly never[]): Promise<R | undefined> {
     return this.#statement(none).get(this.args);
   }
 
-  /** All rows. A write must have a RETURNING clause. */
+  /** Returns all rows. A write must have a RETURNING clause. */
   all(...none: readonly never[]): Promise<R[]> {
     return this.#statement(none).all(this.args);
   }
@@ -69,17 +69,17 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
     return this.#statement(none).query(this.args);
   }
 
-  /** The rows one by one, as `Statement.iterate`. */
+  /** Streams the rows; see `Statement.iterate`. */
   iterate(...none: readonly never[]): RowIterator<R> {
     return this.#statement(none).iterate(this.args);
   }
 
-  /** The columns of its result. Does not execute it. */
+  /** Returns the result columns without executing the query. */
   columns(): Promise<ColumnDefinition[]> {
     return this.#prepare(this.sql).columns();
   }
 
-  /** The same query with rows as arrays of values. */
+  /** Returns a copy of the query whose rows are arrays of values. */
   raw(): Query<Value[]> {
     const whole = Object.assign(["", ""], { raw: [] });
     return new Query(whole, [this], (sql) => this.#prepare(sql).raw());

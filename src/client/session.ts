@@ -1,5 +1,5 @@
 /**
- * Sequence numbers of a session, which make writes idempotent, and the number up to which all are acknowledged.
+ * Assigns the sequence numbers that make a session's writes idempotent, and tracks which writes have been acknowledged.
  *
  * A write whose outcome stays unknown (deadline passed, call cancelled) counts as acknowledged. Nodes then refuse a
  * late duplicate of it, so that it is applied at most once, and a lost response does not block the window.
@@ -7,10 +7,10 @@
 
 import { invariant } from "../std/invariant.ts";
 
-/** Most numbered writes without an answer, counted from the oldest; others wait. */
+/** Maximum distance between the oldest unacknowledged write and the newest one. Further writes wait. */
 export const WINDOW = 4096;
 
-/** A power of two above the window, so that a sequence finds its mark by masking. */
+/** Size of the ring buffer: a power of two larger than the window, so that a sequence number can be masked to its slot. */
 const MARKS = 2 * WINDOW;
 
 export class Session {
@@ -23,17 +23,17 @@ export class Session {
     this.id = id;
   }
 
-  /** All writes up to this sequence number have ended. */
+  /** All writes up to this sequence number have finished. */
   get acknowledgedThrough(): number {
     return this.#floor;
   }
 
-  /** Whether the window has a sequence left. */
+  /** Whether the window has room for another write. */
   get hasRoom(): boolean {
     return this.#next - this.#floor <= WINDOW;
   }
 
-  /** The next sequence, or 0 if the window is full. */
+  /** Allocates the next sequence number, or returns 0 if the window is full. */
   take(): number {
     if (!this.hasRoom) return 0;
     const sequence = this.#next;
@@ -41,7 +41,7 @@ export class Session {
     return sequence;
   }
 
-  /** The write has ended, with or without a response. */
+  /** Marks a write as finished, whether or not it received a response. */
   settle(sequence: number): void {
     invariant(sequence > this.#floor, "a write is settled once");
     invariant(sequence < this.#next, "only a numbered write is settled");

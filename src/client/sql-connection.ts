@@ -1,8 +1,8 @@
 /**
- * Behaves like a connection to SQLite, for query builders and clients of libSQL (docs/decisions/connections.md).
+ * Emulates a SQLite connection for query builders and libSQL clients (docs/decisions/connections.md).
  *
- * It accepts BEGIN, COMMIT, ROLLBACK, SAVEPOINT and the pragmas of foreign keys as SQL, and carries last_insert_rowid() and
- * changes() from one statement to the next. It uses `db.transaction`, one transaction at a time.
+ * It accepts BEGIN, COMMIT, ROLLBACK, SAVEPOINT and the foreign key pragmas as SQL, and carries last_insert_rowid() and
+ * changes() from one statement to the next. It is built on `db.transaction` and runs one transaction at a time.
  */
 
 import type { ConnectionState } from "../model/connection.ts";
@@ -20,24 +20,24 @@ import { HeldTransaction } from "./transaction/held-transaction.ts";
 import { opensSavepoint, Savepoints } from "./transaction/savepoints.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 
-/** Nothing is known of what came before. */
+/** The state of a connection whose history is unknown. */
 const NO_STATE: ConnectionState = { rowid: null, changes: null, keys: "default" };
-/** Is accepted, and does nothing. */
+/** A statement that is accepted and does nothing. */
 const NO_EFFECT = { sql: "PRAGMA shrink_memory" };
 
-/** Query builders have the type `unknown` for their values. */
+/** Query builders type their values as `unknown`. */
 type Parameters = Args | readonly unknown[];
 
 export interface SqlConnectionOptions extends TransactionOptions {
   /**
-   * Statements that arrive after the first transaction fail: one that was not awaited could take effect in spite of a
-   * rollback. Default false.
+   * Rejects statements that arrive after the first transaction ends. Otherwise, a statement that was not awaited could take
+   * effect despite a rollback. Default false.
    */
   readonly isForOneTransaction?: boolean;
   /**
-   * For an adapter that is one SQLite connection to its users, but has a SqlConnection for each query or transaction: they share
-   * last_insert_rowid() and changes(), and `PRAGMA foreign_keys` from `release` on. Default: a connection that was just opened,
-   * or with `isForOneTransaction` one whose values are not known.
+   * Shared state for an adapter that presents a single SQLite connection but creates a SqlConnection for each query or
+   * transaction. These share last_insert_rowid() and changes(), and share `PRAGMA foreign_keys` after `release`. Defaults to
+   * the state of a new connection, or to an unknown state with `isForOneTransaction`.
    */
   readonly tracker?: ConnectionTracker;
 }
@@ -46,24 +46,24 @@ export class SqlConnection {
   readonly #db: Database;
   readonly #options: TransactionOptions;
   readonly #isForOneTransaction: boolean;
-  /** No statement may follow. */
+  /** Whether further statements are rejected. */
   #isOver = false;
-  /** Resolves when the transaction that is beginning or ending has done so. */
+  /** Resolves when the BEGIN, COMMIT or ROLLBACK in progress has finished. */
   #transition: Promise<void> | null = null;
   #isBeginning = false;
-  /** Statements that wait for the transition. */
+  /** Number of statements waiting for the transition. */
   #waiting = 0;
   #open: HeldTransaction | null = null;
-  /** It was begun with IMMEDIATE, but has not executed anything: no node has it open. */
+  /** Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has opened it yet. */
   #isUnopened = false;
-  /** Why the last COMMIT failed. As in SQLite, its transaction then lasts until ROLLBACK, but it executes nothing more. */
+  /** Why the last COMMIT failed. As in SQLite, the transaction then lasts until ROLLBACK, but it rejects other statements. */
   #commitFailure: { readonly error: unknown } | null = null;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
-  /** The savepoints of a transaction that a SAVEPOINT has begun, and that ends with them; else null. */
+  /** The savepoint stack if the transaction was started by SAVEPOINT, otherwise null. Emptying it ends the transaction. */
   #savepoints: Savepoints | null = null;
 
-  /** @param options for its transactions */
+  /** @param options apply to the connection's transactions */
   constructor(
     db: Database,
     { isForOneTransaction = false, tracker, ...options }: SqlConnectionOptions = {},
@@ -76,12 +76,12 @@ export class SqlConnection {
     this.#isForOneTransaction = isForOneTransaction;
   }
 
-  /** For calls outside of its transactions that belong to this connection. */
+  /** The database for calls that belong to this connection but run outside its transactions. */
   get db(): Database {
     return this.#db;
   }
 
-  /** Outside of a transaction, a SqlConnection whose tracker begins with this state can continue in its place. */
+  /** The connection's state. Outside a transaction, a new SqlConnection with this state can replace this one. */
   get state(): ConnectionState {
     return this.#tracker.state;
   }
@@ -91,7 +91,7 @@ export class SqlConnection {
     return this.#tracker.defersNext;
   }
 
-  /** In a transaction that can still commit. */
+  /** Whether a transaction is open and can still commit. */
   get isOpen(): boolean {
     return this.#open !== null;
   }
@@ -100,29 +100,29 @@ export class SqlConnection {
     return this.#open !== null || this.#commitFailure !== null;
   }
 
-  /** Calls a function. In a transaction, a write through `db` in it is refused, because it would wait forever. */
+  /** Calls a function. During a transaction, writes through `db` in the function are rejected because they would deadlock. */
   enter<T>(run: () => T): T {
     return this.#open === null ? run() : this.#open.enter(run);
   }
 
-  /** The query builder is done with it. Rolls back what is open, because other writes would wait. */
+  /** Called when the query builder releases the connection. Rolls back any open transaction, which would block other writes. */
   async release(): Promise<void> {
     this.#isOver = true;
     if (this.#hasSetKeys) this.#tracker.shareKeys();
     if (this.#open !== null) await this.#end(false);
   }
 
-  /** BEGIN IMMEDIATE promises that no other client writes: waits until a node has opened the transaction. */
+  /** Waits until a node has opened the transaction, because BEGIN IMMEDIATE guarantees that no other client can write. */
   async opened(): Promise<void> {
     if (this.#isUnopened) await this.queryRaw("SELECT 1");
   }
 
-  /** Rows are objects by column name. */
+  /** Executes a statement and returns its rows as objects keyed by column name. */
   query(sql: string, parameters: Parameters = []): Promise<StatementResult> {
     return this.#query(sql, parameters as Args, false);
   }
 
-  /** Rows are lists of values: two columns with the same name are both kept. */
+  /** Executes a statement and returns its rows as arrays, which preserves columns with duplicate names. */
   queryRaw(sql: string, parameters: Parameters = []): Promise<StatementResult<Value[]>> {
     return this.#query(sql, parameters as Args, true);
   }
@@ -133,7 +133,7 @@ export class SqlConnection {
     raw: boolean,
   ): Promise<StatementResult<R>> {
     const parsed = controlOf(sql);
-    // Knex does not wait for the pragma that it sends after a transaction, so that must not be delayed.
+    // Knex does not await the pragma that it sends after a transaction, so the pragma must not be delayed.
     if (parsed.kind === "none" || this.#isBeginning || this.#waiting > 0) {
       this.#waiting += 1;
       while (this.#transition !== null) await this.#transition;
@@ -156,19 +156,19 @@ export class SqlConnection {
     return (await run(this.#db)) as StatementResult<R>;
   }
 
-  /** Executes a script as one request, or as one step of the open transaction: all or nothing. */
+  /** Executes a script atomically, as one request or as one step of the open transaction. */
   async exec(script: string): Promise<void> {
     while (this.#transition !== null) await this.#transition;
     await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
   }
 
-  /** Executes statements as one request, or as one step of the open transaction: all or nothing. */
+  /** Executes statements atomically, as one request or as one step of the open transaction. */
   async step(statements: readonly StatementInput[]): Promise<void> {
     while (this.#transition !== null) await this.#transition;
     await (this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements));
   }
 
-  /** Executes a whole transaction as one request: all or nothing. Rows are lists of values. */
+  /** Executes a whole transaction atomically as one request. Rows are returned as arrays. */
   async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();
     const sent = statements.map(inTransaction);
@@ -183,7 +183,7 @@ export class SqlConnection {
       return;
     }
     const rows = this.#db.prepare(sql).iterate(parameters as Value[]);
-    // The first row fixes the snapshot.
+    // Reading the first row pins the snapshot.
     const first = await this.#tracker.order.run("read", () => () => rows.next());
     if (first.done === true) return;
     try {
@@ -194,7 +194,7 @@ export class SqlConnection {
     }
   }
 
-  /** The open transaction, if there is one. @throws BalsaError TRANSACTION_ABORTED if no statement may follow */
+  /** Returns the open transaction, if any. @throws BalsaError TRANSACTION_ABORTED if further statements are not allowed */
   #transaction(): HeldTransaction | null {
     if (this.#commitFailure !== null) throw this.#afterFailedCommit();
     if (!this.#isOver) return this.#open;
@@ -203,7 +203,7 @@ export class SqlConnection {
   }
 
   #afterFailedCommit(): BalsaError {
-    const message = "the COMMIT of this transaction has failed: send ROLLBACK";
+    const message = "the COMMIT of this transaction failed: send ROLLBACK";
     return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
@@ -215,7 +215,7 @@ export class SqlConnection {
     this.#transition = transition;
   }
 
-  /** Executes a statement that this class handles itself; null for any other. */
+  /** Executes a control statement that this class handles itself. Returns null for any other statement. */
   #control(control: Control): Promise<void> | null {
     switch (control.kind) {
       case "begin":
@@ -224,7 +224,7 @@ export class SqlConnection {
       case "rollback":
         return this.#end(control.kind === "commit");
       case "keys":
-        // As in SQLite, it has no effect in a transaction.
+        // As in SQLite, this pragma has no effect inside a transaction.
         return this.isInTransaction ? Promise.resolve() : this.#setKeys(control.isOff);
       case "defer":
         if (this.isInTransaction) return null;
@@ -239,13 +239,13 @@ export class SqlConnection {
     return this.#tracker.order.pragma(() => {
       const set = setForeignKeys(this.#db, this.#tracker, isOff);
       this.#hasSetKeys = true;
-      // Knex does not wait for the pragma with which it restores the keys after a transaction.
+      // Knex does not await the pragma that re-enables foreign keys after a transaction.
       if (this.#isOver) this.#tracker.shareKeys();
       return set;
     });
   }
 
-  /** Executes a savepoint statement outside of BEGIN and COMMIT; null for any other statement. */
+  /** Executes a savepoint statement outside BEGIN and COMMIT. Returns null for any other statement. */
   #savepoint(sql: string): Promise<void> | null {
     const isFirst = !this.isInTransaction && !this.#isOver && opensSavepoint(sql);
     if (isFirst) this.#savepoints = new Savepoints(async () => {});
@@ -270,11 +270,11 @@ export class SqlConnection {
   }): Promise<void> {
     if (this.#open !== null) throw refused("cannot start a transaction within a transaction");
     this.#commitFailure = null;
-    // The statements cannot be repeated, so the transaction must not run again.
+    // The statements cannot be replayed, so the transaction must not be retried.
     const options = { ...this.#options, retries: 0 };
     if (isReadOnly) options.readOnly = true;
     if (isImmediate) options.locking = "pessimistic";
-    // In a later turn, so that a read beside the connection does not wait for the transaction whose function awaits it.
+    // Resume in a later turn, so that a read outside this connection does not wait for a transaction that is awaiting it.
     const begun = HeldTransaction.begin(this.#db, options).then(async (open) => {
       await nextTurn();
       return open;
@@ -291,8 +291,8 @@ export class SqlConnection {
 
   #end(isCommit: boolean): Promise<void> {
     const ended = this.#finish(isCommit);
-    // A statement that was not awaited in the transaction must not take effect by itself, even after a rollback.
-    // One turn later the query builder has released the connection, which refuses the statement, unless it continues to use it.
+    // A statement that was not awaited in the transaction must not autocommit, even after a rollback. One turn later, the query
+    // builder has either released the connection, which then rejects the statement, or is still using it.
     this.#waitFor(Promise.allSettled([ended]).then(() => nextTurn()));
     return ended;
   }
@@ -306,7 +306,7 @@ export class SqlConnection {
     if (failed !== null) {
       if (isCommit) throw failed.error;
       this.#commitFailure = null;
-      // A ROLLBACK that succeeds promises that the transaction has no effect.
+      // A successful ROLLBACK guarantees that the transaction had no effect.
       if (failed.error instanceof BalsaError && failed.error.outcome !== "not-applied")
         throw failed.error;
       return;
@@ -325,7 +325,7 @@ export class SqlConnection {
 /**
  * Executes `PRAGMA foreign_keys = …` outside of a transaction. Call it in `tracker.order.pragma`.
  *
- * @throws BalsaError REFUSED for ON if the cluster has them off
+ * @throws BalsaError REFUSED when enabling foreign keys that are disabled for the whole cluster
  */
 export async function setForeignKeys(
   db: Database,
@@ -334,21 +334,21 @@ export async function setForeignKeys(
 ): Promise<void> {
   tracker.keys = isOff ? "off" : "default";
   if (isOff) return;
-  // With a tracker of its own, because the calls of `tracker` wait for this one.
+  // Use a separate tracker, because calls on `tracker` wait for this one.
   const fresh = db.with(trackedBy(new ConnectionTracker()));
   const [isOn] = (await fresh.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   if (Number(isOn) === 1) return;
   const message =
-    "PRAGMA foreign_keys = ON has no effect, because they are off in the whole cluster: use balsa setting foreign_keys on";
+    "PRAGMA foreign_keys = ON has no effect because foreign keys are off in the whole cluster: run balsa setting foreign_keys on";
   throw new BalsaError("REFUSED", message);
 }
 
-/** A statement of a batch that stands for a transaction, in which `PRAGMA foreign_keys` has no effect, as in SQLite. */
+/** Adapts a statement for a batch that emulates a transaction, where `PRAGMA foreign_keys` has no effect, as in SQLite. */
 export function inTransaction(statement: StatementInput): StatementInput {
   return controlOf(statement.sql).kind === "keys" ? NO_EFFECT : statement;
 }
 
-/** As SQLite itself refuses it. */
+/** Creates the error that SQLite itself would report. */
 function refused(message: string): SqlError {
   return new SqlError("SQLITE_ERROR", message);
 }

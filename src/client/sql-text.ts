@@ -1,23 +1,23 @@
 /**
- * Classifies a statement by its first keywords, to route it: writes to the leader, reads to any node. The node decides
- * what the statement may do.
+ * Classifies a statement by its first keywords so that writes are routed to the leader and reads to any node. The node decides
+ * what the statement is allowed to do.
  */
 
 import { tokenize } from "../model/tokenizer.ts";
 
-/** `write`: changes the database; `returning`: does so and returns rows; `read`: anything else. */
+/** A `write` changes the database, a `returning` statement also returns rows, and anything else is a `read`. */
 export type StatementRoute = "read" | "write" | "returning";
 
 const WRITES: ReadonlySet<string> = new Set([
   ...["INSERT", "UPDATE", "DELETE", "REPLACE"],
   ...["CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX"],
 ]);
-/** They change something when they are given a value. */
+/** Pragmas that modify state when they are given a value. */
 const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
   ...["USER_VERSION", "APPLICATION_ID", "FOREIGN_KEYS", "DEFER_FOREIGN_KEYS", "RECURSIVE_TRIGGERS"],
 ]);
 
-/** A fast test first, because most statements are queries. */
+/** Fast path, because most statements are queries. */
 const SELECT = /^\s*select\b/i;
 
 export function routeOf(sql: string): StatementRoute {
@@ -54,7 +54,7 @@ function verbAfterCommonTables(tokens: readonly string[]): string | undefined {
   }
 }
 
-/** Words in upper case, quoted names as `""`, what stands in parentheses as `()`; up to the first semicolon. */
+/** Tokenizes the first statement. Words are uppercased, quoted names become `""`, and parenthesized groups become `()`. */
 function topLevelTokens(sql: string): readonly string[] {
   const tokens: string[] = [];
   let depth = 0;

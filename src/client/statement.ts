@@ -1,4 +1,4 @@
-/** Prepared statements with better-sqlite3's methods, as promises. Nothing is kept on a node between executions. */
+/** Prepared statements with async versions of better-sqlite3's methods. Nodes keep no state for them between executions. */
 
 import { BalsaError } from "../model/errors.ts";
 import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
@@ -8,7 +8,7 @@ import { encodeBatch, encodeStatement, withConnection } from "../wire/statement-
 import { type Given, toArgs } from "./args.ts";
 import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
-import { isToObserve, observe, observeIterator } from "./diagnostics.ts";
+import { observe, observeIterator, shouldObserve } from "./diagnostics.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "./options.ts";
 import { routeOf, type StatementRoute } from "./sql-text.ts";
 
@@ -19,27 +19,29 @@ export interface QueryResult<R> extends RunResult {
   /** Declared type of each column, such as "DATETIME"; null for an expression and for a column without a type. */
   readonly types: readonly (string | null)[];
   readonly rows: R[];
-  /** Id of the node that served a read; null for a write. */
+  /** ID of the node that served a read, or null for a write. */
   readonly node: number | null;
-  /** As `Served.lagMs` for a read; null for a write. */
+  /** The replication lag of a read (see `Served.lagMs`), or null for a write. */
   readonly lagMs: number | null;
 }
 
-/** Rows one by one. */
+/** An async iterator over the rows of a result. */
 export interface RowIterator<R> extends AsyncIterableIterator<R> {
-  /** Names of the columns, in order: from the first row on. */
+  /** The column names, in order. Available once the first row has arrived. */
   readonly columns: readonly string[];
-  /** Declared types of the columns, as in `QueryResult`: from the first row on. */
+  /** The declared column types, as in `QueryResult`. Available once the first row has arrived. */
   readonly types: readonly (string | null)[];
-  /** The node that serves them and how fresh they are: from the first row on. Null for a write and in a transaction. */
+  /** Which node serves the rows and how fresh they are. Null before the first row, for a write, and in a transaction. */
   readonly served: Served | null;
 }
 
 /**
- * One SQL statement. Parameters are given by position, `run(1, "a")` or `run([1, "a"])`, or by name, `run({ id: 1 })`.
+ * A prepared SQL statement. Pass parameters by position, as in `run(1, "a")` or `run([1, "a"])`, or by name, as in `run({ id: 1
+ * })`.
  *
- * Every call may fail with `SqlError` (SQLite refused the statement; nothing took effect) or `BalsaError` (the request
- * could not be served; for a write `outcome` says whether it was applied).
+ * Every call can fail with a `SqlError`, which means that SQLite rejected the statement and nothing took effect, or with a
+ * `BalsaError`, which means that the request could not be served. For a write, the error's `outcome` indicates whether it was
+ * applied.
  */
 export class Statement<R extends object = Row> {
   /** The text of the statement. */
@@ -51,38 +53,43 @@ export class Statement<R extends object = Row> {
   /** Created by `Database.prepare`. */
   constructor(client: Client, source: string, options: ResolvedCallOptions) {
     if (typeof source !== "string") {
-      throw new BalsaError("INVALID_ARGUMENT", `a statement is a string, not ${typeof source}`);
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        `a statement must be a string, not ${typeof source}`,
+      );
     }
     this.source = source;
     this.#client = client;
     this.#options = options;
   }
 
-  /** The same statement with other options. @throws BalsaError INVALID_ARGUMENT for a bad option */
+  /** Returns a copy of the statement with different options. @throws BalsaError INVALID_ARGUMENT if an option is invalid */
   with(options: CallOptions): Statement<R> {
     return new Statement<R>(this.#client, this.source, resolveCallOptions(this.#options, options));
   }
 
   /**
-   * The same statement with rows as arrays of values in column order, as in better-sqlite3. Keeps both of two columns
-   * with the same name.
+   * Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3. This preserves
+   * columns with duplicate names.
    */
   raw(): Statement<Value[]> {
     return new Statement<Value[]>(this.#client, this.source, { ...this.#options, raw: true });
   }
 
-  /** Executes it exactly once on the leader and returns its changes. Rows are dropped. */
+  /**
+   * Executes the statement exactly once, through the leader, and returns the number of changed rows. Result rows are discarded.
+   */
   async run<N>(...args: Given<N>): Promise<RunResult> {
-    if (isToObserve(this.#options)) return await this.#observe("run", args);
+    if (shouldObserve(this.#options)) return await this.#observe("run", args);
     const response = await this.#client.write(this.#encodeWrite(args), this.#options);
     const { changes, lastInsertRowid } = decodeOnly(response, this.#options);
     return { changes, lastInsertRowid, index: response.index };
   }
 
-  /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
+  /** Returns the first row, or undefined if there is none. A write must have a RETURNING clause. */
   get<N>(...args: Given<N>): Promise<R | undefined> {
-    if (isToObserve(this.#options)) return this.#observe("get", args);
-    // Not async: most reads take this path, and another promise would add a tenth to its cost.
+    if (shouldObserve(this.#options)) return this.#observe("get", args);
+    // This method is not async because most reads take this path, and an extra promise would make it 10% slower.
     try {
       if (this.#isWrite("get")) return this.#firstWrittenRow(args);
       const row = this.#read(args, (bytes) => this.#client.readFirst(bytes, this.#options));
@@ -94,22 +101,22 @@ export class Statement<R extends object = Row> {
   }
 
   /**
-   * All rows. A write must have a RETURNING clause. Fails with LIMIT_EXCEEDED beyond `limits.resultBytes`; use
-   * `iterate` for larger results.
+   * Returns all rows. A write must have a RETURNING clause. Fails with LIMIT_EXCEEDED if the result exceeds
+   * `limits.resultBytes`; use `iterate` for larger results.
    */
   async all<N>(...args: Given<N>): Promise<R[]> {
-    if (isToObserve(this.#options)) return await this.#observe("all", args);
+    if (shouldObserve(this.#options)) return await this.#observe("all", args);
     if (this.#isWrite("all")) return await this.#writtenRows(args);
     const rows = await this.#read(args, (bytes) => this.#client.read(bytes, this.#options).promise);
     return rows as R[];
   }
 
   /**
-   * Executes a read or a write, and returns columns, rows and changes; for a read also the node that served it and how
-   * fresh it is. The limits of `all` apply.
+   * Executes a read or a write, and returns columns, rows and changes. For a read, the result also identifies the node that
+   * served it and how fresh the data is. The same limits apply as for `all`.
    */
   async query<N>(...args: Given<N>): Promise<QueryResult<R>> {
-    if (isToObserve(this.#options)) return await this.#observe("query", args);
+    if (shouldObserve(this.#options)) return await this.#observe("query", args);
     if (routeOf(this.source) !== "read") {
       const response = await this.#client.write(this.#encodeWrite(args), this.#options);
       const { index } = response;
@@ -119,16 +126,20 @@ export class Statement<R extends object = Row> {
     return this.#read(args, async (bytes) => {
       const call = this.#client.read(bytes, this.#options);
       const rows = (await call.promise) as R[];
-      if (call.served === null) throw new BalsaError("PROTOCOL", "rows without their source");
+      if (call.served === null)
+        throw new BalsaError(
+          "PROTOCOL",
+          "the response does not identify the node that served the rows",
+        );
       const { columns, types } = call;
       return { columns, types, rows, changes: 0, lastInsertRowid: 0, ...call.served };
     });
   }
 
   /**
-   * Streams the rows: the node reads a few chunks ahead of the consumer. Leaving the loop ends the read. All rows are
-   * of one snapshot; a consumer that holds it for too long fails with SNAPSHOT_TOO_OLD. A connection that breaks after
-   * the first row fails with UNAVAILABLE. Can be iterated once.
+   * Streams the rows, with the node reading a few chunks ahead of the consumer. Breaking out of the loop ends the read. All
+   * rows come from one snapshot, and holding it for too long fails with SNAPSHOT_TOO_OLD. If the connection breaks after the
+   * first row, the iterator fails with UNAVAILABLE. The iterator can be consumed only once.
    */
   iterate<N>(...args: Given<N>): RowIterator<R> {
     const statements = [{ sql: this.source, args: toArgs(args) }];
@@ -147,10 +158,10 @@ export class Statement<R extends object = Row> {
   }
 
   /**
-   * The columns of its result, as in better-sqlite3; none if it returns no rows. A node compiles the statement, but does not
-   * execute it.
+   * Returns the result columns, as in better-sqlite3, or an empty array if the statement returns no rows. A node compiles the
+   * statement but does not execute it.
    *
-   * @throws SqlError if it does not compile; BalsaError as a read does
+   * @throws SqlError if the statement does not compile; BalsaError for the same reasons as a read
    * @example
    * const [born] = await db.prepare("SELECT born AS day FROM person").columns();
    * // { name: "day", column: "born", table: "person", database: "main", type: "DATE" }
@@ -160,7 +171,7 @@ export class Statement<R extends object = Row> {
     return new Statement<ColumnDefinition>(this.#client, `DESCRIBE ${this.source}`, options).all();
   }
 
-  /** A method of its own, so that a call without subscribers allocates no closure. */
+  /** This is a separate method so that a call without subscribers does not allocate a closure. */
   #observe<T>(method: "run" | "get" | "all" | "query", args: readonly unknown[]): Promise<T> {
     return observe(this.#options, method, [{ sql: this.source, args: toArgs(args) }], (options) => {
       const statement = new Statement(this.#client, this.source, options);
@@ -199,7 +210,7 @@ export class Statement<R extends object = Row> {
     return decodeOnly(response, this.#options).rows as unknown as R[];
   }
 
-  /** Whether the leader must execute it. @throws BalsaError REFUSED for a write that returns no rows */
+  /** Whether the leader must execute the statement. @throws BalsaError REFUSED for a write that returns no rows */
   #isWrite(method: string): boolean {
     this.#route ??= routeOf(this.source);
     if (this.#route === "read") return false;
@@ -209,7 +220,7 @@ export class Statement<R extends object = Row> {
   }
 }
 
-/** Iterates over a result that arrives as a whole. Requests it at the first `next`. */
+/** Iterates over a result that arrives in one piece. The request is sent on the first call to `next`. */
 export function iterateResult<R extends object>(
   request: () => Promise<StatementResult<R>>,
 ): RowIterator<R> {
@@ -222,14 +233,14 @@ export function iterateResult<R extends object>(
   return iterator;
 }
 
-/** The result of an executed request of one statement. */
+/** Decodes the result of a single-statement request. */
 function decodeOnly(response: WriteResponse, options: ResolvedCallOptions): StatementResult {
   const [result] = decodeResults(response, options);
-  if (result === undefined) throw new BalsaError("PROTOCOL", "an answer without a result");
+  if (result === undefined) throw new BalsaError("PROTOCOL", "the response contains no result");
   return result;
 }
 
-/** The result of a script: its changes are those of all statements, its rowid that of the last insert. */
+/** Builds the result of a script from the total changes of its statements and the rowid of the last insert. */
 export function toExecResult(
   results: readonly StatementResult[],
   index: number,
@@ -240,7 +251,7 @@ export function toExecResult(
   return { changes, lastInsertRowid, index, results };
 }
 
-/** The results of an executed request, a statement each. */
+/** Decodes a response into one result per statement. */
 export function decodeResults(
   response: WriteResponse,
   options: ResolvedCallOptions,

@@ -1,13 +1,16 @@
-/** The client of an adapter: one that it was given, or a new one for a URL. */
+/** Resolves an adapter's argument to a client, connecting first if the argument is a URL. */
 
 import { BalsaError } from "../model/errors.ts";
 import { connect, type Database } from "./database.ts";
 import { isUrl } from "./url.ts";
 
-/** A client from `connect`, or a connection URL. `undefined` compiles and is refused, as in `connect`. */
+/** A client from `connect`, or a connection URL. As in `connect`, `undefined` type-checks but is rejected at runtime. */
 export type DatabaseOrUrl = Database | string | URL | undefined;
 
-/** @param example the right call. @throws BalsaError INVALID_ARGUMENT for anything but a client or a valid URL */
+/**
+ * @param example a correct call to show in the error message
+ * @throws BalsaError INVALID_ARGUMENT for anything other than a client or a valid URL
+ */
 export function toDatabase(given: DatabaseOrUrl | null, example: string): Database {
   if (isUrl(given)) return connect(given);
   if (typeof given?.with === "function") return given;

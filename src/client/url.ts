@@ -1,8 +1,8 @@
 /**
  * Connection URLs: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE[&…]]`.
  *
- * `URL` cannot parse several hosts, and its errors contain their input. No error here quotes the URL, because in a malformed one
- * any part may be the secret.
+ * `URL` cannot parse multiple hosts, and its errors include their input. The errors in this file never quote the URL, because
+ * any part of a malformed URL could be the token.
  */
 
 import { BalsaError } from "../model/errors.ts";
@@ -19,8 +19,8 @@ import {
 } from "./options.ts";
 
 /**
- * A cluster to connect to: its URL, or options. `undefined` is in the type so that `process.env.DATABASE_URL` compiles;
- * it is refused with INVALID_ARGUMENT.
+ * A cluster to connect to, given as a URL or an options object. The type includes `undefined` so that
+ * `process.env.DATABASE_URL` type-checks, but that value is rejected with INVALID_ARGUMENT.
  */
 export type ConnectTarget = string | URL | ConnectOptions | undefined;
 
@@ -28,24 +28,24 @@ const EXAMPLE = "balsa://db-1:4001,db-2:4001";
 const FORM = /^balsa:\/\/(?:([^/?]*)@)?([^/?]*)([^?]*)(?:\?(.*))?$/is;
 const GROUPS = { tls: TLS_NAMES, limits: LIMIT_NAMES };
 const NOT_PARAMETERS = ["url", "endpoints", "token", "signal", ...Object.keys(GROUPS)];
-/** Named as the options are. */
+/** URL parameters have the same names as the options. */
 const PARAMETERS = [
   ...Object.entries(GROUPS).flatMap(([group, names]) => names.map((name) => `${group}.${name}`)),
   ...CONNECT_NAMES.filter((name) => !NOT_PARAMETERS.includes(name)),
 ];
-const HOW_TLS = "for TLS, add the parameter tls.ca=FILE with the certificate of the CA";
+const HOW_TLS = "for TLS, add the parameter tls.ca=FILE with the CA certificate";
 
 type Options = { [name: string]: unknown };
 
-/** Whether it is meant as a URL: text, a `URL` of any realm, or a variable that is not set. */
+/** Whether the value is intended as a URL: a string, a `URL` from any realm, or an unset variable. */
 export function isUrl(given: unknown): given is string | URL | undefined {
   if (given === undefined || typeof given === "string") return true;
   return Object.prototype.toString.call(given) === "[object URL]";
 }
 
 /**
- * Replaces the URL by the options that it stands for. Other options win over those of the URL; `resolveConnectOptions` checks
- * their values.
+ * Expands the URL into the equivalent options. Explicit options override the URL's, and `resolveConnectOptions` validates the
+ * values.
  *
  * @throws BalsaError INVALID_ARGUMENT
  */
@@ -56,11 +56,11 @@ export function toConnectOptions(target: ConnectTarget, more: ConnectOptions = {
   const hasEndpoints = options["endpoints"] !== undefined;
   if (url === undefined && (hasEndpoints || !("url" in first))) return options;
   if (hasEndpoints)
-    throw invalid("endpoints", "cannot be combined with a URL, which has the hosts");
+    throw invalid("endpoints", "cannot be combined with a URL, which already lists the hosts");
   return merge(parseUrl(url), options);
 }
 
-/** An option without a value removes nothing, so that a variable that is not set cannot turn TLS off. */
+/** Merges options. An undefined option never overrides a value, so an unset variable cannot disable TLS. */
 function merge(base: object, more: object): Options {
   const merged: Options = { ...base };
   for (const [name, value] of Object.entries(more)) {
@@ -78,7 +78,7 @@ function isObject(value: unknown): value is object {
 }
 
 function parseUrl(url: unknown): Options {
-  if (!isUrl(url)) throw badUrl(`must be text, such as "${EXAMPLE}"`);
+  if (!isUrl(url)) throw badUrl(`must be a string, such as "${EXAMPLE}"`);
   const text = String(url ?? "").trim();
   if (text === "") {
     const what = url === undefined ? "undefined" : "empty";
@@ -102,7 +102,7 @@ function parseUrl(url: unknown): Options {
   return { endpoints, token, ...parseQuery(query) };
 }
 
-/** A name is refused, not ignored: the token might belong to another user. */
+/** Extracts the token. A user name is rejected rather than ignored, because the token might belong to a different user. */
 function tokenOf(userInfo: string): string {
   const token = userInfo.replace(/^:/, "");
   if (isToken(token)) return token;
@@ -146,7 +146,7 @@ function badUrl(problem: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", `the connection URL ${problem}`, { facts });
 }
 
-/** The URL of these nodes. @param tls paths of files */
+/** Builds the connection URL for the given nodes. @param tls file paths */
 export function formatUrl(endpoints: readonly string[], tls?: ConnectOptions["tls"]): string {
   const parameters = Object.entries(tls ?? {}).flatMap(([name, path]) => {
     if (path === undefined) return [];

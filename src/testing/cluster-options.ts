@@ -1,4 +1,4 @@
-/** Options of a test cluster and of its methods, with their checks. */
+/** Types and validation for the options of a test cluster and its methods. */
 
 import * as v from "valibot";
 import { type ConnectOptions, invalid } from "../client/options.ts";
@@ -12,46 +12,47 @@ import {
 } from "../model/validation.ts";
 
 export interface TestClusterOptions {
-  /** Default 3, range 1 to 30. */
+  /** Number of nodes. Default 3, range 1 to 30. */
   readonly nodes?: number | undefined;
-  /** Further flags of `balsa serve`. */
+  /** Additional flags for `balsa serve`. */
   readonly args?: readonly string[] | undefined;
   readonly env?: NodeJS.ProcessEnv | undefined;
   /** Encrypts all connections, with certificates in the subdirectory `certs`. Default false. */
   readonly tls?: boolean | undefined;
   /**
-   * Connects the nodes without the proxies that `partition`, `cut` and `slow` need, for measurements of speed. Default false.
+   * Connects the nodes directly, for benchmarks. This bypasses the proxies that `partition`, `cut` and `slow` need. Default
+   * false.
    */
   readonly directConnections?: boolean | undefined;
-  /** Default: a new directory under the system's temporary one, removed by `stop()`. */
+  /** Directory for the cluster's files. Defaults to a new temporary directory, which `stop()` removes. */
   readonly dir?: string | undefined;
 }
 
 export interface TestConnectOptions extends Partial<ConnectOptions> {
   /**
-   * Runs the function of each transaction with `retries` twice: the first run is discarded, as after a conflict. Shows functions
-   * that have side effects. Default false.
+   * Runs the function of every transaction that has `retries` twice, discarding the first run as if it had conflicted. This
+   * exposes functions with side effects. Default false.
    */
   readonly repeatTransactions?: boolean | undefined;
 }
 
 /** Connections that one node opens to another. */
 export interface LinkOptions {
-  /** Id of the node that opens them. Default: every node. */
+  /** ID of the node that opens the connections. Defaults to every node. */
   readonly from?: number | undefined;
-  /** Id of the node that accepts them. Default: every node. */
+  /** ID of the node that accepts the connections. Defaults to every node. */
   readonly to?: number | undefined;
 }
 
 export const LINK_NAMES = ["from", "to"];
 
-/** At least one of `delayMs` and `stallChance`. */
+/** Options for `slow`. At least one of `delayMs` and `stallChance` is required. */
 export interface SlowOptions extends LinkOptions {
-  /** Time by which everything arrives later, in milliseconds, 0 to 60 000. Default 0. */
+  /** Added latency in milliseconds, from 0 to 60,000. Default 0. */
   readonly delayMs?: number | undefined;
   /**
-   * Probability that a packet is lost, from 0 to 1. TCP sends it again, so a loss means that the connection stalls for 200 ms.
-   * Default 0.
+   * Probability that a packet is lost, from 0 to 1. TCP retransmits lost packets, so each loss stalls the connection for 200
+   * ms. Default 0.
    */
   readonly stallChance?: number | undefined;
 }

@@ -1,4 +1,4 @@
-/** The conditions that a test cluster waits for. They leave out the nodes that the test has stopped, paused or cut off. */
+/** The conditions that a test cluster waits for. They ignore nodes that the test has stopped, paused or partitioned. */
 
 import type { ClusterStatus, NodeStatus } from "../client/index.ts";
 import type { NodeProcess } from "../server/node-process.ts";
@@ -7,7 +7,7 @@ import { hasFailed, isUp } from "./test-node.ts";
 
 export class ClusterView {
   readonly status: ClusterStatus;
-  /** Null also for one that was just removed, or cut off from the majority, and has not noticed yet. */
+  /** The leader, or null. A node that has been removed or cut off from the majority but has not noticed yet does not count. */
   readonly leader: NodeStatus | null = null;
   /** The members that are not cut off from the leader. */
   readonly #members: readonly NodeProcess[] = [];
@@ -31,7 +31,7 @@ export class ClusterView {
     return this.#members.filter(isUp).every(follows) ? this.leader : null;
   }
 
-  /** The same, if the leader also counts them as connected. */
+  /** The leader, if all running members follow it and it reports them as connected. */
   get connectedLeader(): NodeStatus | null {
     const leader = this.followedLeader;
     const isConnected = ({ id }: NodeProcess) => {
@@ -40,7 +40,7 @@ export class ClusterView {
     return this.#members.filter(isUp).every(isConnected) ? leader : null;
   }
 
-  /** Whether the members have applied the whole log. One that has crashed never has. */
+  /** Whether the members have applied the whole log. A crashed member never counts as caught up. */
   get isCaughtUp(): boolean {
     const states = this.#members.flatMap((node) => {
       const state = this.#statusOf(node);
@@ -50,13 +50,13 @@ export class ClusterView {
     return this.leader !== null && states.every((state) => state?.appliedIndex === newest);
   }
 
-  /** Null: it did not answer. */
+  /** Returns the node's status, or null if it did not respond. */
   #statusOf({ endpoint }: NodeProcess): NodeStatus | null {
     return this.status.nodes.find((node) => node.endpoint === endpoint)?.status ?? null;
   }
 }
 
-/** Returns the node that reports itself as the leader, with the highest term. */
+/** Returns the node with the highest term among those that report being the leader. */
 export function leaderOf(status: ClusterStatus): NodeStatus | null {
   let leader: NodeStatus | null = null;
   for (const { status: node } of status.nodes) {

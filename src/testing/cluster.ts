@@ -1,7 +1,8 @@
 /**
  * A cluster of real node processes for tests.
  *
- * The nodes use free loopback ports and a temporary directory. They do not keep the test's process alive, and stop when it ends.
+ * The nodes use free loopback ports and a temporary directory. They do not keep the test process alive, and they stop when it
+ * exits.
  */
 
 import { mkdtempSync } from "node:fs";
@@ -47,18 +48,18 @@ import { TestProcess } from "./test-process.ts";
 const STOPPED = "the test cluster is stopped";
 
 const READY_MS_MAX = 30_000;
-/** Also covers the start of all processes on a busy machine. */
+/** Long enough for all processes to start on a busy machine. */
 const START_MS_MAX = 60_000;
-/** Time that `reset` gives calls in progress before it cancels them. */
+/** How long `reset` waits for running calls before it cancels them. */
 const GRACE_MS = 1_000;
-/** The pause between two polls doubles from the first value to the second. */
+/** The polling interval doubles from the minimum up to the maximum. */
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 50;
 
 /**
- * The proxies of a cluster, for the fault injection of Balsa's own tests.
+ * Returns a cluster's proxies, for fault injection in Balsa's own tests.
  * @internal
- * @throws Error with `directConnections`
+ * @throws Error if the cluster was started with `directConnections`
  */
 export let networkOf: (cluster: TestCluster) => Network;
 
@@ -67,23 +68,23 @@ export class TestCluster {
     networkOf = (cluster) => cluster.#links("networkOf");
   }
 
-  /** Sorted by id, including removed nodes. */
+  /** All nodes, including removed ones, sorted by ID. */
   readonly nodes: NodeProcess[];
   readonly dir: string;
   readonly admin: ClusterAdmin;
   readonly #setup: NodeSetup;
   readonly #process: TestProcess;
   readonly #requests: Requests;
-  /** Number of the nodes with which it started. */
+  /** Number of nodes that the cluster started with. */
   readonly #founders: number;
   readonly #removed = new Set<number>();
-  /** The last of the calls that change the members, which run one at a time. */
+  /** The most recent membership change. Changes run one at a time. */
   #changing: Promise<unknown> = Promise.resolve();
   #isStopped = false;
   /** Whether the last partition separates two nodes. */
   #isApart: (from: number, to: number) => boolean = () => false;
   readonly #clients = new Set<Database>();
-  /** The clients of the cluster's own methods, by their endpoints. */
+  /** Clients used by the cluster's own methods, keyed by their endpoints. */
   readonly #ownClients = new Map<string, Database>();
 
   private constructor(setup: NodeSetup, nodes: NodeProcess[]) {
@@ -109,8 +110,8 @@ export class TestCluster {
    * @example
    * await using cluster = await TestCluster.start({ nodes: 3 });
    * await cluster.connect().exec("CREATE TABLE city (name TEXT)");
-   * @throws BalsaError INVALID_ARGUMENT that names the option
-   * @throws Error with the nodes' logs if one cannot start, or after 60 s. The cluster is stopped then.
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+   * @throws Error with the nodes' logs if a node cannot start or 60 s pass. The cluster is stopped in that case.
    */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
     const count = checkStart(options);
@@ -135,7 +136,7 @@ export class TestCluster {
     return cluster;
   }
 
-  /** A new cluster needs all its nodes, so this fails at once if one has ended, or refuses the others. */
+  /** Waits for the cluster to form. That requires every node, so it fails immediately if one exits or rejects its peers. */
   async #formed(): Promise<void> {
     const failure = await this.until("no leader was elected", START_MS_MAX, async () => {
       const ended = this.nodes.find(({ pid }) => pid === null);
@@ -151,11 +152,11 @@ export class TestCluster {
   }
 
   /**
-   * Gives the next test an empty database on a healthy cluster, much faster than a new cluster. Clients stay usable.
+   * Gives the next test an empty database on a healthy cluster, much faster than starting a new one. Clients remain usable.
    *
-   * - Heals the network, resumes and restarts nodes, and restores the members with which the cluster started.
+   * - Heals the network, resumes and restarts nodes, and restores the original membership.
    * - Cancels open transactions. Other calls in progress get one second to finish, and then fail with CANCELLED.
-   * - Drops all tables and views, and so blobs and the records of migrations. Removes users, tokens and settings.
+   * - Drops all tables and views, including blobs and the migration history. Removes users, tokens and settings.
    *
    * @example
    * beforeEach(async () => {
@@ -170,7 +171,7 @@ export class TestCluster {
       let leader = await this.#restoreNodes();
       const overdueAt = performance.now() + GRACE_MS;
       const busy =
-        "clients keep sending requests (stop your service's background work): they did not end";
+        "clients keep sending requests (stop your service's background work): the requests did not finish";
       await this.until(busy, READY_MS_MAX, async () => {
         return (await this.#requests.end(performance.now() >= overdueAt)) || null;
       });
@@ -193,7 +194,7 @@ export class TestCluster {
     });
   }
 
-  /** @returns whether the members were not those of the start */
+  /** @returns whether the membership differed from the original one */
   async #restoreMembers({ members }: NodeStatus): Promise<boolean> {
     const founders = this.nodes.slice(0, this.#founders);
     const others = members.filter(({ id }) => id > this.#founders);
@@ -225,7 +226,7 @@ export class TestCluster {
     return missing.length + others.length + added.length > 0;
   }
 
-  /** Adds a node with a new id; resolves when it is a voter. */
+  /** Adds a node with a new ID, and resolves when it has become a voter. */
   add(): Promise<NodeProcess> {
     return this.#inTurn(async () => {
       const id = this.nodes.length + 1;
@@ -248,7 +249,7 @@ export class TestCluster {
     });
   }
 
-  /** Removes a node from the cluster and stops its process. @throws RangeError for an id that no node has */
+  /** Removes a node from the cluster and stops its process. @throws RangeError if there is no such node */
   remove(id: number): Promise<void> {
     return this.#inTurn(async () => {
       this.#check(id);
@@ -258,7 +259,7 @@ export class TestCluster {
     });
   }
 
-  /** The leader refuses a change unless it is connected to a majority, for which it may need a node that is still starting. */
+  /** Changes the membership once the leader is connected to a majority, which may depend on a node that is still starting. */
   async #changeMembers(step: MemberChange["steps"][number]): Promise<void> {
     await this.until("no leader was elected", READY_MS_MAX, async () => {
       return (await this.#view()).connectedLeader;
@@ -289,12 +290,12 @@ export class TestCluster {
     return this.nodes.filter(({ id }) => !this.#removed.has(id));
   }
 
-  /** HOST:PORT of all nodes but the removed ones. */
+  /** The HOST:PORT of every node that has not been removed. */
   get endpoints(): string[] {
     return this.#present.map((node) => node.endpoint);
   }
 
-  /** The connection URL of all nodes, with the admin's certificate if the cluster has TLS. */
+  /** The cluster's connection URL, including the admin certificate if the cluster uses TLS. */
   get url(): string {
     return formatUrl(this.endpoints, this.#tls().tls);
   }
@@ -306,7 +307,7 @@ export class TestCluster {
     return node;
   }
 
-  /** Connects a client to all nodes by default; `stop()` closes it. */
+  /** Creates a client, which connects to all nodes by default. `stop()` closes it. */
   connect({ repeatTransactions = false, ...options }: TestConnectOptions = {}): Database {
     const all = { endpoints: this.endpoints, ...this.#tls(), ...definedOf(options) };
     const db = repeatTransactions ? connectRepeating(all) : connect(all);
@@ -338,7 +339,7 @@ export class TestCluster {
     return db;
   }
 
-  /** Waits until the leader is followed by all members that run and can reach it, and returns it. */
+  /** Waits until all running members that can reach the leader follow it, and returns the leader. */
   async ready(limitMs = READY_MS_MAX): Promise<NodeProcess> {
     const { id } = await this.#untilLeader("no leader was elected", limitMs, "followedLeader");
     return this.node(id);
@@ -350,7 +351,7 @@ export class TestCluster {
     return this.node(id);
   }
 
-  /** Fails at once if no node runs because they cannot start. */
+  /** Waits for a leader. Fails immediately if all nodes are down and one of them failed to start. */
   async #untilLeader(
     failure: string,
     limitMs: number,
@@ -368,7 +369,7 @@ export class TestCluster {
     return new ClusterView(await this.status(), this.#present, this.#setup.network);
   }
 
-  /** Waits until each of these nodes serves reads, and has applied all writes that were acknowledged before. */
+  /** Waits until each of the given nodes serves reads and has applied all previously acknowledged writes. */
   async #served(nodes: readonly NodeProcess[]): Promise<void> {
     const serves = async ({ id, endpoint }: NodeProcess) => {
       const probe = this.#ownClient([endpoint]).prepare("SELECT 1");
@@ -381,24 +382,23 @@ export class TestCluster {
   }
 
   /**
-   * Cuts all connections between nodes of different groups: `[[1], [2, 3]]` isolates node 1. Nodes that no group names form
-   * one more group. Replaces earlier cuts. Nothing arrives, and no connection fails, as when a cable is unplugged. Clients still
-   * reach every node.
+   * Cuts all connections between nodes in different groups. For example, `[[1], [2, 3]]` isolates node 1. Unlisted nodes form
+   * an additional group, and the partition replaces any earlier cuts. As with an unplugged cable, traffic stops but connections
+   * do not fail. Clients can still reach every node.
    *
-   * @throws RangeError for an id that no node has, or that is in two groups
-   * @throws TypeError for something other than a list of lists
+   * @throws RangeError if an ID is unknown or appears twice
+   * @throws TypeError if `groups` is not an array of arrays
    */
   async partition(groups: readonly (readonly number[])[]): Promise<void> {
     if (!Array.isArray(groups) || !groups.every(Array.isArray)) {
-      const text = "partition() takes a list of groups of node ids, as in [[1], [2, 3]]";
-      throw new TypeError(`${text}, and not ${inspect(groups)}`);
+      const text = "partition() expects a list of groups of node ids, as in [[1], [2, 3]]";
+      throw new TypeError(`${text}, not ${inspect(groups)}`);
     }
     const groupOf = new Map<number, number>();
     for (const [at, group] of groups.entries()) {
       for (const id of group) {
         this.#check(id);
-        if (groupOf.has(id))
-          throw new RangeError(`node ${id} is in the groups of a partition twice`);
+        if (groupOf.has(id)) throw new RangeError(`node ${id} appears twice in the partition`);
         groupOf.set(id, at);
       }
     }
@@ -415,9 +415,10 @@ export class TestCluster {
   }
 
   /**
-   * Cuts the connections that one node opens to another: what `from` sends does not arrive, but `to` still reaches `from`.
+   * Cuts the connections that one node opens to another. Messages from `from` no longer arrive, but `to` can still reach
+   * `from`.
    *
-   * @throws RangeError for an id that no node has
+   * @throws RangeError if there is no such node
    * @throws BalsaError INVALID_ARGUMENT for an unknown option
    */
   async cut(link: LinkOptions): Promise<void> {
@@ -426,10 +427,10 @@ export class TestCluster {
   }
 
   /**
-   * Delays what one node sends to another.
+   * Delays the traffic from one node to another.
    *
-   * @throws RangeError for an id that no node has
-   * @throws BalsaError INVALID_ARGUMENT that names the option
+   * @throws RangeError if there is no such node
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    */
   async slow(options: SlowOptions): Promise<void> {
     checkSlow(options);
@@ -437,7 +438,7 @@ export class TestCluster {
     await this.#change("slow", link, { delayMs, stallChance });
   }
 
-  /** Ends all that `partition`, `cut` and `slow` have done, and delivers what was held back. */
+  /** Undoes `partition`, `cut` and `slow`, and delivers the traffic that was held back. */
   async heal(): Promise<void> {
     this.#isApart = () => false;
     await this.#setup.network?.heal();
@@ -478,20 +479,21 @@ export class TestCluster {
   }
 
   /**
-   * Compares the whole content of all members at one log index, also while clients write. Waits for nodes that are starting.
+   * Asserts that all members have identical content at the same log index, even while clients are writing. Waits for nodes that
+   * are starting.
    *
-   * @throws Error that names each table in which nodes differ, or a member that is stopped, paused or cut off
+   * @throws Error listing the tables that differ, or if a member is stopped, paused or partitioned
    */
   async assertIdentical(): Promise<void> {
     if (this.#setup.network?.isCut === true) {
-      throw new Error("a part of the network is cut, so the nodes may differ: call heal() first");
+      throw new Error("part of the network is cut, so the nodes may differ: call heal() first");
     }
     const ids = (await this.admin.leader()).members.map(({ id }) => id);
     const members = this.#present.filter(({ id }) => ids.includes(id));
     const down = members.find((node) => !isUp(node));
     if (down !== undefined) {
-      const way = "it is stopped or paused; start, resume or remove it first";
-      throw new Error(`node ${down.id} cannot be compared: ${way}`);
+      const reason = "it is stopped or paused; start, resume or remove it first";
+      throw new Error(`node ${down.id} cannot be compared: ${reason}`);
     }
     await this.#served(members);
     const { endpoints } = this;
@@ -501,7 +503,7 @@ export class TestCluster {
     throw new Error(`the nodes differ\n${differing.map(differenceText).join("\n")}`);
   }
 
-  /** Polls until `ask` returns a value. @throws Error with the end of the nodes' logs after `limitMs` */
+  /** Polls until `ask` returns a value. @throws Error with the tail of each node's log after `limitMs` */
   async until<T>(failure: string, limitMs: number, ask: () => Promise<T | null>): Promise<T> {
     const end = performance.now() + limitMs;
     let last: unknown;
@@ -542,7 +544,7 @@ export class TestCluster {
     this.#cleanUp();
   }
 
-  /** The same as `stop`, for `await using`. */
+  /** Calls `stop`, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop();
   }

@@ -1,16 +1,16 @@
-/** Finds free ports of this machine. */
+/** Finds free ports on this machine. */
 
 import { createServer } from "node:net";
 import { threadId } from "node:worker_threads";
 
-/** Below the ports that systems give to outgoing connections: from 32,768 on Linux, from 49,152 on macOS. */
+/** The range stays below the ephemeral ports, which start at 32,768 on Linux and 49,152 on macOS. */
 const FIRST = 10_000;
 const COUNT = 22_000;
 
-/** Test files that run at the same time begin at different ports: another process could take one before the node does. */
+/** Concurrent test files start at different ports, because another process could claim a port before the node binds it. */
 let next = process.pid * 64 + threadId * 8;
 
-/** The first of `count` free ports in a row. @throws Error if there are none */
+/** Returns the first of `count` consecutive free ports. @throws Error if there is no such range */
 export async function freePorts(count: number): Promise<number> {
   for (let attempt = 0; attempt < COUNT; attempt += 1) {
     const first = FIRST + (next % (COUNT - count));
@@ -18,7 +18,7 @@ export async function freePorts(count: number): Promise<number> {
     const free = await Promise.all(Array.from({ length: count }, (_, at) => isFree(first + at)));
     if (free.every(Boolean)) return first;
   }
-  throw new Error(`no ${count} ports in a row are free on this machine`);
+  throw new Error(`cannot find ${count} consecutive free ports on this machine`);
 }
 
 function isFree(port: number): Promise<boolean> {

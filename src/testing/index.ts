@@ -1,4 +1,4 @@
-/** The package's entry "balsa/testing": a real cluster for the tests of services. */
+/** The "balsa/testing" entry point: a real cluster for testing services. */
 
 export { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts";
 export { TestCluster } from "./cluster.ts";

@@ -8,24 +8,24 @@ import { once } from "node:events";
 import { createServer, type Server, Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 
-/** How long a lost packet delays a connection on Linux, at least: the minimal retransmission timeout of TCP. */
+/** TCP's minimum retransmission timeout on Linux, which is the shortest delay that a lost packet causes. */
 const STALL_MS = 200;
-/** Attempts to listen on a port again, and the time between them. */
+/** Maximum attempts to rebind a port, and the interval between them. */
 const TRIES_MAX = 1_000;
 const RETRY_MS = 10;
 
-/** The connections that one process opens to another, in both directions. */
+/** Proxies the connections that one process opens to another, carrying traffic in both directions. */
 export class LinkProxy {
   readonly #server: Server;
-  /** Where dialers connect instead of the target. */
+  /** The port to connect to instead of the target. */
   readonly port: number;
   readonly #connections = new Set<Connection>();
   #target = 0;
   #isCut = false;
   #isRefusing = false;
-  /** Latency of every byte. May change at any time; the order is kept. */
+  /** Latency added to all traffic. It can change at any time without reordering bytes. */
   delayMs = 0;
-  /** Probability that bytes are `STALL_MS` later, as after a lost packet. */
+  /** Probability that a chunk is delayed by `STALL_MS`, simulating a lost packet. */
   stallChance = 0;
 
   private constructor(server: Server, port: number) {
@@ -65,13 +65,13 @@ export class LinkProxy {
     for (const connection of this.#connections) connection.update();
   }
 
-  /** Delivers everything that was held back, and what is late if the link is no longer slow. */
+  /** Delivers everything that was held back, including delayed bytes if the link is no longer slow. */
   heal(): void {
     this.#isCut = false;
     for (const connection of this.#connections) connection.update();
   }
 
-  /** Breaks all connections; both ends see a reset, also during a cut. */
+  /** Breaks all connections. Both ends see a reset, even while the link is cut. */
   reset(): void {
     for (const connection of this.#connections) connection.destroy();
     this.#connections.clear();
@@ -83,10 +83,10 @@ export class LinkProxy {
     this.#server.close();
   }
 
-  /** The opposite of `refuse`. */
+  /** Accepts connections again after `refuse`. */
   async accept(): Promise<void> {
     this.#isRefusing = false;
-    // While this process starts another one, that still has the old socket for a moment.
+    // A child process that is being spawned briefly holds on to the old socket.
     for (let tries = 0; tries < TRIES_MAX; tries += 1) {
       if (this.#server.listening || this.#isRefusing) return;
       this.#server.listen(this.port, "127.0.0.1");
@@ -105,11 +105,11 @@ class Connection {
   readonly #near: Socket;
   readonly #link: LinkProxy;
   readonly #gone: () => void;
-  /** null until the link is first not cut. */
+  /** The connection to the target. It is not opened while the link is cut. */
   #far: Socket | null = null;
   /** Deliveries held back during a cut. */
   #held: (() => void)[] = [];
-  /** For each direction: delivers the delayed bytes that are due. */
+  /** One function per direction that delivers the delayed bytes that are due. */
   readonly #deliverDue: (() => void)[] = [];
 
   constructor(near: Socket, link: LinkProxy, gone: () => void) {
@@ -147,7 +147,7 @@ class Connection {
     far.connect(this.#link.target, "127.0.0.1");
   }
 
-  /** Forwards bytes, ends and resets in order, so that the other side notices a killed process. */
+  /** Forwards data, end-of-stream and resets in order, so that the other side notices a killed process. */
   #carry(source: Socket, sink: Socket): void {
     const late: { readonly dueAt: number; readonly deliver: () => void }[] = [];
     let timer: NodeJS.Timeout | undefined;
@@ -197,7 +197,7 @@ class Connection {
 
 function reset(socket: Socket): void {
   if (socket.destroyed) return;
-  // Node cannot reset a socket that is connecting or shutting down. It would never close the latter, nor end its thread.
+  // Node cannot reset a socket that is connecting or shutting down. The latter would never close, keeping the thread alive.
   if (socket.connecting || (socket.writableEnded && !socket.writableFinished)) socket.destroy();
   else socket.resetAndDestroy();
 }

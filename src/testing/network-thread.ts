@@ -1,9 +1,9 @@
-/** The thread of a test cluster's network: holds the links between nodes, and changes them on request. */
+/** The worker thread of a test cluster's network. It owns the links between nodes and changes them on request. */
 
 import { parentPort } from "node:worker_threads";
 import { LinkProxy } from "./link-proxy.ts";
 
-/** A link from one node to another, by their ids. */
+/** A link from one node to another, identified by their IDs. */
 export interface LinkEnds {
   readonly from: number;
   readonly to: number;
@@ -16,7 +16,7 @@ export interface LinkState {
 }
 
 export type NetworkCommand =
-  /** `port`: where `to` listens. The answer is the port of the link. */
+  /** `port` is the port that `to` listens on. The response contains the link's port. */
   | { readonly kind: "open"; readonly port: number }
   | { readonly kind: "change"; readonly state: LinkState }
   | { readonly kind: "reset" }
@@ -34,7 +34,7 @@ export interface NetworkAnswer {
   readonly id: number;
   /** Ports of the links, in the order of the request. */
   readonly ports: readonly number[];
-  /** Empty if it succeeded. */
+  /** Null if the command succeeded. */
   readonly error: string | null;
 }
 
@@ -76,7 +76,7 @@ parentPort?.on("message", async ({ id, links: ends, command }: NetworkRequest) =
     parentPort?.postMessage({ id, ports, error } satisfies NetworkAnswer);
   };
   try {
-    // One after the other would leave a partition half done for longer.
+    // Change the links concurrently to minimize the time for which a partition is incomplete.
     answer(await Promise.all(ends.map((link) => execute(link, command))), null);
   } catch (error) {
     answer([], `${error}`);

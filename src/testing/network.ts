@@ -1,8 +1,9 @@
 /**
  * The network of a test cluster: a proxy for each direction between two nodes, which can be cut and slowed down.
  *
- * The proxies run in a thread, so that a test that computes or waits in a debugger causes no election. Each node finds them in
- * a file (node-preload.ts), and knows only the real addresses of the others. Clients connect to the nodes directly.
+ * The proxies run in a worker thread, so that a test that is busy or paused in a debugger does not trigger an election. Nodes
+ * are configured with each other's real addresses, and node-preload.ts redirects them to the proxies. Clients connect to the
+ * nodes directly.
  */
 
 import { mkdtempSync, renameSync, writeFileSync } from "node:fs";
@@ -20,7 +21,7 @@ import type {
 } from "./network-thread.ts";
 import { LINKS_FILE, LINKS_OF, type LinkPorts, TEMPORARY } from "./node-preload.ts";
 
-/** The built files, also when this one runs from source. */
+/** Resolves a file in the build output, even when this module runs from source. */
 const built = (name: string) => new URL(`../../dist/testing/${name}`, import.meta.url);
 const THREAD = built("network-thread.js");
 const PRELOAD = `--import=${built("node-preload.js").href}`;
@@ -36,7 +37,7 @@ export class Network {
   readonly #thread = new Worker(THREAD, threadOptions(THREAD));
   readonly #waiting = new Map<number, Waiter>();
   #requests = 0;
-  /** Why it can no longer be used. */
+  /** Why the network can no longer be used. */
   #ended: Error | null = null;
   /** Port of each node. */
   readonly #nodes = new Map<number, number>();
@@ -55,10 +56,12 @@ export class Network {
       else waiter?.reject(new Error(error));
     });
     this.#thread.on("error", (error) => this.#end(error));
-    this.#thread.on("exit", (status) => this.#end(new Error(`its thread ended: ${status}`)));
+    this.#thread.on("exit", (status) =>
+      this.#end(new Error(`the network thread exited with status ${status}`)),
+    );
   }
 
-  /** Opens the links of a node with all that were added before. Call it before the node starts. */
+  /** Opens links between a node and all previously added nodes. Call it before the node starts. */
   async add(id: number, port: number): Promise<void> {
     for (const [other, otherPort] of this.#nodes) {
       const ends = { from: other, to: id };
@@ -74,7 +77,7 @@ export class Network {
     renameSync(next, this.#file);
   }
 
-  /** Forgets a node that has ended, so that its id can be added again. */
+  /** Removes a node that has exited, so that its ID can be reused. */
   remove(id: number): void {
     const port = this.#nodes.get(id) ?? 0;
     this.#nodes.delete(id);
@@ -83,7 +86,7 @@ export class Network {
   }
 
   /**
-   * Variables with which a node uses its links.
+   * Returns the environment variables that make a node use its links.
    *
    * @param temporary a directory that the node removes if this process is killed
    */
@@ -101,7 +104,7 @@ export class Network {
     return [...this.#nodes.keys()];
   }
 
-  /** Every link that `holds` selects. */
+  /** Returns the links that match a predicate. */
   links(holds: (from: number, to: number) => boolean = () => true): LinkEnds[] {
     const all = this.ids.flatMap((from) => this.ids.map((to) => ({ from, to })));
     return all.filter(({ from, to }) => from !== to && holds(from, to));
@@ -112,7 +115,7 @@ export class Network {
     return !this.#cuts.has(`${one} ${other}`) && !this.#cuts.has(`${other} ${one}`);
   }
 
-  /** Whether a link is cut. */
+  /** Whether any link is cut. */
   get isCut(): boolean {
     return this.#cuts.size > 0;
   }
@@ -125,17 +128,17 @@ export class Network {
     await this.#request(links, { kind: "change", state });
   }
 
-  /** Ends all cuts and delays. */
+  /** Removes all cuts and delays. */
   async heal(): Promise<void> {
     await this.change(this.links(), HEALED);
   }
 
-  /** Breaks all connections of these links, also during a cut. */
+  /** Breaks all connections on the given links, even if the links are cut. */
   async reset(links: readonly LinkEnds[]): Promise<void> {
     await this.#request(links, { kind: "reset" });
   }
 
-  /** Refuses connections to a node whose process has ended, as its machine would; or accepts them again. */
+  /** Accepts or refuses connections to a node. Refusing them simulates the host of a process that has exited. */
   async listening(id: number, isListening: boolean): Promise<void> {
     const inward = this.links((_, to) => to === id);
     await this.#request(inward, { kind: isListening ? "accept" : "refuse" });
@@ -148,7 +151,7 @@ export class Network {
     await this.#thread.terminate();
   }
 
-  /** Removes its file; for the end of the process. */
+  /** Removes the links file. Safe to call while the process is exiting. */
   cleanUp(): void {
     removeDirectory(this.#directory);
   }

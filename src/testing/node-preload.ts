@@ -1,22 +1,22 @@
 /**
- * Loaded into each node of a test cluster: connects it to the others through their links.
+ * Preloaded into each node of a test cluster to route its connections to other nodes through the proxies.
  *
- * The node itself knows only the real addresses, which it also tells its clients. If the test is killed, the node removes the
- * temporary files.
+ * The node itself only sees the real addresses, and advertises those to its clients. If the test is killed, the node removes
+ * the temporary files.
  */
 
 import { readFileSync } from "node:fs";
 import { Socket } from "node:net";
 import { removeDirectory } from "../std/files.ts";
 
-/** Variable with the file of all links. */
+/** Environment variable containing the path of the links file. */
 export const LINKS_FILE = "BALSA_TEST_LINKS";
-/** Variable with the id of this node. */
+/** Environment variable containing this node's ID. */
 export const LINKS_OF = "BALSA_TEST_LINKS_OF";
-/** Variable with the temporary directories of the test, as JSON. */
+/** Environment variable containing the test's temporary directories, as JSON. */
 export const TEMPORARY = "BALSA_TEST_TEMPORARY";
 
-/** By id of a node, and by the port of another: the port of the link between them. */
+/** Maps a source node's ID and a target node's port to the port of the link between them. */
 export interface LinkPorts {
   readonly [from: number]: { readonly [port: number]: number };
 }
@@ -24,7 +24,7 @@ export interface LinkPorts {
 const { [LINKS_FILE]: file, [LINKS_OF]: id, [TEMPORARY]: temporary = "[]" } = process.env;
 
 if (file !== undefined && id !== undefined) {
-  // Processes that the node starts connect to no other node.
+  // The node's child processes never connect to other nodes.
   const { NODE_OPTIONS = "" } = process.env;
   process.env["NODE_OPTIONS"] = NODE_OPTIONS.replace(`--import=${import.meta.url}`, "").trim();
   delete process.env[LINKS_FILE];
@@ -37,7 +37,7 @@ if (file !== undefined && id !== undefined) {
   });
 }
 
-/** Replaces the port of each new connection for which there is a link. */
+/** Redirects each new connection to its link, if it has one. */
 function useLinks(read: () => LinkPorts[number]): void {
   const { connect } = Socket.prototype;
   const redirect = (options: unknown): unknown => {
@@ -47,7 +47,7 @@ function useLinks(read: () => LinkPorts[number]): void {
   };
   Socket.prototype.connect = function (this: Socket, ...args: unknown[]): Socket {
     const [first] = args;
-    // Node passes its own calls as one array, which it has marked.
+    // Node's internal calls pass the arguments as a single marked array.
     if (Array.isArray(first)) first[0] = redirect(first[0]);
     else args[0] = redirect(first);
     return Reflect.apply(connect, this, args);

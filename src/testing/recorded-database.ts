@@ -1,7 +1,8 @@
 /**
  * A `Database` that records its operations for `assertNoStaleReads`.
  *
- * Each operation has its times, and the log index of the state that it saw or made, which nodes return with every result.
+ * Each operation is recorded with its start and end times and the log index of the state that it read or wrote. Nodes return
+ * this index with every result.
  */
 
 import { inspect } from "node:util";
@@ -13,21 +14,21 @@ import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
 import { performance } from "../std/timers.ts";
 
-/** An operation that has succeeded. One that failed may have taken effect or not, and shows nothing. */
+/** A successful operation. Failed operations are not recorded because they may or may not have taken effect. */
 export interface Operation {
   readonly kind: "read" | "write";
-  /** For reports. */
+  /** A description for reports. */
   readonly text: string;
-  /** By `performance.now()`, but no two times in this process are equal. */
+  /** Based on `performance.now()`, adjusted so that timestamps are unique within the process. */
   readonly invokedAt: number;
   readonly returnedAt: number;
-  /** A read sees all log entries up to this one; a write is this entry. */
+  /** For a read, the last log entry that it saw. For a write, its own log entry. */
   readonly index: number;
-  /** Id of the node that served a read; 0 for a write. */
+  /** ID of the node that served a read, or 0 for a write. */
   readonly node: number;
 }
 
-/** Operations that one recording holds; they need some 100 MB. */
+/** Maximum number of operations in a recording. That many use about 100 MB. */
 const OPERATIONS_MAX = 500_000;
 
 export class Recording {
@@ -52,8 +53,8 @@ export function recordingOf(db: Database): Recording | undefined {
 }
 
 /**
- * The same client, which also records what it does, for `assertNoStaleReads`. Give it to your service instead of `db`. It records
- * at most 500 000 operations. Blobs are not recorded.
+ * Wraps a client so that its operations are recorded for `assertNoStaleReads`. Pass the result to your service instead of `db`.
+ * At most 500,000 operations are recorded, and blob operations are not included.
  */
 export function record(db: Database): Database {
   return recordedDatabase(db, recordingOf(db) ?? new Recording());
@@ -98,7 +99,7 @@ function recordedDatabase(db: Database, recording: Recording): Database {
       const result = await db.transaction(observed, options);
       const text = `transaction: ${steps}`;
       if (options?.readOnly !== true) {
-        // Its own entry, or a later one that this client has seen already.
+        // This is the transaction's own entry, or a later one that this client has already seen.
         recording.add({ kind: "write", text, invokedAt, index: db.seenIndex, node: 0 });
       } else if (served.node !== 0) {
         const { index, node } = served;
@@ -116,7 +117,7 @@ class Steps {
   readonly #texts: string[] = [];
   #count = 0;
 
-  /** Adds a statement if it succeeds; one that fails leaves nothing. Returns the same promise. */
+  /** Records a statement if it succeeds. Returns the same promise. */
   add<T>(result: Promise<T>, text: () => string): Promise<T> {
     const succeeded = () => {
       this.#count += 1;
@@ -230,7 +231,7 @@ function recordedStatement<R extends object>(
   });
 }
 
-/** The same object with other methods. A class with private fields cannot be copied. */
+/** Overrides methods of an object through a proxy, because an instance with private fields cannot be copied. */
 function override<T extends object>(object: T, methods: object): T {
   return new Proxy(object, {
     get(target, name) {
@@ -254,7 +255,7 @@ function textOf(sql: string, given: Given = []): string {
 
 let last = 0;
 
-/** The time. Strictly increasing, so that events of one turn keep their order. */
+/** Returns a strictly increasing timestamp, so that events in the same turn keep their order. */
 function tick(): number {
   last = Math.max(performance.now(), last + 1e-6);
   return last;

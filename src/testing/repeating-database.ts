@@ -1,7 +1,7 @@
 /**
  * A client whose transactions with `retries` run their function twice.
  *
- * A function that has side effects fails a service's tests this way, not its first conflict in production.
+ * This way, a function with side effects fails in a service's tests rather than on its first conflict in production.
  */
 
 import { Client } from "../client/client.ts";
@@ -50,10 +50,10 @@ class RepeatingDatabase extends Database {
       isRepeated = true;
       // A conflict discards errors too.
       await Promise.allSettled([(async () => run(tx))()]);
-      const message = "the function runs again, because this client has repeatTransactions";
+      const message = "the transaction is being rerun because repeatTransactions is enabled";
       throw new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "conflict" } });
     };
-    // The additional run uses none of the service's retries, unless it has the maximum.
+    // The extra run does not count against the service's retries, unless they are already at the maximum.
     return super.transaction(runTwice, { ...options, retries: Math.min(retries + 1, 100) });
   }
 }

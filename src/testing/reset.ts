@@ -1,4 +1,4 @@
-/** The steps of `TestCluster.reset` that remove what a test has left in a running cluster: requests, settings and data. */
+/** The steps of `TestCluster.reset` that remove the requests, settings and data that a test left behind. */
 
 import { Client } from "../client/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
@@ -6,10 +6,10 @@ import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../model/sett
 import { quoteName } from "../model/tokenizer.ts";
 import { FIRST_ADMIN } from "../model/users.ts";
 
-/** Ends the calls and transactions of a cluster's clients. */
+/** Cancels the calls and transactions of a cluster's clients. */
 export class Requests {
   readonly #admin: ClusterAdmin;
-  /** All clients of the cluster in this process, also those of the service. Only a client knows the calls that it will retry. */
+  /** All of the cluster's clients in this process, including the service's. Pending retries are visible only in the client. */
   readonly #clients = new Set<Client>();
   readonly #observe: (client: Client) => void;
 
@@ -24,9 +24,9 @@ export class Requests {
   }
 
   /**
-   * Cancels open transactions and iterators, which wait for their test.
+   * Cancels open transactions and iterators that the test abandoned.
    *
-   * @param isOverdue also cancels the requests that could end by themselves
+   * @param isOverdue whether to also cancel requests that could finish on their own
    * @returns whether nothing was in progress
    */
   async end(isOverdue: boolean): Promise<boolean> {
@@ -34,10 +34,10 @@ export class Requests {
     const wasIdle = isIdle();
     const requests = (await this.#admin.activity()).requests.filter(({ client }) => client !== "");
     const isDone = wasIdle && isIdle() && requests.length === 0;
-    // Also at the end: the function of a transaction can be suspended without a request.
+    // Interrupt even when idle, because a transaction's function can be suspended with no request in flight.
     if (isDone || isOverdue) for (const client of this.#clients) client.interrupt(INTERRUPTED);
     const cancelled = requests.filter(({ state }) => isOverdue || state === "idle");
-    // A request may have ended meanwhile.
+    // A request may have finished in the meantime.
     await Promise.allSettled(cancelled.map(({ id }) => this.#admin.cancel(id)));
     return isDone;
   }
@@ -69,12 +69,13 @@ export async function resetSettings(
 }
 
 /**
- * Indexes and triggers are dropped with their tables, and the tables of a virtual table with that one, which therefore comes
- * first. Children mostly come before their parents, which is faster; DROP TABLE checks no foreign keys.
+ * Lists the objects to drop. Indexes and triggers are dropped with their tables. Virtual tables come first because dropping one
+ * also drops its shadow tables. Child tables usually come before their parents, which is faster; DROP TABLE does not check
+ * foreign keys.
  */
 const OBJECTS = `SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'view')
   ORDER BY sql LIKE 'CREATE VIRTUAL %' DESC, rowid DESC`;
-/** Statements in one script. */
+/** Maximum number of statements per script. */
 const DROPS_MAX = 500;
 
 export async function dropEverything(db: Database): Promise<void> {

@@ -4,34 +4,34 @@ import type { Database } from "../client/index.ts";
 import { performance } from "../std/timers.ts";
 import { type Operation, recordingOf } from "./recorded-database.ts";
 
-/** Violations that a message describes. */
+/** Maximum number of violations described in the error message. */
 const SHOWN_MAX = 5;
 
-/** An operation that had finished before another one began, which did not have to see it. */
+/** An operation (`late`) that may not have seen another one (`missed`) that finished before it began. */
 interface Violation {
   readonly late: Operation;
   readonly missed: Operation;
 }
 
 /**
- * Checks that no recorded operation saw an older state of the database than one that had finished before it began. Give it all
- * clients of one cluster whose operations belong together.
+ * Asserts that no recorded operation saw an older database state than an operation that finished before it began. Pass all of
+ * the cluster's clients whose operations should be checked against each other.
  *
- * It compares log indexes and not results, so it also reports a read that was lucky, because what it missed did not concern it.
- * A write that failed may have taken effect or not, and is never a violation.
+ * The check compares log indexes rather than results, so it also reports stale reads whose results happened to be unaffected. A
+ * failed write may or may not have taken effect, and is never reported.
  *
- * @throws Error that shows the operations with their times
- * @throws TypeError without a database, or for one that does not come from `record`
+ * @throws Error listing the offending operations and their times
+ * @throws TypeError if no database is given, or if one was not returned by `record`
  */
 export function assertNoStaleReads(...databases: readonly [Database, ...Database[]]): void {
   if (databases.length === 0) {
-    throw new TypeError("assertNoStaleReads() needs the databases whose operations it checks");
+    throw new TypeError("assertNoStaleReads() requires at least one database to check");
   }
   const recordings = new Set(
     databases.map((db) => {
       const recording = recordingOf(db);
       if (recording !== undefined) return recording;
-      throw new TypeError("assertNoStaleReads() takes databases that record() has returned");
+      throw new TypeError("assertNoStaleReads() expects databases returned by record()");
     }),
   );
   const operations = [...recordings].flatMap((recording) => recording.operations);
@@ -47,7 +47,7 @@ export function findViolations(operations: readonly Operation[]): Violation[] {
   const returned = operations.toSorted((a, b) => a.returnedAt - b.returnedAt);
   const violations: Violation[] = [];
   let next = 0;
-  /** Of the finished operations, the latest write and the latest of all, by log index. */
+  /** The finished write and the finished operation of any kind with the highest log index. */
   let write: Operation | null = null;
   let any: Operation | null = null;
   for (const late of operations.toSorted((a, b) => a.invokedAt - b.invokedAt)) {
@@ -68,9 +68,9 @@ export function findViolations(operations: readonly Operation[]): Violation[] {
 
 function describe(violations: readonly Violation[], count: number): string {
   const shown = violations.slice(0, SHOWN_MAX).map(({ late, missed }) => {
-    const [verb, node] = late.kind === "read" ? ["saw", ` on node ${late.node}`] : ["became", ""];
+    const [verb, node] = late.kind === "read" ? ["saw", ` on node ${late.node}`] : ["produced", ""];
     const beforeMs = (late.invokedAt - missed.returnedAt).toFixed(1);
-    const what = missed.kind === "read" ? "had already seen" : "had become";
+    const what = missed.kind === "read" ? "had already seen" : "had written";
     return [
       `${timeOf(late.invokedAt)}  ${late.text}`,
       `              ${verb} the state after log entry ${late.index}${node}, but may have missed this:`,
@@ -80,14 +80,14 @@ function describe(violations: readonly Violation[], count: number): string {
   });
   const rest = violations.length - shown.length;
   return [
-    `stale reads: ${violations.length} of ${count} operations may have missed what had finished before they began`,
+    `stale reads: ${violations.length} of ${count} operations may have missed operations that finished before they began`,
     ...shown,
     ...(rest > 0 ? [`… and ${rest} more`] : []),
-    'Reads with consistency "stale" or "session" can do this. Use "linearizable", the default, where it matters.',
+    'Only "stale" and "session" reads can miss an earlier write. Use "linearizable", the default, where it matters.',
   ].join("\n\n");
 }
 
-/** As in the nodes' logs: HH:MM:SS.mmm, in UTC. */
+/** Formats a time as in the nodes' logs: HH:MM:SS.mmm, in UTC. */
 function timeOf(at: number): string {
   return new Date(performance.timeOrigin + at).toISOString().slice(11, 23);
 }

@@ -8,28 +8,28 @@ import type { Network } from "./network.ts";
 
 /** What all nodes of a cluster have in common. */
 export interface NodeSetup {
-  /** Has the data, logs and certificates of all nodes. */
+  /** Contains the data, logs and certificates of all nodes. */
   readonly dir: string;
   /** Whether to remove the directory at the end. */
   readonly isTemporary: boolean;
-  /** Further flags of `balsa serve`. */
+  /** Additional flags for `balsa serve`. */
   readonly args: readonly string[];
   readonly env: NodeJS.ProcessEnv;
   readonly tls: boolean;
-  /** Null: the nodes are connected directly. */
+  /** Null if the nodes are connected directly. */
   readonly network: Network | null;
 }
 
 const ENDING: readonly NodeJS.Signals[] = ["SIGKILL", "SIGTERM", "SIGINT"];
 
-/** Its links refuse connections while its process does not run. */
+/** A node whose links refuse connections while its process is not running. */
 export class TestNode extends NodeProcess {
   readonly #network: Network | null;
-  /** Its last process has ended by itself, with an error. */
+  /** Whether the last process exited on its own with an error. */
   hasFailed = false;
-  /** It has received SIGSTOP, and no SIGCONT since. */
+  /** Whether the process has received SIGSTOP and no SIGCONT since. */
   isPaused = false;
-  /** It has received a signal that ends it. */
+  /** Whether the process has received a signal that terminates it. */
   #isEnding = false;
   #hasOwnFlags = false;
 
@@ -50,7 +50,7 @@ export class TestNode extends NodeProcess {
   override start(more: readonly string[] = []): void {
     if (this.pid !== null) return;
     super.start(more);
-    // After the end of the cluster there is no network.
+    // The network is gone once the cluster has stopped.
     const listening = (isListening: boolean) => {
       this.#network?.listening(this.id, isListening).catch(() => undefined);
     };
@@ -72,12 +72,12 @@ export class TestNode extends NodeProcess {
     if (ENDING.includes(signal)) this.#isEnding = true;
   }
 
-  /** Whether its process runs, and is neither paused nor about to end. */
+  /** Whether the process is running and is neither paused nor about to exit. */
   get isUp(): boolean {
     return this.pid !== null && !this.isPaused && !this.#isEnding;
   }
 
-  /** Makes it run as at the cluster's start. Restarts it only if that is needed. */
+  /** Returns the node to the state in which the cluster started it, restarting it only if necessary. */
   async restore(): Promise<void> {
     if (this.#isEnding || this.#hasOwnFlags) await this.kill();
     if (this.isPaused) this.signal("SIGCONT");
@@ -85,7 +85,7 @@ export class TestNode extends NodeProcess {
   }
 }
 
-/** A test may have replaced a node by a plain `NodeProcess`. */
+/** Whether a node is running. A test may have replaced it with a plain `NodeProcess`. */
 export function isUp(node: NodeProcess): boolean {
   return node instanceof TestNode ? node.isUp : node.pid !== null;
 }
@@ -94,7 +94,10 @@ export function hasFailed(node: NodeProcess): boolean {
   return node instanceof TestNode && node.hasFailed;
 }
 
-/** Unsets the settings of nodes: with the `BALSA_ARCHIVE` of an app's .env file, a test would write to its backup. */
+/**
+ * Unsets all `BALSA_` variables. If it inherited `BALSA_ARCHIVE` from an app's .env file, a test would write to the real
+ * backup.
+ */
 function withoutSettings(): NodeJS.ProcessEnv {
   const names = Object.keys(process.env).filter((name) => name.startsWith("BALSA_"));
   return Object.fromEntries(names.map((name) => [name, undefined]));

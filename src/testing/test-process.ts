@@ -1,4 +1,4 @@
-/** Ties a test cluster to the process of the test: an idle cluster lets it end, and a test does not outlive its runner. */
+/** Ties a test cluster to the test process: an idle cluster lets the process exit, and a test cannot outlive its runner. */
 
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import type { Socket } from "node:net";
@@ -11,7 +11,7 @@ const WATCH_MS = 500;
 export class TestProcess {
   readonly #endpoints: () => readonly string[];
   readonly #onExit: () => void;
-  /** Connections of this process to the nodes. */
+  /** Connections from this process to the nodes. */
   readonly #sockets = new Set<Socket>();
   readonly #onSocket = (message: unknown) => {
     const { socket } = message as { readonly socket: Socket };
@@ -23,7 +23,10 @@ export class TestProcess {
   };
   readonly #watch: NodeJS.Timeout;
 
-  /** @param endpoints of the nodes. @param onExit called when the process ends before `release` */
+  /**
+   * @param endpoints returns the nodes' addresses
+   * @param onExit called if the process exits before `release`
+   */
   constructor(endpoints: () => readonly string[], onExit: () => void) {
     this.#endpoints = endpoints;
     this.#onExit = onExit;
@@ -33,15 +36,15 @@ export class TestProcess {
     this.#watch = setInterval(() => {
       // An idle client does not keep the process alive. Pending calls do, because each has a timer.
       for (const socket of this.#sockets) {
-        // Before its first byte, a socket of `fetch` cannot be recognized.
+        // A `fetch` socket cannot be recognized until it has written its first byte.
         if (socket.bytesWritten > 0 && !isHttp1(socket)) socket.unref();
       }
-      // A hanging test would outlive its killed test runner.
+      // Otherwise, a hung test would keep running after its runner is killed.
       if (runner !== null && process.ppid !== runner) process.kill(process.pid, "SIGKILL");
     }, WATCH_MS).unref();
   }
 
-  /** The cluster is stopped. */
+  /** Removes the hooks once the cluster has stopped. */
   release(): void {
     process.removeListener("exit", this.#onExit);
     unsubscribe(SOCKETS, this.#onSocket);
@@ -49,12 +52,12 @@ export class TestProcess {
   }
 }
 
-/** Whether this is a child process of a test runner: of node:test, or one with a channel, as of vitest and jest. */
+/** Whether this is a test runner's child process. node:test sets a variable, and Vitest and Jest open an IPC channel. */
 function isWorker(): boolean {
   return process.env["NODE_TEST_CONTEXT"] !== undefined || process.connected === true;
 }
 
-/** Whether `fetch` or node:http uses it. They let the process end by themselves when no request is open. */
+/** Whether the socket belongs to `fetch` or node:http, which already let the process exit when no request is open. */
 function isHttp1(socket: Socket): boolean {
   const symbols = Object.getOwnPropertySymbols(socket);
   const isFetch = symbols.some(({ description }) => description === "parser");

@@ -85,12 +85,12 @@ test.each<[string | undefined, RegExp]>([
   ["balsa://a?sslmode=require", /unknown parameter "sslmode".*tls\.ca=FILE/],
   ["balsa://a?tls=true", /unknown parameter "tls".*tls\.ca=FILE/],
   ["balsa://a?tls.ca=", /no value for the parameter "tls.ca"/],
-  ["balsa://a?tls.cert=c&tls.key=k", /needs the certificate of the CA/],
+  ["balsa://a?tls.cert=c&tls.key=k", /requires the CA certificate/],
   ["balsa://a?__proto__=1", /unknown parameter/],
   ["balsa://a?raw=true&raw=true", /"raw" twice/],
   ["balsa://a?discover=no", /true or false/],
   ["balsa://a?deadlineMs=5s", /"deadlineMs" must be an integer/],
-  [`balsa://:${TOKEN}@a`, /needs the option tls/],
+  [`balsa://:${TOKEN}@a`, /requires the tls option/],
   [`balsa://app:${TOKEN}@a`, /has a user name.*balsa:\/\/:TOKEN@HOST/],
 ])("URL %# is refused with %s", (url, message) => {
   expect(errorOf(() => connect(url)).message).toMatch(message);

@@ -57,7 +57,5 @@ test("a database that is not recorded is refused", async () => {
 
 test("a check without databases is refused, because it would always pass", () => {
   const none = [] as unknown as Parameters<typeof assertNoStaleReads>;
-  expect(() => assertNoStaleReads(...none)).toThrow(
-    "needs the databases whose operations it checks",
-  );
+  expect(() => assertNoStaleReads(...none)).toThrow("requires at least one database to check");
 });

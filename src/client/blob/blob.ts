@@ -5,7 +5,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Value } from "../../model/value.ts";
 import type { Client } from "../client.ts";
-import { type CallMethod, isToObserve, observe, observeIterator } from "../diagnostics.ts";
+import { type CallMethod, observe, observeIterator, shouldObserve } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";
@@ -69,7 +69,7 @@ export class BlobStore {
     source: BlobSource,
     options: BlobWriteOptions = {},
   ): Promise<WrittenBlob> {
-    if (isToObserve(this.#options)) {
+    if (shouldObserve(this.#options)) {
       return await this.#observe("blob.write", (store) => store.write(name, source, options));
     }
     const written = await this.#upload(name, source, options, (staged) => staged.publish());
@@ -83,7 +83,7 @@ export class BlobStore {
     source: BlobSource,
     options: BlobWriteOptions = {},
   ): Promise<StagedBlob> {
-    if (isToObserve(this.#options)) {
+    if (shouldObserve(this.#options)) {
       return await this.#observe("blob.stage", (store) => store.stage(name, source, options));
     }
     return this.#upload(name, source, options, async (staged) => staged);
@@ -122,7 +122,7 @@ export class BlobStore {
    * from `createReadStream`.
    */
   async read(blob: BlobRef, options: BlobReadOptions = {}): Promise<Buffer | undefined> {
-    if (isToObserve(this.#options))
+    if (shouldObserve(this.#options))
       return await this.#observe("blob.read", (store) => store.read(blob, options));
     const { call, maxBytes = this.#client.options.limits.resultBytes } = resolveBlobOptions(
       "blob.read",
@@ -178,7 +178,7 @@ export class BlobStore {
    * collected.
    */
   async delete(blob: BlobRef, options: CallOptions = {}): Promise<boolean> {
-    if (isToObserve(this.#options))
+    if (shouldObserve(this.#options))
       return await this.#observe("blob.delete", (store) => store.delete(blob, options));
     const call = resolveCallOptions(this.#options, options);
     const { where, arg } = checkRef(blob);

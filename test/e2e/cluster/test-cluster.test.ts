@@ -71,7 +71,7 @@ test("a partition replaces the one before, and refuses ids that no node has or t
   await cluster.connect().exec("INSERT INTO t VALUES (3)");
 
   await expect(cluster.partition([[1], [4]])).rejects.toThrow("no node 4: the nodes are 1, 2, 3");
-  await expect(cluster.partition([[1, 2], [2]])).rejects.toThrow("node 2 is in the groups");
+  await expect(cluster.partition([[1, 2], [2]])).rejects.toThrow("node 2 appears twice");
   await expect(cluster.cut({ from: 0 })).rejects.toThrow("no node 0");
   await expect(cluster.cut({ from: 1, to: 1 })).rejects.toThrow("from node 1 to itself");
 });
@@ -214,7 +214,7 @@ test("assertNoStaleReads() explains a stale read on an isolated node, and accept
         String.raw`${time} {2}SELECT count\(\*\) AS rows FROM t\n`,
         String.raw` +saw the state after log entry \d+ on node ${follower}, but[^]*\n`,
         String.raw`${time} {2}INSERT INTO t VALUES \(\?\) {2}\[ 6 \]\n`,
-        String.raw` +had become log entry \d+, and finished [\d.]+ ms before`,
+        String.raw` +had written log entry \d+, and finished [\d.]+ ms before`,
       ].join(""),
     ),
   );

@@ -53,7 +53,7 @@ test("an awaited template is executed once, and is recorded", async () => {
 });
 
 test("exec explains that it takes no parameters", async () => {
-  const message = /exec takes no parameters: use prepare/;
+  const message = /exec does not accept parameters: use prepare/;
   for (const args of [[5, "x"], 5, { id: 5 }] as never[]) {
     await expect(db.exec("DELETE FROM t WHERE id = :id", args)).rejects.toThrow(message);
     await expect(db.transaction((tx) => tx.exec("SELECT :id", args))).rejects.toThrow(message);
