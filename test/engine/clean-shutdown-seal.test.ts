@@ -190,7 +190,7 @@ describe("closing", () => {
     const { path, seal, leader } = begun();
     copyFileSync(path, `${path}.other`);
     renameSync(`${path}.other`, path);
-    expect(() => seal.checkSameFile()).toThrow("another file took its place");
+    expect(() => seal.checkSameFile()).toThrow("it was replaced by another file");
     expect(() => seal.close(leader.core)).toThrow(FileChanged);
     rmSync(path);
     expect(() => seal.checkSameFile()).toThrow("it was removed");

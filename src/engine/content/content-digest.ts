@@ -1,12 +1,12 @@
 /**
- * SHA-256 digest of a database's content, the same for any layout of its pages.
+ * Computes a SHA-256 digest of a database's content that does not depend on its page layout.
  *
  * The cluster logs this digest once a day (src/node/repair/content-check.ts). To compare a file with it, such as one restored
- * from an archive, bring the file to the state before the log entry that the check names, and call `readFileContent(path)`:
- * its `digest` must be the logged one. Any SQLite file will do, also a plain one that `balsa export` made.
+ * from an archive, bring the file to its state just before the check's log entry, and call `readFileContent(path)`.
+ * The resulting `digest` must match the logged one. This works on any SQLite file, including one made by `balsa export`.
  *
- * The digest covers the schema's text, `user_version`, `application_id` and every row of every table with its rowid, also of
- * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes and the layout of pages.
+ * The digest covers the schema text, `user_version`, `application_id` and every row of every table with its rowid, including
+ * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes or the page layout.
  *
  * It depends only on stored values, so it reads no views, virtual columns or virtual tables that may compute their rows. FTS5 is
  * covered by its own content and the terms of its index, R*Tree by its rows, and any other module by its shadow tables.
@@ -32,24 +32,24 @@ import {
 export interface TableContent {
   readonly name: string;
   readonly rows: number;
-  /** SHA-256, hex; or `unreadable: ` and SQLite's code. */
+  /** The table's hex SHA-256, or `unreadable: ` followed by SQLite's error code. */
   readonly hash: string;
-  /** Was only read because of the option `beneath`. */
+  /** True if the table was read only because of the `beneath` option. */
   readonly isBeneath?: boolean;
 }
 
 export interface Content {
   /** Covers the schema's text, user_version and application_id. */
   readonly schemaHash: string;
-  /** Sorted by name. */
+  /** The tables, sorted by name. */
   readonly tables: readonly TableContent[];
-  /** Covers everything: equal if and only if the content is equal. */
+  /** A digest of everything, which is equal for two databases if and only if their content is equal. */
   readonly digest: string;
 }
 
 interface TableInfo {
   readonly name: string;
-  /** Of a virtual table; null: the table is stored. */
+  /** The module of a virtual table, or null for an ordinary table. */
   readonly module: string | null;
   readonly isBeneath?: boolean;
 }
@@ -57,22 +57,22 @@ interface TableInfo {
 export interface ReadTablesOptions {
   /**
    * Includes shadow tables and Balsa's sessions. They are equal on all nodes of a cluster, but not in an exported file.
-   * Default false.
+   * Defaults to false.
    */
   readonly beneath?: boolean;
-  /** Receives the number of rows read of the current table, every few thousand rows. */
+  /** Called every few thousand rows with the number of rows read so far from the current table. */
   progress?(table: string, rows: number): void;
 }
 
 const OWN = "name NOT IN ('balsa_meta', 'balsa_session')";
-/** Codes of a damaged file or disk. */
+/** Error codes that indicate a damaged file or disk. */
 const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)/;
 /** Modules whose rows are exactly what their shadow tables store. */
 const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
 const PROGRESS_ROWS = 4_096;
 export const SCHEMA_NAME = "(schema)";
 
-/** Reads the content in one transaction, or in the one that is open. */
+/** Reads the content in the open transaction, or in a new one if none is open. */
 export function readContent(database: Database.Database): Content {
   const began = !database.inTransaction;
   if (began) database.exec("BEGIN");
@@ -91,7 +91,7 @@ function digestOf([schema, ...tables]: readonly TableContent[]): string {
   return digest.digest("hex");
 }
 
-/** @param tables from `readTables` with `beneath` */
+/** Computes the digests of tables that `readTables` returned with the `beneath` option. */
 export function digestsOf(tables: readonly TableContent[]): ContentDigests {
   const isWhole = !tables.some(({ hash }) => hash.startsWith("unreadable"));
   const content = isWhole ? digestOf(tables.filter(({ isBeneath }) => isBeneath !== true)) : "";
@@ -108,7 +108,7 @@ export function readFileContent(path: string, extensions: readonly Extension[] =
   }
 }
 
-/** Reads the schema, then the tables by name, within the open transaction. */
+/** Reads the schema and then the tables in name order, within the open transaction. */
 export function* readTables(
   database: Database.Database,
   { beneath = false, progress }: ReadTablesOptions = {},
@@ -143,7 +143,7 @@ export function* readTables(
   }
 }
 
-/** Returns an error as the content of a damaged table. */
+/** Reads a table, and reports a corruption error as its content instead of throwing. */
 function readable(name: string, read: () => TableContent): TableContent {
   try {
     return read();
@@ -152,7 +152,7 @@ function readable(name: string, read: () => TableContent): TableContent {
   }
 }
 
-/** @throws `error` if it is not about the content, such as a lack of memory */
+/** Describes an unreadable table. @throws `error` if it is unrelated to the content, such as running out of memory */
 export function unreadable(name: string, error: unknown): TableContent {
   if (!isSqliteError(error) || (isFault(error.code) && !DAMAGE.test(error.code))) throw error;
   return { name, rows: 0, hash: `unreadable: ${error.code}` };
@@ -173,7 +173,7 @@ function hashSchema(database: Database.Database): TableContent {
   return { name: SCHEMA_NAME, rows, hash: sum.finish() };
 }
 
-/** Leaves out the shadow tables of FTS5 and R*Tree, whose layout depends on the order of the writes. */
+/** Lists the tables, except for the shadow tables of FTS5 and R*Tree, whose layout depends on the order of the writes. */
 function listTables(database: Database.Database): TableInfo[] {
   const tables = database
     .prepare<unknown[], { name: string; type: string; sql: string }>(
@@ -198,7 +198,7 @@ function listTables(database: Database.Database): TableInfo[] {
   });
 }
 
-/** An FTS5 table with external content, or without content, has no such table. */
+/** Matches the content table of an FTS5 table. External-content and contentless tables do not have one. */
 function isContentOf(fts5: string): (name: string) => boolean {
   return (name) => name.toLowerCase() === `${fts5}_content`.toLowerCase();
 }
@@ -240,7 +240,7 @@ function indexOf(
     `CREATE VIRTUAL TABLE temp.${vocabulary} USING fts5vocab('main', ${quoteText(name)}, 'instance')`,
   );
   try {
-    // The columns that an index with less detail lacks are NULL.
+    // Columns that an index with a lower `detail` level lacks are NULL.
     const select = `SELECT term, doc, col, "offset" FROM temp.${vocabulary}`;
     return hashSelect(database, index, select, progress);
   } finally {
@@ -248,7 +248,7 @@ function indexOf(
   }
 }
 
-/** Hashes the rows, or the error if they cannot be read on any node. */
+/** Hashes the rows, or hashes the error if it would occur on every node. */
 function hashSelect(
   database: Database.Database,
   name: string,
@@ -259,7 +259,7 @@ function hashSelect(
   let rows = 0;
   try {
     for (const row of rowsOf(database, select)) {
-      // Exact bytes are compared in the shadow tables.
+      // The exact bytes are compared through the shadow tables.
       sum.bytes.plain(row, true);
       rows += 1;
       if (rows % PROGRESS_ROWS === 0) progress(rows);
@@ -271,7 +271,7 @@ function hashSelect(
   return { name, rows, hash: sum.finish() };
 }
 
-/** Is it an error of the table, not of the file or the machine? */
+/** Whether an error is caused by the table itself, rather than by the file or the host. */
 function isOfTable(code: string): boolean {
   return code === "SQLITE_ERROR" || code === "SQLITE_CORRUPT_VTAB";
 }

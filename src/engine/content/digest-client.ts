@@ -1,7 +1,7 @@
 /**
  * Starts and stops the process that reads a node's whole content (digest-main.ts).
  *
- * The process opens its snapshot on request. It is killed if the caller cancels, or if the WAL grows too long meanwhile.
+ * The process opens its snapshot on request. It is killed if the caller cancels, or if the WAL grows too large during the read.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -18,11 +18,11 @@ export interface DigestParts {
   ended(child: EngineProcess): void;
 }
 
-/** Limit of the WAL: what is written while a snapshot is read stays in it. */
+/** The maximum WAL size. Everything that is written while a snapshot is being read stays in the WAL. */
 export const WAL_BYTES_MAX = 4 * 1024 ** 3;
-/** Time limit for the caller to request the snapshot. */
+/** How long the caller may take to request the snapshot. */
 const OPEN_MS_MAX = 60_000;
-/** Interval of progress messages and of checks of the WAL's size. */
+/** The interval between progress messages and between checks of the WAL's size. */
 const CHECK_MS = 1_000;
 
 export function startDigest(
@@ -83,6 +83,6 @@ export function startDigest(
 function tooOld(walBytes: number): BalsaError {
   const message =
     `the WAL has grown to ${walBytes} bytes during the comparison; ` +
-    "compare the nodes when less is written";
+    "compare the nodes when there are fewer writes";
   return new BalsaError("SNAPSHOT_TOO_OLD", message);
 }

@@ -1,5 +1,5 @@
 /**
- * Process that reads the whole content of the database, for a comparison with other nodes.
+ * The process that reads the whole content of the database, for comparison with other nodes.
  *
  * It opens the file, waits for `open`, and reads everything in one transaction, table by table.
  */
@@ -21,14 +21,14 @@ import {
 import { findDamage } from "./find-damage.ts";
 
 const BUSY_TIMEOUT_MS = 1_000;
-/** Between two messages of progress. */
+/** The interval between progress messages. */
 const PROGRESS_MS = 500;
-/** Lines of damage that are reported. */
+/** Maximum number of integrity check lines to report. */
 const DAMAGE_LINES_MAX = 100;
-/** Leaves the processor to the node and its writer. */
+/** A low priority, which leaves the CPU to the node and its writer. */
 const NICE = 10;
 
-/** @param deep also runs SQLite's integrity check */
+/** Computes the digest and exits. With `deep`, it also runs SQLite's integrity check. */
 export function runDigestTask(given: ChildArguments, path: string, deep: boolean): never {
   let mayOpen = false;
   const channel = new ChildChannel((type) => {
@@ -59,7 +59,7 @@ function readIndex(database: Database.Database): { index: number; term: number }
       `SELECT applied_index AS "index", applied_term AS term FROM main.balsa_meta`,
     )
     .get();
-  if (found === undefined) throw new Error("balsa_meta is empty: not a database of Balsa's");
+  if (found === undefined) throw new Error("balsa_meta is empty: this is not a Balsa database");
   return found;
 }
 

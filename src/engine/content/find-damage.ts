@@ -2,7 +2,7 @@
  * Finds damage in a database file: pages and records that cannot be read, and indexes that differ from their tables.
  *
  * SQLite's checks also evaluate constraints and generated columns, which can fail in an intact file: `ADD COLUMN` does not try
- * every expression on existing rows, and a CHECK may depend on the time. Such a failure is no damage, and the search continues.
+ * every expression on existing rows, and a CHECK may depend on the time. Such a failure is not damage, so the search continues.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -10,20 +10,20 @@ import { quoteName, tokenize } from "../../model/tokenizer.ts";
 import { isFault, isSqliteError } from "../engine-fault.ts";
 import { describeTable } from "./table-reader.ts";
 
-/** `integrity_check` also compares the indexes with their tables. */
+/** The check to run. `integrity_check` also compares the indexes with their tables. */
 type Check = "quick_check" | "integrity_check";
 
-/** The largest limit that SQLite accepts: each row may violate a constraint. */
+/** The largest limit that SQLite accepts. It is needed because every row may violate a constraint. */
 const LINES_MAX = 2 ** 31 - 1;
-/** SQLite's fixed limit for the check of one table. */
+/** SQLite's fixed limit on the output when checking a single table. */
 const TABLE_LINES_MAX = 100;
-/** An index that does not fit its external content, or has no content to compare. The file is intact. */
+/** Matches a full-text index that disagrees with its external content, or has no content to compare. The file is intact. */
 const FULL_TEXT = /^(malformed|unable to validate the) inverted index for FTS/;
-/** A value that violates NOT NULL or the type of its column. */
+/** Matches a value that violates NOT NULL or its column's type. */
 const CONSTRAINT = /^(NULL|NUMERIC|TEXT|non-[A-Z]+) value in /;
 
 /**
- * Yields a line for each damage.
+ * Yields one line for each problem found.
  * @throws SqliteError if the file cannot be read, or its schema needs an extension that is not loaded
  */
 export function* findDamage(database: Database, check: Check): Generator<string> {
@@ -36,7 +36,7 @@ export function* findDamage(database: Database, check: Check): Generator<string>
   }
 }
 
-/** One table that fails prevents the check of the others, so they are then checked one by one. */
+/** Runs the check. If one table's failure aborts it, falls back to checking the tables one by one. */
 function* linesOf(database: Database, check: Check): Generator<string> {
   const prepare = (argument: number | string) =>
     database.prepare<[], string>(`PRAGMA main.${check}(${argument})`).pluck();
@@ -59,7 +59,7 @@ function* linesOf(database: Database, check: Check): Generator<string> {
   }
 }
 
-/** Yields the statement's lines. @returns their number; null: an expression or a virtual table failed */
+/** Yields the statement's lines. @returns the number of lines, or null if an expression or a virtual table failed */
 function* untilFailure(prepare: () => Statement<[], string>): Generator<string, number | null> {
   let count = 0;
   try {
@@ -76,13 +76,13 @@ function* untilFailure(prepare: () => Statement<[], string>): Generator<string, 
 
 interface IndexRow {
   readonly name: string;
-  /** Null: the index of a PRIMARY KEY or UNIQUE constraint. */
+  /** The CREATE INDEX statement, or null for the index of a PRIMARY KEY or UNIQUE constraint. */
   readonly sql: string | null;
-  /** 1: it holds the rows of a table without rowids. */
+  /** 1 if the index holds the rows of a WITHOUT ROWID table. */
   readonly isTable: number;
 }
 
-/** Compares each index with its table, and evaluates only the expressions that the index contains. */
+/** Compares each index with its table, evaluating only the expressions that the index contains. */
 function* compareIndexes(database: Database, table: string): Generator<string> {
   const indexes = database
     .prepare<[string], IndexRow>(
@@ -110,7 +110,7 @@ function* compareIndexes(database: Database, table: string): Generator<string> {
   }
 }
 
-/** The terms of CREATE INDEX without ASC and DESC, and its WHERE clause, if any. */
+/** Splits CREATE INDEX into its terms, without ASC and DESC, and its WHERE clause, if any. */
 function splitIndex(sql: string): { terms: string[]; where: string } {
   const terms: string[][] = [];
   const where: string[] = [];

@@ -1,9 +1,9 @@
-/** Encodes rows for hashing: each value with its type and length, so that different rows have different bytes. */
+/** Encodes rows for hashing. Each value is prefixed with its type and length, so that different rows have different bytes. */
 
 const BUFFER_BYTES = 64 * 1024;
-/** Type and length. */
+/** The size of a value's header, which holds its type and length. */
 const HEAD_BYTES = 5;
-/** Free space that a head needs: a number may follow it. */
+/** The buffer space needed for a header and a number that may follow it. */
 const HEAD_ROOM = HEAD_BYTES + 8;
 const KIND = { row: 0, null: 1, integer: 2, real: 3, text: 4, blob: 5 } as const;
 /** A decoder replaces invalid UTF-8 with this character. */
@@ -13,7 +13,7 @@ export class RowBytes {
   readonly #sink: (bytes: Uint8Array) => void;
   readonly #buffer = Buffer.allocUnsafe(BUFFER_BYTES);
   #at = 0;
-  /** Bytes encoded so far. */
+  /** The number of bytes encoded so far. */
   total = 0;
 
   constructor(sink: (bytes: Uint8Array) => void) {
@@ -36,7 +36,7 @@ export class RowBytes {
     return true;
   }
 
-  /** Encodes values with text as blobs, each followed by SQLite's name of its type. */
+  /** Encodes values whose text was read as blobs. Each value is followed by SQLite's name for its type. */
   exact(row: readonly unknown[]): void {
     this.#head(KIND.row, row.length / 2);
     for (let at = 0; at < row.length; at += 2) {
@@ -65,10 +65,10 @@ export class RowBytes {
   }
 
   #text(value: string): void {
-    // A unit of UTF-16 takes three bytes at most.
+    // A UTF-16 code unit takes at most three bytes in UTF-8.
     const room = HEAD_ROOM + value.length * 3;
     if (room > BUFFER_BYTES) return this.#bytes(KIND.text, Buffer.from(value));
-    // The head is written after the text, and must not flush then.
+    // Flush now, because the header is written after the text and must not trigger a flush.
     if (this.#at + room > BUFFER_BYTES) this.flush();
     const begin = this.#at + HEAD_BYTES;
     const size = this.#buffer.write(value, begin);
@@ -86,7 +86,7 @@ export class RowBytes {
     this.#at += value.length;
   }
 
-  /** Writes type and length. */
+  /** Writes a value's type and length. */
   #head(kind: number, length: number): void {
     if (this.#at + HEAD_ROOM > BUFFER_BYTES) this.flush();
     this.#buffer[this.#at] = kind;

@@ -1,7 +1,7 @@
 /**
  * Reads all stored rows of a table in key order, for hashing.
  *
- * Text is read as strings, which is fast, up to the first row with invalid UTF-8; from there as blobs.
+ * Text is read as strings, which is fast, until a row with invalid UTF-8 is found. From then on it is read as blobs.
  */
 
 import type { Database } from "better-sqlite3";
@@ -17,11 +17,11 @@ import {
   selectRows,
 } from "./table-reader.ts";
 
-/** Bytes of a large value that are read at once. */
+/** The number of bytes of a large value that are read at a time. */
 const PIECE_BYTES = 8 * 1024 * 1024;
 const PROGRESS_ROWS = 4_096;
 
-/** @returns the number of rows. `progress` receives it every few thousand rows. */
+/** Reads all rows, calling `progress` every few thousand rows. @returns the number of rows */
 export function readRows(
   database: Database,
   table: StoredTable,
@@ -48,7 +48,7 @@ export function readRows(
     }
     if (!mustReread) return rows;
     mode = "exact";
-    // Without a key, reading starts from the first row again.
+    // Without a key, reading has to restart from the first row.
     if (table.key.length === 0) rows = 0;
   }
 }
@@ -75,7 +75,7 @@ function* joined(parts: IterableIterator<unknown[]>[]): Generator<unknown[]> {
   }
 }
 
-/** Reads the large values of a row in pieces; the row has a mark in their place. */
+/** Reads a row's large values in pieces. The row itself contains a placeholder for each of them. */
 function readLarge(
   database: Database,
   table: StoredTable,

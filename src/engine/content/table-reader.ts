@@ -1,4 +1,4 @@
-/** Builds SQL that reads a table's rows as they are stored, in key order, from any key on. */
+/** Builds SQL that reads a table's rows exactly as they are stored, in key order, starting from any key. */
 
 import type { Database } from "better-sqlite3";
 import { anyName, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
@@ -8,24 +8,24 @@ export type StoredValue =
   | (null | bigint | number | string | Uint8Array)
   | { readonly text: Uint8Array };
 
-/** The rowid, or a column of the primary key of a table without rowids. */
+/** The rowid, or one primary key column of a WITHOUT ROWID table. */
 export interface KeyPart {
   readonly sql: string;
   readonly collation: string;
   readonly isDescending: boolean;
-  /** Position among the values. */
+  /** The position of this part among the row's values. */
   readonly at: number;
 }
 
 export interface StoredTable {
   readonly name: string;
-  /** Empty if columns use all names of the rowid. The rows are still in order. */
+  /** The key, which is empty if columns shadow every name of the rowid. The rows are still returned in order. */
   readonly key: readonly KeyPart[];
-  /** SQL expressions of all stored columns. */
+  /** SQL expressions for all stored columns. */
   readonly values: readonly string[];
 }
 
-/** `plain`: text as strings, which loses invalid UTF-8. `exact`: text as blobs, and each value followed by its type. */
+/** `plain` reads text as strings, which loses invalid UTF-8. `exact` reads text as blobs, and adds each value's type. */
 export type ReadMode = "plain" | "exact";
 
 interface ColumnRow {
@@ -42,23 +42,23 @@ interface KeyRow {
 }
 
 export const ROWID_NAMES = ["rowid", "_rowid_", "oid"];
-/** Ordinary and stored generated columns. */
+/** Selects ordinary columns and stored generated columns. */
 const STORED = "hidden IN (0, 3)";
 /** Larger values are read in pieces, because they may not fit into memory. */
 export const LARGE_BYTES = 16 * 1024 * 1024;
-/** SQLite's limit. A row with its key and types may need several selects. */
+/** SQLite's limit on result columns. A row with its key and types may therefore need several SELECT statements. */
 const RESULT_COLUMNS_MAX = 2_000;
-/** Read instead of a large value, followed by its type and length. */
+/** The placeholder that is read instead of a large value, followed by the value's type and length. */
 const LARGE_MARK = "a large value: ";
 
-/** The module in CREATE VIRTUAL TABLE, in lower case. */
+/** Returns the module name from CREATE VIRTUAL TABLE, in lower case. */
 export function moduleOf(sql: string): string {
   const tokens = tokenize(sql);
   const using = tokens.findIndex((token) => wordOf(sql, token) === "using");
   return anyName(sql, tokens[using + 1]) ?? "";
 }
 
-/** Names of all tables with stored rows, including shadow tables, without `balsa_meta`. */
+/** Returns the names of all tables with stored rows, including shadow tables but excluding `balsa_meta`. */
 export function storedNames(database: Database): string[] {
   return database
     .prepare<unknown[], string>(
@@ -68,7 +68,7 @@ export function storedNames(database: Database): string[] {
     .all();
 }
 
-/** @returns null if there is no such table */
+/** Describes a table. @returns null if there is no such table */
 export function describeTable(database: Database, name: string): StoredTable | null {
   const columns = database
     .prepare<unknown[], ColumnRow>(
@@ -122,7 +122,7 @@ function primaryKey(database: Database, table: string, columns: readonly ColumnR
   }));
 }
 
-/** SQL that names the rowid in a table of these columns; undefined if they have taken all its names. */
+/** Returns a name that refers to the rowid in a table with these columns, or undefined if they shadow all of its names. */
 export function rowidName(
   columns: readonly Pick<ColumnRow, "name" | "type" | "pk">[],
 ): string | undefined {
@@ -135,8 +135,8 @@ export function rowidName(
 }
 
 /**
- * Selects the rows after a key, whose values are the parameters (`rowArguments`). A table of many columns takes several
- * statements, to be read side by side: each gives the next columns of the same rows.
+ * Selects the rows after a key, which is passed as parameters (`rowArguments`). A table with many columns needs several
+ * statements that are read side by side, each returning the next columns of the same rows.
  */
 export function selectRows(
   table: StoredTable,
@@ -180,7 +180,10 @@ function exact(sql: string): string[] {
   return [`CASE ${isLarge} ${asBlob} ELSE ${sql} END`, `typeof(${sql})`];
 }
 
-/** Condition for rows after a key. A comparison of row values uses the b-tree, but needs columns of one direction. */
+/**
+ * Builds the condition for rows after a key. A row value comparison can use the b-tree, but only if all columns sort the
+ * same way.
+ */
 function isAfter(key: readonly KeyPart[], after: readonly StoredValue[]): string {
   const [first] = key;
   const columns = key.map(({ sql, collation }) => `${sql} COLLATE ${quoteName(collation)}`);
@@ -207,7 +210,7 @@ function isText(value: StoredValue): value is { readonly text: Uint8Array } {
   return typeof value === "object" && value !== null && "text" in value;
 }
 
-/** Selects a piece of a value as a blob. Parameters: the row's key, the piece's length, and its first byte from 1. */
+/** Selects a piece of a value as a blob. The parameters are the row's key, the piece's length, and its 1-based offset. */
 export function selectPiece(
   { name, key }: StoredTable,
   sql: string,
@@ -224,7 +227,7 @@ export function isLargeMark(value: string): boolean {
   return value.startsWith(LARGE_MARK);
 }
 
-/** Numbered parameters of `selectRows` and `selectPiece`. */
+/** Builds the numbered parameters for `selectRows` and `selectPiece`. */
 export function rowArguments(values: readonly StoredValue[]): { [number: number]: unknown } {
   return Object.fromEntries(
     values.map((value, at) => [at + 1, isText(value) ? value.text : value]),

@@ -1,4 +1,4 @@
-/** Operations of SQLite on a whole database file, with what Balsa needs besides. */
+/** Wrappers around SQLite operations that act on a whole database file. */
 
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
@@ -29,7 +29,7 @@ export function checkAndDigest(
 
 type SchemaRow = [rowid: bigint, type: string, name: string];
 
-/** Writes a copy without free pages to `path`. The rows of all tables, also of the schema, keep their rowids. */
+/** Writes a copy without free pages to `path`. The rows of all tables, including the schema table, keep their rowids. */
 export function vacuumInto(database: Database.Database, path: string): void {
   createPrivateFile(path);
   database.prepare("VACUUM INTO ?").run(path);
@@ -46,7 +46,7 @@ export function vacuumInto(database: Database.Database, path: string): void {
   }
 }
 
-/** VACUUM moves views and triggers after the tables, but ANALYZE and reads of the schema depend on its order. */
+/** Restores the schema's order, which ANALYZE and schema queries depend on. VACUUM moves views and triggers after the tables. */
 function restoreSchemaOrder(copy: Database.Database, rows: readonly SchemaRow[]): void {
   copy.unsafeMode(true);
   copy.pragma("writable_schema = ON");
@@ -58,7 +58,7 @@ function restoreSchemaOrder(copy: Database.Database, rows: readonly SchemaRow[])
   const places = new Map(moved.map(([rowid, type, name]) => [`${type} ${name}`, rowid]));
   const move = copy.prepare("UPDATE main.sqlite_schema SET rowid = ? WHERE rowid = ?");
   copy.transaction(() => {
-    // First out of the way of the others.
+    // Negate the rowids first, so that the new ones cannot collide with them.
     copy.exec("UPDATE main.sqlite_schema SET rowid = -rowid");
     for (const [rowid, type, name] of rows) move.run(rowid, places.get(`${type} ${name}`));
   })();

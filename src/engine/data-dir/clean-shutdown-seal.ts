@@ -30,9 +30,9 @@ import { decodeSettings, encodeSettings } from "../state-machine/cluster-setting
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
 
-/** Format of both files. */
+/** The format version of both files. */
 const VERSION = 1;
-/** The file's time is set back by this, so that no write produces the same, even with a resolution of seconds. */
+/** The file's modification time is set back by this much, so that no write can reproduce it, even at one-second resolution. */
 const MARK_BEHIND_S = 3;
 const MICROSECONDS = 1_000_000;
 
@@ -44,15 +44,15 @@ interface FileFacts {
 
 export class FileSeal {
   readonly #path: string;
-  /** Inode of the file that the writer has open. */
+  /** The inode of the file that the writer has open. */
   #inode: bigint | null = null;
-  /** Size at the last check. */
+  /** The file's size at the last check. */
   #bytes = 0n;
 
-  /** Called before each step on the disk. Tests throw in it to simulate a crash. */
+  /** Called before each disk operation. Tests throw from it to simulate a crash. */
   onStep: (step: string) => void = () => {};
 
-  /** @param path of the database file */
+  /** @param path the path of the database file */
   constructor(path: string) {
     this.#path = path;
   }
@@ -63,9 +63,9 @@ export class FileSeal {
     const text = this.#read(SEAL_SUFFIX);
     const seal = parse(text ?? "");
     if (changed !== null) {
-      // Its existence is enough: the content may be missing.
+      // The marker's existence is enough, because its content may be missing.
       const { what, state } = parse(changed) ?? {};
-      const words = typeof what === "string" ? what : "an earlier start or run has found that";
+      const words = typeof what === "string" ? what : "the change was detected earlier";
       return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
     }
     if (text === null) return { kind: "unsealed" };
@@ -81,7 +81,7 @@ export class FileSeal {
 
   /**
    * Removes the seal durably before the writer opens the database, or records that the file was changed.
-   * The caller holds the writer's lock.
+   * The caller must hold the writer's lock.
    */
   break(): FileCheck {
     const found = this.check();
@@ -90,7 +90,7 @@ export class FileSeal {
     return found;
   }
 
-  /** Call it after the writer opened the database. */
+  /** Records the file's identity. Call this after the writer has opened the database. */
   opened(): void {
     const facts = this.#facts();
     this.#inode = facts?.inode ?? null;
@@ -102,7 +102,7 @@ export class FileSeal {
     const facts = this.#facts();
     if (facts === null) throw new FileChanged("it was removed while the node had it open");
     if (this.#inode !== null && facts.inode !== this.#inode) {
-      throw new FileChanged("another file took its place while the node had it open");
+      throw new FileChanged("it was replaced by another file while the node had it open");
     }
     if (facts.bytes === 0n && this.#bytes > 0n) {
       throw new FileChanged("it was emptied while the node had it open");
@@ -110,7 +110,7 @@ export class FileSeal {
     this.#bytes = facts.bytes;
   }
 
-  /** Records that the file was changed. @param state before the change, if known */
+  /** Records that the file was changed. @param state the state before the change, if known */
   note(what: string, state: EngineState | null): void {
     try {
       const note = { version: VERSION, what, state: state === null ? null : toJson(state) };
@@ -120,7 +120,7 @@ export class FileSeal {
     }
   }
 
-  /** Accepts the file as it is. Durable. */
+  /** Durably accepts the file as it is. */
   forget(): void {
     this.#remove(CHANGED_SUFFIX);
     this.#remove(SEAL_SUFFIX);
@@ -128,7 +128,7 @@ export class FileSeal {
 
   /**
    * Closes the database and seals the file.
-   * @returns why the file has no seal; null if it has one
+   * @returns the reason that the file could not be sealed, or null if it was sealed
    * @throws FileChanged if another program has written to it
    */
   close(
@@ -160,30 +160,30 @@ export class FileSeal {
     }
   }
 
-  /** Sets a random time on the file: two writes within one tick of the clock would leave the same time. */
+  /** Sets a random modification time, because two writes within one clock tick would leave the same time. */
   #mark(): FileFacts {
     const second = Math.floor(Date.now() / 1_000) - MARK_BEHIND_S;
     try {
       utimesSync(this.#path, second, second + randomInt(MICROSECONDS) / MICROSECONDS);
     } catch {
-      // The file belongs to another user: keep the time of the last write.
+      // The file belongs to another user, so keep the time of the last write.
     }
     const facts = this.#facts();
     if (facts === null) throw new FileChanged("it was removed while the node had it open");
     return facts;
   }
 
-  /** Describes the difference; null if there is none. */
+  /** Describes how the file differs from its seal, or returns null if it does not. */
   #difference(bytes: string, modifiedNs: string): string | null {
     const facts = this.#facts();
     if (facts === null) return "it does not exist";
     if (String(facts.bytes) !== bytes) return `it has ${facts.bytes} bytes instead of ${bytes}`;
     for (const suffix of ["-wal", "-journal"]) {
       const size = fileSize(this.#path + suffix);
-      if (size > 0) return `${this.#path}${suffix} has ${size} bytes, and the node left none there`;
+      if (size > 0) return `${this.#path}${suffix} has ${size} bytes, but the node left it empty`;
     }
     if (String(facts.modifiedNs) === modifiedNs) return null;
-    return `it was last written at ${time(facts.modifiedNs)}, and not by the node, which left the mark ${time(modifiedNs)}`;
+    return `it was last written at ${time(facts.modifiedNs)}, but the node had left its modification time at ${time(modifiedNs)}`;
   }
 
   #facts(): FileFacts | null {
@@ -224,14 +224,14 @@ export class FileSeal {
     }
   }
 
-  /** On a full disk an empty file may still be created. */
+  /** Records the change as an empty file, which can usually be created even on a full disk. */
   #noteWithoutRoom(): void {
     try {
       const { O_CREAT, O_WRONLY } = constants;
       closeSync(openSync(this.#path + CHANGED_SUFFIX, O_CREAT | O_WRONLY, PRIVATE_FILE));
       syncPathNow(dirname(this.#path));
     } catch {
-      // The next start notices the change by the seal, if there is one.
+      // The next startup will detect the change from the seal, if there is one.
     }
   }
 
@@ -256,7 +256,7 @@ function parse(text: string): { readonly [name: string]: unknown } | null {
   }
 }
 
-/** Integers are stored as text, because nanoseconds exceed the range of a number. */
+/** Whether a value is an integer stored as text. Text is used because nanoseconds exceed the range of a number. */
 function isNumber(given: unknown): given is string {
   return typeof given === "string" && /^[0-9]{1,20}$/.test(given);
 }
@@ -267,7 +267,7 @@ function toJson(state: EngineState): object {
   return { ...rest, configuration: text, settings: encodeSettings(settings) };
 }
 
-/** @returns null if it cannot be read */
+/** Parses a stored state. @returns null if it is invalid */
 function toState(given: unknown): EngineState | null {
   try {
     const found = given as {

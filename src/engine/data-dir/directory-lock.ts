@@ -1,8 +1,8 @@
 /**
- * Lock that admits one node per data directory.
+ * A lock that allows only one node per data directory.
  *
  * Node.js has no flock, so this is an exclusive transaction on an empty SQLite file.
- * The kernel releases it when the process ends.
+ * The kernel releases the lock when the process exits.
  */
 
 import { chmodSync, existsSync } from "node:fs";
@@ -20,7 +20,10 @@ export class DirectoryLock {
     this.#database = database;
   }
 
-  /** @throws BalsaError UNAVAILABLE when another process holds it, the directory cannot be written or SQLite cannot be loaded. */
+  /**
+   * Acquires the lock. @throws BalsaError UNAVAILABLE if it is held, the directory is not writable, or SQLite cannot be
+   * loaded
+   */
   static take(dir: string): DirectoryLock {
     const path = join(dir, "node.lock");
     let database: Database.Database | undefined;
@@ -48,6 +51,6 @@ function refusal(dir: string, error: unknown): BalsaError {
   const busy = code.startsWith("SQLITE_BUSY");
   const message = busy
     ? `the data directory ${dir} is in use by another process; stop it, or choose another --dir`
-    : `the data directory ${dir} cannot be used: ${messageOf(error)}; check that it exists and may be written`;
+    : `the data directory ${dir} cannot be used: ${messageOf(error)}; check that it exists and is writable`;
   return new BalsaError("UNAVAILABLE", message, { cause: error });
 }

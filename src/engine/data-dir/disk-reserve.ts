@@ -1,7 +1,7 @@
 /**
- * Measures the space of a data directory, and keeps its file `reserve` (docs/decisions/full-disks.md).
+ * Measures the free space of a data directory, and maintains its `reserve` file (docs/decisions/full-disks.md).
  * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit,
- * or if it cannot start without.
+ * or if it cannot start otherwise.
  */
 
 import { randomBytes } from "node:crypto";
@@ -12,11 +12,11 @@ import type { DataDisk, DiskUsage } from "../../ports/environment.ts";
 import { fileSize, PRIVATE_FILE } from "../../std/files.ts";
 
 const MIB = 1024 * 1024;
-/** Half of it holds the writer's page cache, which is all that a COMMIT adds to the WAL. */
+/** The maximum reserve. Half of it is enough for the writer's page cache, which is all that a COMMIT adds to the WAL. */
 const RESERVE_BYTES_MAX = 32 * MIB;
-/** What the WAL and the log's tail need at their usual sizes. */
+/** The space that the WAL and the log's tail need at their usual sizes. */
 const WORKING_BYTES = 192 * MIB;
-/** Below this part of the minimum there is no space for the WAL, so that free pages cannot be used either. */
+/** Below this fraction of the minimum there is no room for the WAL, so even free pages cannot be used. */
 const EXHAUSTED_PART = 1 / 8;
 const DISK_FULL = /\b(ENOSPC|EDQUOT|SQLITE_FULL|SQLITE_IOERR_SHMSIZE|disk is full)\b/;
 
@@ -38,7 +38,7 @@ export class DiskReserve implements DataDisk {
     const min = this.#minFreeBytes;
     if (min === 0) return null;
     try {
-      // The file first: if it grows meanwhile, its new part does not count twice.
+      // Measure the file first, so that any growth in between is not counted twice.
       const fileBytes = fileSize(join(this.#dir, "main.db"));
       const missingBytes = Math.max(0, this.#bytes - fileSize(this.#path));
       const { bavail, bsize } = statfsSync(this.#dir);
@@ -72,7 +72,7 @@ export class DiskReserve implements DataDisk {
   async #append(bytes: number, filling: { readonly isCancelled: boolean }): Promise<void> {
     const file = await open(this.#path, "a", PRIVATE_FILE);
     try {
-      // Zeros would take no space on a file system that compresses.
+      // Write random bytes, because zeros would take no space on a compressing file system.
       const piece = randomBytes(MIB);
       for (let left = bytes; left > 0 && !filling.isCancelled; left -= MIB) {
         await file.write(piece, 0, Math.min(left, MIB));
@@ -87,12 +87,12 @@ export class DiskReserve implements DataDisk {
     this.#truncate(0);
   }
 
-  /** The first writer needs space for the WAL's index and a commit. Without it, it would start only after a backoff. */
+  /** Frees space for the first writer's WAL index and commit. Otherwise the writer would start only after a backoff. */
   beforeStart(): void {
     if ((this.measure()?.freeBytes ?? MIB) < MIB) this.releaseSome(MIB);
   }
 
-  /** Runs a repeatable step of a node's start. If that finds the disk full, releases the reserve and repeats it once. */
+  /** Runs an idempotent startup step. If the disk is full, releases the reserve and retries once. */
   async withSpace<T>(step: () => T | Promise<T>): Promise<T> {
     try {
       return await step();
@@ -103,7 +103,7 @@ export class DiskReserve implements DataDisk {
     }
   }
 
-  /** Whether a deletion needs the reserve. With so little free space, the reserve is not filled again meanwhile. */
+  /** Whether a deletion needs the reserve. With so little free space, the reserve is not refilled in the meantime. */
   isNeeded({ freeBytes }: DiskUsage): boolean {
     return freeBytes < this.#bytes;
   }
@@ -112,7 +112,7 @@ export class DiskReserve implements DataDisk {
     this.#truncate(Math.floor(this.#bytes / 2));
   }
 
-  /** Releases nothing of the last three quarters, which are for deletions. */
+  /** Releases part of the reserve, but never the last three quarters, which are kept for deletions. */
   releaseSome(bytes: number): void {
     this.#truncate(Math.max(fileSize(this.#path) - bytes, Math.floor(0.75 * this.#bytes)));
   }
@@ -121,12 +121,12 @@ export class DiskReserve implements DataDisk {
     try {
       if (fileSize(this.#path) > bytes) truncateSync(this.#path, bytes);
     } catch {
-      // The write that needs the space reports that it is missing.
+      // The write that needs the space will report the error.
     }
   }
 }
 
-/** Wrapped errors and those of child processes have the cause only in their text. */
+/** Whether an error means that the disk is full. Wrapped errors and errors from child processes show this only in their text. */
 function isDiskFull(error: unknown): boolean {
   return (
     error instanceof Error &&

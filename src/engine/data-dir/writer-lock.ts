@@ -1,16 +1,16 @@
-/** Lock that admits one writer per database file; works like `DirectoryLock`, but waits for the previous holder. */
+/** A lock that allows only one writer per database file. Unlike `DirectoryLock`, it waits for the previous holder. */
 
 import { join } from "node:path";
 import Database from "better-sqlite3";
 
 const RETRY_MS = 2;
-/** A killed process usually ends within this time. */
+/** A killed process usually exits within this time. */
 const SOON_MS = 50;
 
 /**
  * Blocks until the lock is free.
  *
- * @param onSlow called once if that takes long
+ * @param onSlow called once if the wait is long
  * @returns the lock; it is released by `close` or garbage collection
  * @throws Error if another process holds it for more than `waitMs`
  */
@@ -21,7 +21,7 @@ export function takeWriterLock(dir: string, waitMs: number, onSlow: () => void):
   const pause = new Int32Array(new SharedArrayBuffer(4));
   for (;;) {
     try {
-      // Without a journal file that the next writer would roll back.
+      // Avoid a journal file, which the next writer would have to roll back.
       database.exec("PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE");
       return database;
     } catch (error) {

@@ -18,8 +18,8 @@ import { copyDatabase } from "../snapshot/snapshot-main.ts";
 /**
  * Copies the database of a stopped node.
  *
- * @returns its last applied entry
- * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node runs, or if its next start may replace
+ * @returns the database's last applied entry
+ * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node is running, or may be about to replace
  * the database; FILE_CHANGED if another program changed it and `acceptsChangedFile` is false
  */
 export async function copyStopped(
@@ -47,7 +47,7 @@ export async function copyStopped(
     if (found.kind === "changed" && !acceptsChangedFile) {
       throw new BalsaError(
         "FILE_CHANGED",
-        `${path} was changed from outside: ${found.what}. Copy another node's, or ` +
+        `${path} was changed from outside: ${found.what}. Copy another node's database, or ` +
           "copy this one as it is with --accept-changed-file",
       );
     }
@@ -58,8 +58,8 @@ export async function copyStopped(
 }
 
 /**
- * Removes Balsa's tables from a copy of a database, and rebuilds the file: any page that was once free may still hold
- * token hashes and stored results. It needs disk space for a second copy.
+ * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because any page that was once free may hold
+ * token hashes and stored results. This needs disk space for a second copy.
  *
  * @throws BalsaError INTERNAL if the result is damaged
  */
@@ -115,7 +115,7 @@ function checkIntegrity(database: Database.Database, path: string): void {
   try {
     [damage] = findDamage(database, "quick_check");
   } catch (error) {
-    const hint = "if the cluster has extensions, name them with --extension";
+    const hint = "if the cluster uses extensions, pass them with --extension";
     throw new BalsaError(
       "INVALID_ARGUMENT",
       `the copy at ${path} cannot be checked: ${messageOf(error)}; ${hint}`,

@@ -1,7 +1,7 @@
 /**
- * Imports an SQLite file as the first state of a cluster.
+ * Imports an SQLite file as the initial state of a cluster.
  *
- * The file is copied, the copy is checked for content that would differ between nodes, and gets Balsa's own tables.
+ * The file is copied, the copy is checked for content that would differ between nodes, and Balsa's own tables are added.
  */
 
 import { createHash } from "node:crypto";
@@ -127,7 +127,7 @@ export function checkSeed(
   try {
     loadExtensions(database, extensions);
     checkSchema(database, undeclaredNames(extensions));
-    // In an older format, DESC has no effect on indexes, and a compact copy would have another order.
+    // In older schema formats DESC has no effect on indexes, so a vacuumed copy would have a different order.
     if (schemaFormat(copy) < SCHEMA_FORMAT) database.exec("VACUUM");
     const [damage] = findDamage(database, "integrity_check");
     if (damage !== undefined) throw new Error(`it is damaged: ${damage}`);
@@ -143,10 +143,10 @@ export function checkSeed(
   }
 }
 
-/** Schema format of files that current versions of SQLite write. */
+/** The schema format that current versions of SQLite write. */
 const SCHEMA_FORMAT = 4;
 
-/** From the header of the file. */
+/** Reads the schema format from the file's header. */
 function schemaFormat(path: string): number {
   const file = openSync(path, "r");
   try {
@@ -169,14 +169,14 @@ function checkSchema(database: Database.Database, undeclared: UndeclaredNames | 
   for (const { name, sql } of objects) {
     if (/^balsa_/i.test(name)) {
       throw new Error(
-        `${name}: names that begin with balsa_ are Balsa's own. Is it a node's main.db? balsa export makes a plain file of it`,
+        `${name}: names that begin with balsa_ are reserved. If this is a node's main.db, convert it with balsa export`,
       );
     }
     if (sql === null || /^sqlite_/i.test(name)) continue;
     const module = VIRTUAL.exec(sql)?.[1];
     if (module !== undefined && !known.has(module.toLowerCase())) {
       throw new Error(
-        `${name} is a virtual table of the module ${module}, which Balsa does not have; an extension is named with --extension`,
+        `${name} is a virtual table of the module ${module}, which Balsa does not have; load extensions with --extension`,
       );
     }
     for (const statement of splitStatements(sql)) {
@@ -206,20 +206,20 @@ function compileSchema(database: Database.Database): void {
       const same = columns.map(quoteName).map((column) => `${column} = ${column}`);
       database.prepare(`UPDATE ${table} SET ${same.join(", ")}`);
     } catch (error) {
-      // Others are errors of the schema itself, such as a trigger whose table was dropped.
+      // Other errors come from the schema itself, such as a trigger whose table was dropped.
       if (!UNUSABLE.test((error as Error).message)) continue;
       throw new Error(`${name} cannot be used: ${(error as Error).message}`, { cause: error });
     }
   }
 }
 
-/** SQLite's errors for text in double quotes, and for functions and collations of the application that wrote the file. */
+/** Matches SQLite's errors for double-quoted strings, and for functions and collations defined by the original application. */
 const UNUSABLE =
   /should this be a string literal|no such (function|collation sequence|module)|unknown tokenizer/;
 
 /**
- * Rejects text in double quotes, which many programs accept but nodes do not.
- * Views would fail when they are read; indexes, CHECKs and generated columns at the next ALTER TABLE or VACUUM.
+ * Rejects double-quoted strings, which many programs accept but nodes do not.
+ * Views would fail when they are read, and indexes, CHECKs and generated columns would fail at the next ALTER TABLE or VACUUM.
  */
 function refuseQuotedText(
   database: Database.Database,
@@ -230,7 +230,7 @@ function refuseQuotedText(
     try {
       run();
     } catch (error) {
-      // Ignores errors that exist in the original too, or only in the scratch database.
+      // Ignore errors that also occur in the original, or that occur only in the scratch database.
       const { message } = error as Error;
       if (!UNUSABLE.test(message)) return;
       throw new Error(`${name} cannot be used: ${message}`, { cause: error });
@@ -268,7 +268,7 @@ function writesOf(name: string, columns: readonly string[]): string[] {
   ];
 }
 
-/** Beside it SQLite chooses random rowids (max-rowid.ts). */
+/** Rejects tables that contain the largest rowid, after which SQLite chooses random rowids (max-rowid.ts). */
 function refuseLargestRowid(database: Database.Database, { rowidTables }: SchemaFacts): void {
   for (const [table, { rowid }] of rowidTables) {
     if (rowid === undefined) continue;
@@ -291,8 +291,8 @@ function schemaOf(database: Database.Database) {
 }
 
 /**
- * Adds Balsa's tables to a checked copy, as if it had applied the entry `at`. Durable.
- * @param settings of the cluster; null: the defaults
+ * Durably adds Balsa's tables to a checked copy, as if it had applied the entry `at`.
+ * @param settings the cluster's settings, or null for the defaults
  */
 export function finishSeed(
   copy: string,

@@ -1,7 +1,7 @@
 /**
- * Replays log entries on a copy of a database, through the code of a node's writer.
+ * Replays log entries on a copy of a database, using the same code as a node's writer.
  *
- * It compares the digest of each entry's effects with its leader's, and the whole content wherever the log has a digest of that.
+ * It compares each entry's effects with the leader's digest, and the whole content with every content digest in the log.
  */
 
 import Database from "better-sqlite3";
@@ -15,10 +15,10 @@ import { loadExtensions } from "../extension/extension-files.ts";
 import { contentCodec } from "../state-machine/majority-verdict.ts";
 import { StateMachine } from "../state-machine/state-machine.ts";
 
-/** Size of the write-ahead log at which it is copied into the file. */
+/** The WAL size that triggers a checkpoint. */
 const WAL_BYTES_MAX = 64 * 1024 * 1024;
 
-/** A replay has other results than the cluster. Its code is INTERNAL. */
+/** The error for a replay whose results differ from the cluster's. Its code is INTERNAL. */
 export class ReplayDiffers extends BalsaError {
   constructor(message: string) {
     super("INTERNAL", message);
@@ -35,7 +35,7 @@ export class LogReplay {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
   readonly #engine: StateMachine;
-  /** Holds the content before the entry that began a check of it, until the log says what it was. */
+  /** A snapshot of the content at the start of a content check, held until the log provides the expected digest. */
   #check: { readonly index: number; readonly snapshot: Database.Database } | null = null;
   #checkedIndex: LogIndex | null = null;
 
@@ -52,24 +52,24 @@ export class LogReplay {
     return { index, term };
   }
 
-  /** Its log time, ms since 1970. */
+  /** The log time of the last entry, in milliseconds since 1970. */
   get timeMs(): number {
     return this.#engine.state.timeMs;
   }
 
-  /** The cluster's settings as of that entry. */
+  /** The cluster's settings as of the last entry. */
   get settings(): ClusterSettings {
     return this.#engine.state.settings;
   }
 
-  /** The last entry after which the whole content had the digest that the cluster has logged; null: none was compared. */
+  /** The last entry at which the whole content matched a logged digest, or null if no digest was compared. */
   get checkedIndex(): LogIndex | null {
     return this.#checkedIndex;
   }
 
   /**
-   * Applies the entries that follow. @returns the entry whose effects differ, which is not applied; null: none
-   * @throws ReplayDiffers if the whole content differs from what the log says
+   * Applies the next entries. @returns the first entry whose effects differ, which is not applied, or null if there is none
+   * @throws ReplayDiffers if the whole content differs from the logged digest
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;
@@ -93,7 +93,7 @@ export class LogReplay {
     return mismatch;
   }
 
-  /** Applies the entries that a majority's verdict covers as that says. */
+  /** Sets the majority verdict to use when applying the disputed entries. */
   settle(verdict: Verdict): void {
     this.#engine.settle(verdict);
   }
@@ -123,7 +123,7 @@ export class LogReplay {
     this.#check = null;
   }
 
-  /** Everything is in the database file afterwards. */
+  /** Closes the database, leaving all data in the main file. */
   close(): void {
     this.#endSnapshot();
     this.#engine.close();

@@ -1,8 +1,8 @@
 /**
  * A child's end of the pipe to its node.
  *
- * Blocking: the main thread of a child waits for frames or works, and never returns to the event loop.
- * Answers are collected and written together; if the main thread is busy for long, the watchdog thread writes them.
+ * The channel is blocking: a child's main thread either waits for frames or works, and never returns to the event loop.
+ * Responses are buffered and written together. If the main thread is busy for too long, the watchdog thread writes them.
  */
 
 import { readSync, writeSync } from "node:fs";
@@ -11,30 +11,30 @@ import { Worker } from "node:worker_threads";
 import type { FrameParser } from "../../std/frame-parser.ts";
 import { FRAME_HEADER_BYTES, parseFrames, type TakeFrame, writeFrameHeader } from "./frames.ts";
 
-/** File descriptor of the frames, in both directions. */
+/** The file descriptor that carries frames in both directions. */
 export const PIPE_FD = 3;
-/** Read by the watchdog thread; its end of file means that the node has ended. */
+/** The file descriptor that the watchdog thread reads. End of file means that the node has exited. */
 export const WATCHDOG_FD = 4;
 
-/** Answers not written yet, shared with the watchdog thread. */
+/** Buffered responses, shared with the watchdog thread. */
 export interface Outbox {
   readonly control: Int32Array;
   readonly bytes: Uint8Array;
 }
-/** Places in `control`: 1 while a thread writes or appends; the number of bytes held. */
+/** Slots in `control`: a lock that is 1 while a thread writes or appends, and the number of buffered bytes. */
 export const LOCK = 0;
 export const HELD_BYTES = 1;
 
 const OUTBOX_BYTES = 256 * 1024;
 /** Larger parts are written without a copy. */
 const COPY_BYTES_MAX = 32 * 1024;
-/** Up to this size a loop copies faster than `set`. */
+/** Up to this size, a loop copies faster than `set`. */
 const LOOP_BYTES_MAX = 24;
 const READ_BYTES = 128 * 1024;
 /** With less room than this left, a new read buffer is allocated. */
 const READ_BYTES_MIN = 32 * 1024;
 /**
- * Answers are held back for at most this time while there is more work.
+ * Responses are buffered for at most this long while there is more work to do.
  * Log entries that arrive together share frames, log writes and wake-ups on all nodes.
  */
 const HOLD_MS_MAX = 3;
@@ -45,7 +45,7 @@ export class ChildChannel {
     control: new Int32Array(new SharedArrayBuffer(8)),
     bytes: new Uint8Array(new SharedArrayBuffer(OUTBOX_BYTES)),
   };
-  /** Frames are views of it until `reuse`. */
+  /** The read buffer. Frames are views of it, and stay valid until `reuse` is called. */
   #buffer = Buffer.allocUnsafeSlow(READ_BYTES);
   #filled = 0;
   #heldSinceMs = 0;
@@ -55,19 +55,19 @@ export class ChildChannel {
     this.#parser = parseFrames(take);
   }
 
-  /** From now on the process ends with its node, even during a query. Idempotent. */
+  /** Makes the process exit with its node, even during a query. This is idempotent. */
   startWatchdog(): void {
     if (this.#hasWatchdog) return;
     this.#hasWatchdog = true;
     new Worker(new URL("./watchdog-thread.js", import.meta.url), {
       workerData: this.#outbox,
-      // Saves memory in every child.
+      // A small heap saves memory in every child.
       resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 1, stackSizeMb: 1 },
       trackUnmanagedFds: false,
     });
   }
 
-  /** Blocks until frames arrive. The process ends if the node closed the pipe. */
+  /** Blocks until frames arrive. The process exits if the node has closed the pipe. */
   receive(): void {
     this.flush();
     if (this.#buffer.length - this.#filled < READ_BYTES_MIN) {
@@ -87,7 +87,7 @@ export class ChildChannel {
     this.#parser.push(chunk);
   }
 
-  /** Reuses the read buffer: the frames received so far are no longer needed. */
+  /** Reuses the read buffer. Call this once the frames received so far are no longer needed. */
   reuse(): void {
     this.#filled = 0;
   }
@@ -97,7 +97,7 @@ export class ChildChannel {
     this.sendParts(type, id, parts);
   }
 
-  /** Like `send`, without allocating an array. */
+  /** Like `send`, but without allocating an array. */
   sendParts(type: number, id: number, parts: readonly Uint8Array[]): void {
     let payloadBytes = 0;
     for (const part of parts) payloadBytes += part.length;
@@ -130,13 +130,13 @@ export class ChildChannel {
     this.#unlock();
   }
 
-  /** Writes the outbox if it has been held back for long enough. */
+  /** Flushes the outbox if it has been buffered for long enough. */
   flushIfDue(nowMs = performance.now(), holdMs = HOLD_MS_MAX): void {
     if (Atomics.load(this.#outbox.control, HELD_BYTES) === 0) return;
     if (nowMs - this.#heldSinceMs >= holdMs) this.flush();
   }
 
-  /** Sends a last frame and ends the process. */
+  /** Sends a final frame and exits. */
   end(type: number, id: number, ...parts: readonly Uint8Array[]): never {
     this.send(type, id, ...parts);
     this.flush();
@@ -158,7 +158,7 @@ export class ChildChannel {
   }
 }
 
-/** Ends the process if the pipe is broken, because the node has ended. */
+/** Writes all bytes. A broken pipe means that the node has exited, so this process exits too. */
 export function writeAll(bytes: Uint8Array, length: number): void {
   try {
     for (let written = 0; written < length; ) {
@@ -169,7 +169,7 @@ export function writeAll(bytes: Uint8Array, length: number): void {
   }
 }
 
-/** Kills the process: an exit would wait for the blocked watchdog thread. */
+/** Kills the process, because a normal exit would wait for the blocked watchdog thread. */
 function die(): never {
   process.kill(process.pid, "SIGKILL");
   for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000);

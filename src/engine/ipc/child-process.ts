@@ -1,4 +1,4 @@
-/** The node's side of a child process: starts and kills it, exchanges frames, and reports its exit with a reason. */
+/** The node's side of a child process. It starts and kills the process, exchanges frames, and reports why it exited. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Duplex, Readable } from "node:stream";
@@ -13,27 +13,27 @@ import { type ChildArguments, type ChildRole, encodeJson } from "./pipe-messages
 export interface ChildOptions {
   /** The data directory. SQLite's temporary files go there, because /tmp may be small or read-only. */
   readonly dir: string;
-  /** Program and first arguments. Default: Node.js with the built entry. */
+  /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
   readonly command?: readonly string[];
   readonly logger: Logger;
 }
 
 export interface ChildEvents {
   readonly frame: TakeFrame;
-  /** The last call, also if the process never started. */
+  /** This is the last event. It is emitted even if the process never started. */
   exited(reason: string): void;
 }
 
-/** The heap is limited, so that a query without bounds ends its process before the machine has no memory. */
+/** The heap is limited so that a runaway query kills its own process before the host runs out of memory. */
 const V8_FLAGS = ["--max-semi-space-size=8", "--max-old-space-size=1024", "--stack-size=984"];
-/** End of the standard error that is kept to explain an exit. */
+/** How much of the end of standard error is kept to explain an exit. */
 const STDERR_BYTES_KEPT = 4_096;
 
 export class EngineProcess {
   readonly #options: ChildOptions;
-  /** Null until it has a role. */
+  /** The event handlers, or null until the process has a role. */
   #events: ChildEvents | null = null;
-  /** Called instead of `exited` if it ends before it has a role. */
+  /** Called instead of `exited` if the process exits before it has a role. */
   unassigned: (reason: string) => void = () => undefined;
   #role: ChildRole | "reserve" = "reserve";
   readonly #batch = new FrameBatch();
@@ -42,7 +42,7 @@ export class EngineProcess {
   #watchdog: Duplex | null = null;
   #flushing = false;
   #ended = false;
-  /** Reason of the exit, if known. */
+  /** The reason for the exit, if known. */
   #why: string | null = null;
   #stderr = "";
 
@@ -50,17 +50,17 @@ export class EngineProcess {
     this.#options = options;
   }
 
-  /** 0 if it never started. */
+  /** The process id, or 0 if the process never started. */
   get pid(): number {
     return this.#process?.pid ?? 0;
   }
 
-  /** Frames of this turn of the event loop are still being collected. */
+  /** Whether frames from this event loop turn are still being collected. */
   get isGathering(): boolean {
     return this.#flushing;
   }
 
-  /** Bytes of frames that the process has not read. */
+  /** The number of bytes that the process has not read yet. */
   get queuedBytes(): number {
     return this.#batch.bytes + (this.#pipe?.writableLength ?? 0);
   }
@@ -73,16 +73,16 @@ export class EngineProcess {
     }
   }
 
-  /** Assigns its role, once. If it has ended already, `exited` follows. */
+  /** Assigns the process its role, which can be done only once. If it has already exited, `exited` follows. */
   become(given: ChildArguments, events: ChildEvents): void {
-    invariant(this.#events === null, `a process that is a ${this.#role} already`);
+    invariant(this.#events === null, `the process is already a ${this.#role}`);
     this.#events = events;
     this.#role = given.role;
     if (this.#ended) setImmediate(() => events.exited(this.#why ?? "the process has ended"));
     else this.send(BECOME, 0, encodeJson(given));
   }
 
-  /** Frames of one turn of the event loop are sent in one write. */
+  /** Sends a frame. All frames from one event loop turn are sent in one write. */
   send(type: number, id: number, ...parts: readonly Uint8Array[]): void {
     if (this.#ended || this.#pipe === null) return;
     this.#batch.add(type, id, ...parts);
@@ -91,20 +91,20 @@ export class EngineProcess {
     setImmediate(() => this.#flush());
   }
 
-  /** Makes the process write the answers that it holds back, then a POKED frame, even during a query. */
+  /** Makes the process flush its buffered responses and send a POKED frame, even during a query. */
   poke(): void {
     if (this.#ended || this.#watchdog === null || this.#watchdog.writableLength > 0) return;
     this.#watchdog.write(POKE);
   }
 
-  /** Sends SIGKILL. @param why reason of the exit, unless there is an earlier one */
+  /** Sends SIGKILL. @param why the reason to report for the exit, unless there is already one */
   kill(why: string): void {
     if (this.#ended) return;
     this.#why ??= why;
     this.#process?.kill("SIGKILL");
   }
 
-  /** Sets the reason of an exit that the process has announced. */
+  /** Sets the reason for an exit that the process has announced. */
   expectExit(why: string): void {
     this.#why = why;
   }
@@ -112,16 +112,16 @@ export class EngineProcess {
   #spawn(): void {
     const { command, logger, dir } = this.#options;
     const [program, ...first] = command ?? [process.execPath, ...V8_FLAGS, ENTRY];
-    // Pipes 3 and 4 are socket pairs whose other ends close on exec: no other child inherits them.
+    // Pipes 3 and 4 are socket pairs whose other ends close on exec, so no other child inherits them.
     const child = spawn(program ?? process.execPath, first, {
       stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"],
       env: { ...ownEnvironment(), TZ: "UTC", SQLITE_TMPDIR: dir },
     });
     this.#process = child;
     child.on("error", (error) => this.#failed(error));
-    // Not "exit": the pipe may still contain answers.
+    // Wait for "close" rather than "exit", because the pipe may still contain responses.
     child.once("close", (code, signal) => this.#closed(code, signal));
-    // Undefined if too many files are open; "error" follows.
+    // `stdio` is undefined if too many files are open, in which case "error" follows.
     const stdio = (child.stdio ?? []) as unknown as readonly [
       null?,
       null?,
@@ -140,13 +140,13 @@ export class EngineProcess {
       try {
         parser.push(chunk);
       } catch (error) {
-        // Errors of the event handlers pass through.
+        // Let errors from the event handlers propagate.
         if (!(error instanceof FrameError)) throw error;
-        this.kill(`its answers cannot be read: ${error.message}`);
+        this.kill(`its responses cannot be parsed: ${error.message}`);
       }
     });
     watchdog.resume();
-    // Pipes break when the process ends, which "close" reports.
+    // Pipes break when the process exits, which "close" already reports.
     for (const stream of [stderr, pipe, watchdog]) stream.on("error", () => undefined);
     stderr.on("data", (chunk: Buffer) => {
       this.#stderr = (this.#stderr + chunk.toString()).slice(-STDERR_BYTES_KEPT);

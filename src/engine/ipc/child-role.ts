@@ -1,8 +1,8 @@
 /**
- * Waits in a child process for its role.
+ * Waits in a child process until the node assigns its role.
  *
- * The program is loaded by then, so a process kept in reserve starts at once.
- * It needs no watchdog yet: if the node ends, so does the read of the pipe.
+ * The program is already loaded at that point, so a process that was kept in reserve starts immediately.
+ * No watchdog is needed yet, because the read from the pipe ends if the node exits.
  */
 
 import { readSync, writeFileSync } from "node:fs";
@@ -11,9 +11,9 @@ import { PIPE_FD } from "./child-channel.ts";
 import { BECOME, FRAME_HEADER_BYTES } from "./frames.ts";
 import { type ChildArguments, decodeArguments } from "./pipe-messages.ts";
 
-/** Blocks until the first frame, and reads no byte after it: that belongs to the channel. */
+/** Blocks until the first frame arrives. It reads nothing beyond that frame, because the rest belongs to the channel. */
 export function awaitRole(): ChildArguments {
-  // A terminal or supervisor signals the whole process group, but the node decides when its children end.
+  // A terminal or supervisor signals the whole process group, but the node decides when its children exit.
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => undefined);
   const header = readExactly(FRAME_HEADER_BYTES);
   invariant(header[4] === BECOME, `the first frame is of type ${header[4]}`);
@@ -23,12 +23,12 @@ export function awaitRole(): ChildArguments {
   return given;
 }
 
-/** On Linux, without memory the kernel ends readers first, then the writer, and the node last. */
+/** Makes Linux's OOM killer choose readers first, then the writer, and the node last. */
 function setOomScore(score: number): void {
   try {
     writeFileSync("/proc/self/oom_score_adj", String(score));
   } catch {
-    // Another system or a sandbox: the kernel chooses by size.
+    // This is not Linux, or it is a sandbox, so the kernel chooses by size.
   }
 }
 

@@ -1,7 +1,7 @@
 /**
  * Starts child processes, and keeps one in reserve (docs/decisions/processes.md).
  *
- * The reserve has loaded its program and takes any role within milliseconds; a cold start takes 100 ms or more.
+ * The reserve has already loaded its program and can assume any role within milliseconds. A cold start takes 100 ms or more.
  */
 
 import type { Logger } from "../../ports/environment.ts";
@@ -10,16 +10,16 @@ import { type ChildEvents, EngineProcess } from "./child-process.ts";
 import type { ChildArguments, ChildRole, SnapshotTask } from "./pipe-messages.ts";
 
 export interface ChildSupplyOptions {
-  /** Arguments of all children. */
+  /** The arguments that all children receive. */
   readonly given: Omit<ChildArguments, "role" | "task">;
-  /** Keep a process in reserve? */
+  /** Whether to keep a process in reserve. */
   readonly reserve: boolean;
-  /** Program and first arguments. Default: Node.js with the built entry. */
+  /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
   readonly command?: readonly string[];
   readonly logger: Logger;
 }
 
-/** Delay before a new reserve is started: after the last was used, the machine is busy. */
+/** The delay before starting a new reserve, because the host is busy right after the previous one was used. */
 const REFILL_MS = 250;
 const REFILL_MS_MAX = 30_000;
 
@@ -59,7 +59,7 @@ export class ChildSupply {
     return child;
   }
 
-  /** Ends the reserve, and starts no other. */
+  /** Stops the reserve process, and does not start another. */
   close(done: () => void): void {
     this.#closed = true;
     if (this.#timer !== null) clearTimeout(this.#timer);

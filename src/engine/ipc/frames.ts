@@ -7,19 +7,19 @@
  *          9   …                   payload
  */
 
-// Imported because the global of this name is a slow getter.
+// Imported explicitly because the global of the same name is a slow getter.
 import { Buffer } from "node:buffer";
 import { FrameParser } from "../../std/frame-parser.ts";
 
 export const FRAME_HEADER_BYTES = 9;
-/** Type of the answer to a poke: the child has written all answers. The id is its memory in KiB. */
+/** The frame type that responds to a poke, once the child has flushed its responses. The id is its memory use in KiB. */
 export const POKED = 0;
-/** Type of the first frame to a child: its role. */
+/** The type of the first frame sent to a child, which assigns its role. */
 export const BECOME = 0;
-/** Enough for a result of 64 MiB and its log entry; a larger length means corruption. */
+/** The maximum payload, which is enough for a 64 MiB result and its log entry. A larger length indicates corruption. */
 export const FRAME_PAYLOAD_BYTES_MAX = 256 * 1024 * 1024;
 
-/** `payload` may be a view of a larger chunk: copy it to keep it for long. */
+/** Receives a frame. `payload` may be a view of a larger chunk, so copy it if you need to retain it. */
 export type TakeFrame = (type: number, id: number, payload: Uint8Array) => void;
 
 export class FrameError extends Error {
@@ -44,20 +44,20 @@ export function writeFrameHeader(
 }
 
 const BATCH_BYTES = 64 * 1024;
-/** Smaller parts are copied together, which is cheaper than writing each. */
+/** Smaller parts are copied into one buffer, which is cheaper than writing each separately. */
 const COPY_BYTES_MAX = 16 * 1024;
 
-/** Collects frames in few buffers, for one write. */
+/** Collects frames into a few buffers for a single write. */
 export class FrameBatch {
   #full: Uint8Array[] = [];
-  /** Serves many small batches, because each new buffer costs an allocation outside the heap. */
+  /** A buffer that is shared by many small batches, because each new buffer costs an off-heap allocation. */
   #current: Uint8Array = new Uint8Array(0);
-  /** The bytes of `#current` before this offset were handed out. */
+  /** The bytes of `#current` before this offset have been handed out. */
   #sealed = 0;
   #used = 0;
   #bytes = 0;
 
-  /** Bytes not taken yet. */
+  /** The number of bytes that have not been taken yet. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -115,7 +115,9 @@ export function parseFrames(take: TakeFrame): FrameParser {
     payloadBytes(header, offset) {
       const length = header.readUInt32LE(offset);
       if (length <= FRAME_PAYLOAD_BYTES_MAX) return length;
-      throw new FrameError(`a frame of ${length} bytes; at most ${FRAME_PAYLOAD_BYTES_MAX}`);
+      throw new FrameError(
+        `a frame of ${length} bytes exceeds the maximum of ${FRAME_PAYLOAD_BYTES_MAX}`,
+      );
     },
     frame(payload, header, offset) {
       take(header[offset + 4] ?? 0, header.readUInt32LE(offset + 5), payload);

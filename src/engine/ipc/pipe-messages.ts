@@ -1,7 +1,7 @@
 /**
- * Messages between a node and its child processes: types of frames, and encoding of their payloads.
+ * The frame types and payload encodings for messages between a node and its child processes.
  *
- * Both ends are of the same build, so there are no versions.
+ * Both ends come from the same build, so the format is not versioned.
  * Requests and results are passed on without decoding. Larger integers are encoded as doubles.
  */
 
@@ -24,7 +24,7 @@ import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
 
 /**
- * Node to writer, and back. Answers have the order of the requests.
+ * Frames between the node and the writer. Responses arrive in the same order as the requests.
  *
  * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`.
  * - `checkpoint` is answered by one of these:
@@ -61,11 +61,11 @@ export const FROM_WRITER = {
   spaceUsed: 13,
 } as const;
 
-/** First byte of the answer to a step of a read-only transaction, before a BatchResult or a Failure. */
+/** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */
 export const STEP_ANSWER = { result: 0, failure: 1 } as const;
 
 /**
- * Node to reader, and back.
+ * Frames between the node and a reader.
  *
  * - `query` and `queryOnce` (with a credit of one chunk) end with exactly one of `last`, `failed` and `dropped`.
  * - A query without a statement opens a snapshot; each `step` in it is answered by a `chunk`.
@@ -89,14 +89,14 @@ export const FROM_READER = {
   sync: 6,
   fault: 7,
   closed: 8,
-  /** The chunks that follow come from a snapshot with this last log entry. */
+  /** The chunks that follow come from a snapshot that ends at this log entry. */
   snapshot: 9,
 } as const;
 
-/** Snapshot process to node: one of these, then it ends. */
+/** Frames from a snapshot process to the node. The process sends one of them and then exits. */
 export const FROM_SNAPSHOT = { done: 1, fault: 2 } as const;
 
-/** Node to the process that reads the whole content, and back. */
+/** Frames between the node and the process that reads the whole content. */
 export const TO_DIGEST = { open: 1 } as const;
 export const FROM_DIGEST = {
   ready: 1,
@@ -110,19 +110,19 @@ export const FROM_DIGEST = {
 
 export type ChildRole = "writer" | "reader" | "snapshot" | "extensions";
 
-/** Task of a snapshot process. */
+/** The task of a snapshot process. */
 export type SnapshotTask =
-  /** Copies all pages of the database to `to`, and writes their hashes; answers with a SnapshotManifest. */
+  /** Copies all pages of the database to `to`, writes their hashes, and responds with a SnapshotManifest. */
   | { readonly kind: "copy"; readonly to: string; readonly hashes: string }
-  /** The same without hashes, as a base for a snapshot that is fetched. */
+  /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
   | { readonly kind: "seed"; readonly to: string }
-  /** Copies the database without free pages; answers with its last applied entry. */
+  /** Copies the database without its free pages, and responds with its last applied entry. */
   | { readonly kind: "compact"; readonly to: string }
   /** Reads the whole content; see digest-main.ts. */
   | { readonly kind: "digest"; readonly deep: boolean }
-  /** Checks the database, which no other process may have open; answers with its last applied entry. */
+  /** Checks the database, which no other process may have open, and responds with its last applied entry. */
   | { readonly kind: "inspect" }
-  /** Checks the copy at `path` and reads its whole content; answers with CopyCheck. */
+  /** Checks the copy at `path`, reads its whole content, and responds with a CopyCheck. */
   | { readonly kind: "checkCopy"; readonly path: string }
   /** Compares the file at `path` with its description, and syncs it. */
   | { readonly kind: "check"; readonly path: string; readonly expected: SnapshotFacts };
@@ -132,26 +132,26 @@ export interface SnapshotFacts extends EntryId {
   readonly digest: string;
 }
 
-/** First message to a child, as JSON. */
+/** The first message to a child, encoded as JSON. */
 export interface ChildArguments {
   readonly role: ChildRole;
   /** The data directory. */
   readonly dir: string;
   readonly limits: Limits;
-  /** Engine version of this node: a writer stops if the cluster uses another. */
+  /** This node's engine version. A writer stops executing if the cluster uses a different one. */
   readonly engineVersion?: string;
   /** See StateMachineOptions. */
   readonly engine?: string;
-  /** For a new database file. */
+  /** The auto_vacuum mode for a new database file. */
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
-  /** Time limit for the previous writer to end. */
+  /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
-  /** Size of the WAL at which the writer checkpoints at the latest. */
+  /** The WAL size that forces a checkpoint. */
   readonly walBytesMax: number;
   readonly extensions: readonly KnownExtension[];
-  /** For the role `snapshot`. */
+  /** The task, if the role is `snapshot`. */
   readonly task?: SnapshotTask;
 }
 
@@ -163,7 +163,7 @@ const KIND_NUMBER: { readonly [kind in EntryKind]: number } = {
   configuration: 2,
 };
 
-// Little-endian numbers. A DataView for each message would cost a tenth of the node's processor time.
+// Scratch space for little-endian numbers. Creating a DataView per message would cost 10 % of the node's CPU time.
 const float = new Float64Array(1);
 const floatBytes = new Uint8Array(float.buffer);
 
@@ -236,8 +236,8 @@ const ACTIONS: readonly WriteAction["kind"][] = [
 const jobWriter = new MessageWriter();
 
 /**
- * Parts of an `execute` frame. The head is the number of the action and the length-prefixed balsa.v1.WriteContext.
- * It is valid until the next call. The body is the action's batch, which is not copied, or its setting.
+ * Encodes an `execute` frame. The head holds the action's number and the length-prefixed balsa.v1.WriteContext, and
+ * is valid only until the next call. The body is the action's batch, which is not copied, or its setting.
  */
 export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
   const { action } = job;
@@ -251,9 +251,9 @@ export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
   const reader = new MessageReader(payload);
   const kind = ACTIONS[reader.uint32()] ?? "batch";
   const context = WriteContextCodec.read(reader, reader.uint32());
-  // Extended in place: a spread or Object.assign is slow in V8.
+  // Extend the object in place, because a spread or Object.assign is slow in V8.
   const job: { seed: Uint8Array; id?: number; action?: WriteAction } = context;
-  // A transaction keeps its seed while the pipe reuses its buffer.
+  // Copy the seed, because a transaction keeps it after the pipe has reused its buffer.
   if (kind !== "batch") job.seed = Buffer.from(job.seed);
   job.id = id;
   job.action = decodeAction(kind, payload.subarray(reader.pos));
@@ -280,8 +280,8 @@ const proposalHead = new Uint8Array(5);
 const answerHead = new Uint8Array(9);
 
 /**
- * Parts of an `executed` frame, whose first is valid until the next call. A proposal: kind, u32 length of the payload,
- * payload, result. A warning comes before it: kind, u32 length, text.
+ * Encodes an `executed` frame, whose first part is valid only until the next call. A proposal is its kind, a u32 payload
+ * length, the payload and the result. It may be preceded by a warning, which is a kind, a u32 length and the text.
  */
 export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
   switch (outcome.kind) {
@@ -338,7 +338,7 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
 
 const ENTRY_HEAD_BYTES = 21;
 
-/** An `apply` frame's payload: for each entry f64 index, f64 term, u8 kind, u32 length, payload. */
+/** Encodes the payload of an `apply` frame. Each entry is an f64 index, f64 term, u8 kind, u32 length and the payload. */
 export function encodeEntries(entries: readonly Entry[]): Uint8Array {
   let size = 0;
   for (const { payload } of entries) size += ENTRY_HEAD_BYTES + payload.length;
@@ -383,7 +383,7 @@ export function decodeEntryId(bytes: Uint8Array): EntryId {
   return { index: getF64(bytes, 0), term: getF64(bytes, 8) };
 }
 
-/** Parts of an `applied` frame: the last entry, and the mismatch if there is one. */
+/** Encodes an `applied` frame, which holds the last entry and the mismatch, if there is one. */
 export function encodeApplied(
   last: EntryId,
   mismatch: DigestMismatch | null,
@@ -402,7 +402,7 @@ export function decodeApplied(bytes: Uint8Array): {
 
 // --- numbers ----------------------------------------------------------------------------------------------------
 
-/** Chunks allowed, at the head of a `query` frame and alone in a `fetch` frame. */
+/** Encodes the number of chunks allowed, which starts a `query` frame and makes up a `fetch` frame. */
 export function encodeCount(count: number): Uint8Array {
   const bytes = new Uint8Array(4);
   putU32(bytes, 0, count);

@@ -1,4 +1,4 @@
-/** Interfaces of the SQLite engines that the main loops of the writer and the readers drive. */
+/** The interfaces through which the writer's and readers' main loops drive SQLite. */
 
 import type {
   DigestMismatch,
@@ -11,38 +11,41 @@ import type {
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 
 export interface EngineSpace {
-  /** Applies to later calls of `execute`. */
+  /** Sets the space limit for later calls to `execute`. */
   setLimit(limit: SpaceLimit): void;
-  /** Bytes of the pages that hold data. */
+  /** Returns the total size of the pages that hold data. */
   usedBytes(): number;
-  /** The disk is tight, and the next checkpoint would return the space of the WAL. */
+  /** Whether disk space is tight and a checkpoint would free the space used by the WAL. */
   isWalTooLarge(): boolean;
 }
 
-/** An error that it throws ends the process, with its message as the reason. */
+/** The writer's engine. Any error that it throws terminates the process, with the error's message as the reason. */
 export interface WriterEngine {
   readonly state: EngineState;
-  /** Absent: it has no disk to watch. */
+  /** The space guard, which is absent if there is no disk to watch. */
   readonly space?: EngineSpace;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;
   };
-  /** `committed` is called while no transaction is open. */
+  /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;
   configure(configuration: Configuration): void;
   /** Applies later entries under this verdict. */
   settle(verdict: Verdict): void;
-  /** Bytes of the WAL, and those not checkpointed yet. 0 while a transaction is open. */
+  /** Returns the size of the WAL and of its uncheckpointed part. Both are 0 while a transaction is open. */
   walSize(): { readonly all: number; readonly uncopied: number };
-  /** Does not wait for readers. @returns null while a transaction is open; `complete`: the file has all that is applied */
+  /**
+   * Checkpoints without waiting for readers, or returns null in a transaction. `complete` means that the file has all
+   * applied data.
+   */
   checkpoint(): { readonly complete: boolean } | null;
-  /** Call it outside a transaction. @throws FileChanged if another program has written to the file */
+  /** Must be called outside a transaction. @throws FileChanged if another program has written to the file */
   detectChange(): void;
   /** Rolls back an open transaction and moves the whole WAL into the file. @returns false if a reader prevents it */
   emptyWal(): boolean;
-  /** Rolls back an open transaction. */
+  /** Closes the database, rolling back any open transaction. */
   close(): void;
 }
 
@@ -51,18 +54,18 @@ export interface ResultChunk {
   readonly done: boolean;
 }
 
-/** Executes one query at a time. An error that it throws is the query's failure. */
+/** A reader's engine, which executes one query at a time. Any error that it throws becomes the query's failure. */
 export interface ReaderEngine {
-  /** The last log entry in the snapshot of the query that started last. */
+  /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
   start(statement: Uint8Array): ResultChunk;
   /** @param step a batch to execute in the snapshot that an empty statement has opened */
   next(step?: Uint8Array): ResultChunk;
-  /** Ends a query that is not done, and its snapshot unless that is held. */
+  /** Stops an unfinished query, and releases its snapshot unless the snapshot is held. */
   stop(): void;
-  /** Queries until `release` use one snapshot, opened by the first of them. */
+  /** Makes all queries until `release` share one snapshot, which the first of them opens. */
   hold(): void;
-  /** Idempotent. */
+  /** Releases the held snapshot. This is idempotent. */
   release(): void;
   close(): void;
 }

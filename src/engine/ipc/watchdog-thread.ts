@@ -1,9 +1,9 @@
 /**
- * Watchdog thread of a child process, blocked in a read of the watchdog pipe.
+ * The watchdog thread of a child process, which blocks reading the watchdog pipe.
  *
- * End of file: the node has ended, so the process kills itself, even during an endless query.
- * A byte is a poke: the main thread has been busy for long, so this thread writes the answers in the outbox,
- * and a frame with the memory use of the process.
+ * End of file means that the node has exited, so the process kills itself, even during an endless query.
+ * A byte is a poke, sent when the main thread has been busy for a long time. This thread then flushes the outbox,
+ * and sends a frame with the process's memory use.
  */
 
 import { readSync } from "node:fs";
@@ -28,7 +28,7 @@ function watch({ control, bytes }: Outbox): void {
   }
 }
 
-/** Fails while the main thread is writing the outbox itself. */
+/** Tries to lock the outbox. This fails while the main thread is flushing it. */
 function tryLock(control: Int32Array): boolean {
   for (let attempt = 0; attempt < LOCK_ATTEMPTS; attempt += 1) {
     if (Atomics.compareExchange(control, LOCK, 0, 1) === 0) return true;

@@ -17,18 +17,18 @@ export class PooledQuery implements RunningQuery {
   readonly user: string;
   readonly sink: QuerySink;
   readonly #owner: QueryOwner;
-  /** Chunks that may still be delivered. */
+  /** The number of chunks that may still be delivered. */
   credit: number;
-  /** A chunk was delivered, so the query cannot be retried. */
+  /** True once a chunk has been delivered, after which the query cannot be retried. */
   started = false;
   ended = false;
-  /** The client receives nothing at the moment: the query does not start. */
+  /** True while the client is applying backpressure, which keeps the query from starting. */
   isHeld: boolean;
-  /** Is in the queue of the pool. */
+  /** True while the query is in the pool's queue. */
   isWaiting = false;
-  /** May have crashed a reader: runs without other queries beside it. */
+  /** True if the query may have crashed a reader, in which case it runs in isolation. */
   alone = false;
-  /** Readers that died or were killed while they had this query. */
+  /** The number of readers that died or were killed while they had this query. */
   attempts = 0;
 
   constructor(

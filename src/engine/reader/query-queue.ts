@@ -1,12 +1,12 @@
-/** The queries that wait for a reader, with a queue for each user. */
+/** The queries that are waiting for a reader, with a separate queue for each user. */
 
 import { CancellableQueue } from "../../std/deque.ts";
 import type { PooledQuery } from "./pooled-query.ts";
 
 export class QueryQueue {
-  /** In the order in which the users take turns. */
+  /** The users' queues, in round-robin order. */
   readonly #queues = new Map<string, UserQueue>();
-  /** Fast path: the queue of the only user so far. */
+  /** A fast path for the common case that there has been only one user so far. */
   #only: UserQueue | null = null;
   readonly #readersOf: (user: string) => number;
 
@@ -37,7 +37,7 @@ export class QueryQueue {
     }
   }
 
-  /** Returns the next query of the user that occupies the fewest readers, and leaves it in the queue. */
+  /** Returns the next query of the user that occupies the fewest readers, without removing it from the queue. */
   first(): PooledQuery | null {
     if (this.#only !== null) return this.#only.first();
     let best: PooledQuery | null = null;
@@ -49,7 +49,7 @@ export class QueryQueue {
     return best;
   }
 
-  /** Removes the query that `first` returns, and ends the turn of its user. */
+  /** Removes the query that `first` returns, and ends its user's turn. */
   shift(): void {
     if (this.#only !== null) return this.#only.shift();
     const user = this.first()?.user;
@@ -66,7 +66,7 @@ export class QueryQueue {
     this.#queueOf(query.user).remove(query);
   }
 
-  /** Puts a query that is no longer held at the end. */
+  /** Moves a query that is no longer held to the end of the queue. */
   rejoin(query: PooledQuery): void {
     this.#queueOf(query.user).rejoin(query);
   }
@@ -90,7 +90,7 @@ export class QueryQueue {
   }
 }
 
-/** The queries of one user. Skips those whose clients receive nothing at the moment. */
+/** The queries of one user. Queries whose clients are applying backpressure are skipped. */
 class UserQueue {
   readonly #queue = new CancellableQueue<PooledQuery>(({ ended }) => ended);
   readonly #held = new Set<PooledQuery>();
@@ -110,7 +110,7 @@ class UserQueue {
     this.#queue.unshift(queries);
   }
 
-  /** Returns the next query that is not held, and leaves it in the queue. */
+  /** Returns the next query that is not held, without removing it from the queue. */
   first(): PooledQuery | null {
     for (let query = this.#queue.first(); query !== undefined; query = this.#queue.first()) {
       if (!query.isHeld) return query;
@@ -132,7 +132,7 @@ class UserQueue {
     if (!this.#held.delete(query)) this.#queue.cancelled();
   }
 
-  /** Puts a query that is no longer held at the end. */
+  /** Moves a query that is no longer held to the end of the queue. */
   rejoin(query: PooledQuery): void {
     if (this.#held.delete(query)) this.#queue.push(query);
   }

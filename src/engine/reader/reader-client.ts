@@ -1,7 +1,7 @@
 /**
  * The node's side of one reader process.
  *
- * The process executes its queries in order. This class records them, and for how long the first one has run.
+ * The process executes its queries in order. This class tracks them, and how long the first one has been running.
  */
 
 import { invariant } from "../../std/invariant.ts";
@@ -18,24 +18,27 @@ import {
 } from "../ipc/pipe-messages.ts";
 import type { PooledQuery } from "./pooled-query.ts";
 
-/** Queries in the pipe or in the process: enough that it never waits for the node. */
+/** Maximum queries in the pipe or in the process. This is enough to keep the process from ever waiting for the node. */
 const IN_FLIGHT_MAX = 64;
-/** Queries of one turn that go to the same reader even if another is idle: a wake-up costs more than they do. */
+/**
+ * Maximum queries from one turn that go to the same reader even if another is idle, because a wake-up costs more than they
+ * do.
+ */
 const TOGETHER_MAX = 32;
-/** Chunks of one stream that the process may compute ahead. */
+/** Maximum chunks of one stream that the process may compute in advance. */
 const AHEAD_MAX = 4;
-/** A cancelled query may run on for this time. */
+/** How long a cancelled query may keep running. */
 const CANCEL_MS_MAX = 100;
-/** Interval of the memory checks during a long query. */
+/** The interval between memory checks during a long query. */
 const MEMORY_MS = 25;
 
 interface SentQuery {
   readonly id: number;
-  /** Null if it was cancelled or moved to another reader. The process still answers it. */
+  /** The query, or null if it was cancelled or moved to another reader. The process still sends a response for it. */
   query: PooledQuery | null;
   /** Maximum execution time. */
   deadlineMs: number;
-  /** Chunks requested and not received. */
+  /** The number of chunks that have been requested but not received. */
   ahead: number;
 }
 
@@ -43,9 +46,9 @@ export interface ReaderEvents {
   ready(): void;
   /** A query has ended, or a chunk was received. */
   progressed(): void;
-  /** Memory of the process in bytes; reported during a long query. */
+  /** Reports the process's memory use in bytes during a long query. */
   memoryUsed(reader: ReaderClient, bytes: number): void;
-  /** The running query turned out to be a stream: those behind it must move. */
+  /** The running query has turned out to be a stream, so the queries behind it must move to other readers. */
   redistribute(reader: ReaderClient): void;
   exited(reader: ReaderClient, reason: string): void;
 }
@@ -58,21 +61,21 @@ export class ReaderClient {
   readonly #sent: SentQuery[] = [];
   isReady = false;
   #isClosing = false;
-  /** The first query has delivered a chunk and is not done. */
+  /** True if the first query has delivered a chunk and is not done yet. */
   isStreaming = false;
   #streamSinceMs = 0;
   /** The last log entry in the snapshot from which the process sends chunks. */
   #appliedIndex = 0;
-  /** Execution time of the first query until `#runningSinceMs`; of a stream, since its last chunk. */
+  /** The first query's execution time up to `#runningSinceMs`. For a stream, it is counted from the last chunk. */
   #ranMs = 0;
   #runningSinceMs = 0;
   #receivedAtMs = 0;
   #idleSinceMs = 0;
-  /** The process holds back no answer, so it is executing the first query. */
+  /** True if the process has no buffered responses, which means that it is executing the first query. */
   #isFlushed = false;
-  /** The first query takes long: the reader accepts no others. */
+  /** True if the first query is slow, in which case the reader accepts no others. */
   isStalled = false;
-  /** The first query was past its deadline at the last check. */
+  /** True if the first query was past its deadline at the last check. */
   isOverdue = false;
 
   constructor(supply: ChildSupply, events: ReaderEvents) {
@@ -88,22 +91,22 @@ export class ReaderClient {
     return this.#sent.length;
   }
 
-  /** Has a long query or a stream. */
+  /** Whether the reader is running a long query or a stream. */
   get isOccupied(): boolean {
     return this.isStreaming || this.isStalled;
   }
 
-  /** The query that the process executes; null if there is none or it was cancelled. */
+  /** The query that the process is executing, or null if there is none or it was cancelled. */
   get running(): PooledQuery | null {
     return this.#sent[0]?.query ?? null;
   }
 
-  /** The running query, and those behind it. */
+  /** The running query, followed by the queries behind it. */
   get queries(): PooledQuery[] {
     return this.#sent.flatMap(({ query }) => query ?? []);
   }
 
-  /** Is it certain that the process executes the first query? It may hold back answers to it and those behind it. */
+  /** Whether the process is known to be executing the first query. Otherwise it may have finished and buffered the response. */
   get isCertain(): boolean {
     return this.#isFlushed || this.#sent.length === 1;
   }
@@ -118,7 +121,7 @@ export class ReaderClient {
     return this.#sent.length < IN_FLIGHT_MAX && this.running?.alone !== true;
   }
 
-  /** Queries of this turn of the event loop are being collected for it, and there is room for more. */
+  /** Whether queries from this event loop turn are being collected for this reader, and there is room for more. */
   get isGathering(): boolean {
     return this.#child?.isGathering === true && this.#sent.length < TOGETHER_MAX;
   }
@@ -136,12 +139,12 @@ export class ReaderClient {
     const ahead = Math.min(query.credit, AHEAD_MAX);
     this.#sent.push({ id, query, deadlineMs: query.deadlineMs, ahead });
     if (this.#sent.length === 1) this.#begin(performance.now());
-    // A shorter frame for the most frequent case.
+    // Use a shorter frame for the most common case.
     if (ahead === 1) this.#child?.send(TO_READER.queryOnce, id, query.statement);
     else this.#child?.send(TO_READER.query, id, encodeCount(ahead), query.statement);
   }
 
-  /** Requests more chunks of a stream, as its client allows. */
+  /** Requests as many more chunks of a stream as its client allows. */
   fetch(query: PooledQuery): void {
     const first = this.#sent[0];
     if (first?.query === query && this.isStreaming) this.#refill(first, query);
@@ -156,7 +159,7 @@ export class ReaderClient {
     this.#child?.send(TO_READER.step, first.id, batch);
   }
 
-  /** @returns whether the query was sent to this reader */
+  /** Cancels a query. @returns whether the query had been sent to this reader */
   cancel(query: PooledQuery): boolean {
     const sent = this.#sent.find((candidate) => candidate.query === query);
     if (sent === undefined) return false;
@@ -179,25 +182,25 @@ export class ReaderClient {
     return queries;
   }
 
-  /** Returns all queries, because the process has ended or will be killed. */
+  /** Removes and returns all queries, because the process has exited or is about to be killed. */
   takeBackAll(): PooledQuery[] {
     const { queries } = this;
     this.#sent.length = 0;
     return queries;
   }
 
-  /** Execution time of the first query, without the time that it waited for its client. */
+  /** Returns the first query's execution time, excluding the time that it spent waiting for its client. */
   ranMs(nowMs: number): number {
     if (this.#sent.length === 0) return 0;
     return this.#ranMs + (this.isPaused ? 0 : nowMs - this.#runningSinceMs);
   }
 
-  /** Age of the snapshot that a stream holds; 0 without a stream. */
+  /** Returns the age of the snapshot that a stream holds, or 0 if there is no stream. */
   snapshotMs(nowMs: number): number {
     return this.isStreaming ? nowMs - this.#streamSinceMs : 0;
   }
 
-  /** For how long a stream has waited for its client. */
+  /** Returns how long a stream has been waiting for its client. */
   pausedMs(nowMs: number): number {
     return this.isPaused ? nowMs - this.#runningSinceMs : 0;
   }
@@ -206,7 +209,7 @@ export class ReaderClient {
     return this.#sent.length === 0 ? nowMs - this.#idleSinceMs : 0;
   }
 
-  /** Requests the answers that the process holds back, and then its memory periodically. */
+  /** Asks a silent process to flush its buffered responses, and then polls its memory use. */
   pokeIfSilent(nowMs: number, afterMs: number): void {
     if (this.isPaused) return;
     const silentMs = nowMs - this.#receivedAtMs;
@@ -218,14 +221,14 @@ export class ReaderClient {
     this.#child?.kill(why);
   }
 
-  /** Ends the process; kills it if it executes a query. */
+  /** Stops the process, killing it if it is executing a query. */
   close(): void {
-    if (this.#sent.length > 0) return this.kill("closed while a query ran");
+    if (this.#sent.length > 0) return this.kill("closed while a query was running");
     this.#isClosing = true;
     this.#child?.send(TO_READER.close, 0);
   }
 
-  /** Does a stream wait for its client? */
+  /** Whether a stream is waiting for its client. */
   get isPaused(): boolean {
     return this.isStreaming && this.#sent[0]?.ahead === 0 && this.running !== null;
   }
@@ -241,7 +244,7 @@ export class ReaderClient {
 
   #refill(first: SentQuery, query: PooledQuery): void {
     const more = Math.min(query.credit, AHEAD_MAX) - first.ahead;
-    // At least two at once if possible: each request costs a wake-up of the process.
+    // Request at least two chunks at a time if possible, because each request wakes up the process.
     if (more < Math.min(2, query.credit)) return;
     if (first.ahead === 0) this.#runningSinceMs = performance.now();
     first.ahead += more;
@@ -287,8 +290,8 @@ export class ReaderClient {
 
   #receiveChunk(id: number, payload: Uint8Array, nowMs: number): void {
     const first = this.#sent[0];
-    invariant(first?.id === id, `a chunk of query ${id}, which does not run`);
-    // Such a chunk is never held back.
+    invariant(first?.id === id, `a chunk of query ${id}, which is not running`);
+    // A chunk like this is never buffered.
     this.#isFlushed = true;
     first.ahead -= 1;
     // The statements of a read-only transaction share its deadline. A stream has the whole deadline for each chunk.
@@ -302,15 +305,15 @@ export class ReaderClient {
       this.#streamSinceMs = nowMs;
     }
     first.query?.deliver(payload, false, this.#appliedIndex);
-    // The sink may have cancelled it.
+    // The sink may have cancelled the query.
     if (first.query !== null && !first.query.ended) this.#refill(first, first.query);
     if (isFirstChunk) this.#events.redistribute(this);
     this.#events.progressed();
   }
 
-  /** Removes a query that the process has answered. @returns it, unless it was cancelled or moved */
+  /** Removes a query that the process has finished. @returns the query, or null if it was cancelled or moved */
   #end(id: number, nowMs: number): PooledQuery | null {
-    // Answers come in order, except for queries that were cancelled before they started.
+    // Responses arrive in order, except for queries that were cancelled before they started.
     const at = this.#sent[0]?.id === id ? 0 : this.#sent.findIndex((sent) => sent.id === id);
     invariant(at >= 0, `an answer to query ${id}, which was not sent`);
     const sent = at === 0 ? this.#sent.shift() : this.#sent.splice(at, 1)[0];

@@ -1,8 +1,8 @@
 /**
- * Main loop of a reader process: executes queries in order, one at a time.
+ * The main loop of a reader process, which executes queries in order, one at a time.
  *
- * A query of more than one chunk keeps the process until its end, because the connection shows its old snapshot.
- * An error of a query is its answer; any other error ends the process.
+ * A query with several chunks occupies the process until it ends, because the connection stays on that query's snapshot.
+ * An error in a query is sent as its response. Any other error terminates the process.
  */
 
 import { toFailure } from "../../model/errors.ts";
@@ -19,18 +19,21 @@ import {
 } from "../ipc/pipe-messages.ts";
 import type { ReaderEngine, ResultChunk } from "../ipc/process-engines.ts";
 
-/** After a query of this length the node may have moved the next ones: the reader asks before it continues. */
+/**
+ * After a query that takes this long, the node may have moved the next ones elsewhere, so the reader checks before
+ * continuing.
+ */
 const SLOW_MS = 5;
-/** Answers are held back for at most this time, so that the node processes them while the reader continues. */
+/** Responses are buffered for at most this long, so that the node can process them while the reader continues. */
 const HOLD_MS_MAX = 0.25;
 
 interface Query {
   readonly id: number;
   readonly statement: Uint8Array;
-  /** Chunks that may still be sent. */
+  /** The number of chunks that may still be sent. */
   credit: number;
   cancelled: boolean;
-  /** Batches of a read-only transaction, which has no statement of its own. */
+  /** The pending batches of a read-only transaction, which has no statement of its own. */
   readonly steps: Uint8Array[];
 }
 
@@ -45,7 +48,7 @@ export function runReader(open: () => ReaderEngine): never {
     loop = new ReaderLoop(channel, open());
     channel.send(FROM_READER.ready, 0);
     channel.flush();
-    // Late, because a thread takes long to start, and an idle reader notices a closed pipe without it.
+    // Start the watchdog late, because a thread is slow to start and an idle reader notices a closed pipe without it.
     channel.startWatchdog();
     for (;;) loop.turn();
   } catch (error) {
@@ -59,9 +62,9 @@ class ReaderLoop {
   #queue: Query[] = [];
   #running: Query | null = null;
   #mayContinue = true;
-  /** Queries that will still use the open snapshot. */
+  /** The number of queries that will still use the open snapshot. */
   #snapshotUses = 0;
-  /** Last sent to the node. */
+  /** The applied index that was last sent to the node. */
   #appliedIndex = 0;
 
   constructor(channel: ChildChannel, engine: ReaderEngine) {
@@ -69,7 +72,7 @@ class ReaderLoop {
     this.#engine = engine;
   }
 
-  /** Records a frame. It may arrive during a query. */
+  /** Handles a frame, which may arrive during a query. */
   take(type: number, id: number, payload: Uint8Array): void {
     switch (type) {
       case TO_READER.query: {
@@ -84,7 +87,7 @@ class ReaderLoop {
         if (this.#running?.id === id) this.#running.credit += decodeCount(payload);
         return;
       case TO_READER.step:
-        // Copied because the buffer of its frame is reused.
+        // Copy the payload, because the frame's buffer will be reused.
         if (this.#running?.id === id) this.#running.steps.push(Buffer.from(payload));
         return;
       case TO_READER.cancel:
@@ -121,13 +124,13 @@ class ReaderLoop {
       }
     }
     this.#releaseSnapshot();
-    // No query is left that refers to the buffer.
+    // No remaining query refers to the buffer.
     this.#channel.reuse();
   }
 
   /**
    * Opens one snapshot for all queries that have arrived.
-   * Worth it even for one: schema facts stay valid within a snapshot, so they are not read again.
+   * This pays off even for a single query, because schema facts stay valid within a snapshot and need not be reloaded.
    */
   #holdSnapshot(present: number): void {
     if (this.#snapshotUses > 0) return;
@@ -151,12 +154,12 @@ class ReaderLoop {
     this.#channel.send(FROM_READER.dropped, id);
   }
 
-  /** @returns whether it took more than one chunk */
+  /** Runs a query to completion. @returns whether it took more than one chunk */
   #run(query: Query): boolean {
     let chunk = this.#step(query, "start");
     if (chunk === null || chunk.done) return false;
     while (chunk !== null && !chunk.done) {
-      // Fetch and cancel frames are received only here; the credit is a few chunks.
+      // Fetch and cancel frames are received only here, which is often enough because the credit is only a few chunks.
       while (!mayContinue(query) && !query.cancelled) this.#channel.receive();
       if (query.cancelled) {
         this.#engine.stop();

@@ -2,11 +2,11 @@
  * A pool of reader processes that execute queries.
  *
  * - Short queries are sent in batches to the least busy reader.
- * - A long query has a reader to itself: queries behind it move to another one.
+ * - A long query gets a reader to itself, and the queries behind it move to another reader.
  * - A query that ignores its deadline or its cancellation is stopped by killing its reader.
- * - If queries wait and no reader is free, another process is started, up to `readersMax`.
+ * - If queries are waiting and no reader is free, another process is started, up to `readersMax`.
  *   After that, a stream that is old, or whose client is slow, loses its reader.
- * - Users take turns, and a user that occupies more readers than another loses one when the other has to wait.
+ * - Users take turns. If a user has to wait, a reader is reclaimed from a user that occupies more of them.
  */
 
 import { availableParallelism } from "node:os";
@@ -34,39 +34,39 @@ export interface ReaderPoolOptions {
   readonly supply: ChildSupply;
   readonly readersMin: number;
   readonly readersMax: number;
-  /** Queries of one user that may wait for a reader; further ones fail with OVERLOADED. */
+  /** Maximum number of queries per user that may wait for a reader. Further queries fail with OVERLOADED. */
   readonly waitingMax: number;
-  /** A stream of this age loses its reader if other queries have none. */
+  /** A stream that reaches this age loses its reader if other queries need one. */
   readonly snapshotMsMax: number;
-  /** Memory that a reader may use while it executes a query. */
+  /** Maximum memory that a reader may use while it executes a query. */
   readonly memoryBytes: number;
   databaseBytes(): number;
 }
 
-/** Interval of the checks while queries are executed. */
+/** The interval between checks while queries are running. */
 const TICK_MS = 5;
-/** Other queries do not wait behind one that has run for this time. */
+/** Other queries do not wait behind a query that has run for this long. */
 const LONG_MS = 10;
-/** Another reader is started when queries have waited for this time. */
+/** Another reader is started once queries have waited for this long. */
 const GROW_MS = 50;
-/** A slow client's stream keeps its reader for this time if other queries have none. */
+/** A slow client's stream keeps its reader for this long if other queries need one. */
 const PAUSED_MS_MAX = 1_000;
-/** Reads wait for this time before a user with more than its share of the readers loses one. */
+/** Reads wait for this long before a reader is reclaimed from a user that has more than its share. */
 const RECLAIM_MS = 1_000;
-/** An additional reader ends after this time without a query. */
+/** An additional reader exits after being idle for this long. */
 const IDLE_MS_MAX = 30_000;
 const RESTART_MS_MAX = 5_000;
 const CLOSE_MS_MAX = 1_000;
-/** A query fails after this number of readers died while they had it. */
+/** A query fails once this many readers have died while they had it. */
 const ATTEMPTS_MAX = 3;
-/** Waiting queries fail after this number of failed starts in a row. */
+/** Waiting queries fail after this many consecutive failures to start a reader. */
 const FAILED_STARTS_MAX = 3;
 
 export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   readonly #options: ReaderPoolOptions;
   readonly #readers = new Set<ReaderClient>();
   readonly #waiting = new QueryQueue((user) => this.#occupiedBy(user).length);
-  /** When the queue was last empty, or the readers for it last changed. */
+  /** When the queue was last empty, or the set of readers last changed. */
   #pressedSinceMs = 0;
   #state: "new" | "open" | "suspended" | "closed" = "new";
   #failedStarts = 0;
@@ -74,9 +74,9 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   #tickTimer: NodeJS.Timeout | null = null;
   #restartTimer: NodeJS.Timeout | null = null;
   #idleTimer: NodeJS.Timeout | null = null;
-  /** Processes that were replaced, by cause. */
+  /** Counts the processes that were replaced, by cause. */
   readonly restarts = new EventCounter(["memory", "deadline", "crash"]);
-  /** Processes that have not exited, including those removed from the pool. */
+  /** The number of processes that have not exited yet, including those that were removed from the pool. */
   #processes = 0;
   #onClosed: (() => void) | null = null;
   #onSuspended: (() => void) | null = null;
@@ -89,7 +89,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     return [...this.#readers].map((reader) => reader.pid);
   }
 
-  /** Starts the readers once the database file exists. Idempotent. */
+  /** Starts the readers, once the database file exists. This is idempotent. */
   start(): void {
     if (this.#state !== "new" && this.#state !== "suspended") return;
     this.#state = "open";
@@ -98,8 +98,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Ends all processes before the database file is replaced, then calls `done`.
-   * Queries wait for `start`; those that have returned rows fail.
+   * Stops all processes before the database file is replaced, and then calls `done`.
+   * Queries wait for the next `start`, except that those that have already returned rows fail.
    */
   suspend(done: () => void): void {
     this.#onSuspended = done;
@@ -107,7 +107,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     for (const reader of this.#state === "closed" ? [] : this.#readers) {
       const queries = this.#remove(reader, "the database file is being replaced");
       for (const query of queries) {
-        if (query.started) query.fail(tooOld("the node took over a newer database file"));
+        if (query.started) query.fail(tooOld("the node installed a newer database file"));
       }
     }
     setImmediate(() => this.#notifyIfEmpty());
@@ -117,7 +117,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   releaseSnapshots(): void {
     for (const reader of this.#readers) {
       if (!reader.isStreaming) continue;
-      this.#endStream(reader, tooOld("the write-ahead log had no more room for what it held"));
+      this.#endStream(reader, tooOld("it kept the write-ahead log from shrinking for too long"));
     }
   }
 
@@ -215,7 +215,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (this.#waiting.size > 0) this.#dispatch();
   }
 
-  /** After the first excess the query runs again alone, because earlier queries may have used the memory. */
+  /**
+   * Enforces the memory limit. The first time, the query is retried in isolation, because earlier queries may have used the
+   * memory.
+   */
   memoryUsed(reader: ReaderClient, bytes: number): void {
     const query = reader.running;
     const { memoryBytes } = this.#options;
@@ -274,7 +277,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS).unref();
   }
 
-  /** Prefers the oldest readers, so that additional ones become idle and end. */
+  /** Picks the least busy reader. It prefers the oldest readers, so that additional ones become idle and exit. */
   #leastBusy(query: PooledQuery): ReaderClient | null {
     let best: ReaderClient | null = null;
     for (const reader of this.#readers) {
@@ -297,7 +300,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     reader.pokeIfSilent(nowMs, TICK_MS);
     const ranMs = reader.ranMs(nowMs);
     if (ranMs > reader.deadlineMs) {
-      // If this thread was delayed, the answer may be unread: only the second check is reliable.
+      // If this thread was delayed, the response may simply be unread, so only the second check is reliable.
       if (reader.isOverdue) this.#stopOverdue(reader, ranMs);
       reader.isOverdue = true;
       return;
@@ -330,7 +333,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   // --- processes --------------------------------------------------------------------------------------------------
 
-  /** Kills a reader because of its running query. The other queries run again elsewhere. */
+  /** Kills a reader because of its running query. Its other queries are retried elsewhere. */
   #stop(reader: ReaderClient, cause: "memory" | "deadline", why: string): void {
     this.restarts.add(cause);
     this.#options.supply.logger.warn({ pid: reader.pid, why }, "killing a reader process");
@@ -339,7 +342,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#dispatch();
   }
 
-  /** Kills a reader and returns its queries; those without rows wait for another one. */
+  /** Kills a reader and returns its queries. Those that have not returned rows yet wait for another reader. */
   #remove(reader: ReaderClient, why: string): PooledQuery[] {
     this.#readers.delete(reader);
     const queries = reader.takeBackAll();
@@ -362,8 +365,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Retries the queries of a reader that crashed, except one that crashed it twice.
-   * If it is not certain which query was running, each is retried alone.
+   * Retries the queries of a reader that crashed, except for a query that has crashed a reader twice.
+   * If it is unclear which query was running, each is retried in isolation.
    */
   #retryQueries(reader: ReaderClient, reason: string): void {
     const { isCertain, running } = reader;
@@ -383,7 +386,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#waiting.putBack(retried);
   }
 
-  /** Starts readers up to the minimum; with exponential backoff after a failed start. */
+  /** Starts readers up to the minimum, with exponential backoff after a failed start. */
   #startMissing(): void {
     if (this.#state !== "open" || this.#restartTimer !== null) return;
     if (this.#failedStarts === 0) {
@@ -397,7 +400,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     }
   }
 
-  /** Starts a reader if queries have waited for long enough; at the maximum, ends a paused stream. */
+  /** Starts a reader if queries have waited long enough. If the pool is at its maximum, ends a paused stream instead. */
   #grow(user: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
@@ -409,12 +412,12 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       this.#endOldStream(nowMs);
       return this.#reclaimFor(user, nowMs);
     }
-    // More readers than processors do not make short queries faster.
+    // Having more readers than CPUs does not make short queries faster.
     const isUseful = readers.length < availableParallelism();
     if (isUseful || readers.every((reader) => reader.isOccupied)) this.#startReader();
   }
 
-  /** Ends the stream that has waited for its client for the longest time, if that is too long. */
+  /** Ends the stream that has been waiting longest for its client, if it has waited too long. */
   #endPausedStream(nowMs: number): void {
     let longest: ReaderClient | null = null;
     for (const reader of this.#readers) {
@@ -424,7 +427,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#pressedSinceMs = nowMs;
     const message =
       `the stream was not read for more than ${PAUSED_MS_MAX} ms while other reads waited for a reader ` +
-      "(readersMax, --readers-max); read faster, in pages by key, or all at once";
+      "(readersMax, --readers-max); read faster, paginate by key, or fetch all rows at once";
     this.#endStream(longest, failure("SNAPSHOT_TOO_OLD", message));
   }
 
@@ -486,6 +489,6 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 }
 
 function tooOld(why: string, facts: { readonly [name: string]: string } = {}): Failure {
-  const message = `the snapshot was given up: ${why}; read faster, or in pages by key`;
+  const message = `the snapshot was released: ${why}; read faster, or paginate by key`;
   return failure("SNAPSHOT_TOO_OLD", message, "not-applied", facts);
 }

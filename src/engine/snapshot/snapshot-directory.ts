@@ -1,5 +1,5 @@
 /**
- * Directory of a node's snapshots, and the replacement of its database file (docs/decisions/snapshots.md).
+ * Manages a node's snapshot directory, and replaces its database file (docs/decisions/snapshots.md).
  *
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
@@ -17,13 +17,13 @@ import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts"
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
 
 const LOCK_MS_MAX = 10_000;
-/** Age at which a partly fetched snapshot is deleted. */
+/** The age at which a partly fetched snapshot is deleted. */
 const INCOMING_MS_MAX = 3_600_000;
 
 export class SnapshotDirectory {
   readonly #dataDir: string;
   readonly path: string;
-  /** Called before each step of an installation. Tests throw in it to simulate a crash. */
+  /** Called before each step of an installation. Tests throw from it to simulate a crash. */
   onStep: (step: string) => void = () => {};
 
   constructor(dataDir: string) {
@@ -59,7 +59,7 @@ export class SnapshotDirectory {
     return join(this.path, `outgoing-${number}.db`);
   }
 
-  /** Creates it if it is missing, but never the data directory: the node must not continue in an incomplete one. */
+  /** Creates the snapshot directory if it is missing. It never recreates a missing data directory, which would be incomplete. */
   async create(): Promise<void> {
     try {
       await mkdir(this.path, PRIVATE_DIRECTORY);
@@ -69,7 +69,7 @@ export class SnapshotDirectory {
   }
 
   /**
-   * Finishes an interrupted installation and deletes useless files. Call it before the first writer starts.
+   * Finishes an interrupted installation and deletes obsolete files. Call this before the first writer starts.
    *
    * @param base the last entry that the log has dropped
    * @param holds whether an entry is `base` or in the log
@@ -80,7 +80,7 @@ export class SnapshotDirectory {
     const ready = this.ready(base);
     if (await this.#finishExchange(holds)) return true;
     const found = (await readdir(this.path)).map((name) => join(this.path, name));
-    // The log starts after this snapshot, so it replaces any database.
+    // The log starts after this snapshot, so the snapshot replaces any existing database.
     const isBegun = found.includes(ready);
     if (isBegun) await this.install(base);
     for (const path of found) {
@@ -91,7 +91,7 @@ export class SnapshotDirectory {
     return isBegun;
   }
 
-  /** Whether the next start may replace the database by a snapshot. */
+  /** Whether the next startup may replace the database with a snapshot. */
   async hasPending(): Promise<boolean> {
     if (!existsSync(this.path)) return false;
     return (await readdir(this.path)).some((name) => /^(ready|chosen)-/.test(name));
@@ -103,21 +103,21 @@ export class SnapshotDirectory {
       const [, index, term] = /^chosen-(\d+)-(\d+)\.db$/.exec(name) ?? [];
       return index === undefined ? [] : [{ index: Number(index), term: Number(term) }];
     });
-    // A snapshot of an earlier log does not match.
+    // A snapshot that belongs to an earlier log will not match.
     const mark = marks.find(holds);
     if (mark !== undefined) await this.#replaceBy(this.#chosen(mark));
     return mark !== undefined;
   }
 
   /**
-   * Replaces the database, which no process may have open, by a snapshot.
-   * The log already starts after it, durably, so `recover` can finish this after a crash.
+   * Replaces the database with a snapshot. No process may have the database open.
+   * The log already durably starts after the snapshot, so `recover` can finish the job after a crash.
    */
   async install(mark: EntryId): Promise<void> {
     await this.#replaceBy(this.ready(mark));
   }
 
-  /** Replaces the database without changing the log. After a crash `recover` finds the snapshot by its name. */
+  /** Replaces the database without changing the log. After a crash, `recover` finds the snapshot by its name. */
   async exchange(mark: EntryId): Promise<void> {
     this.onStep("choose");
     await rename(this.ready(mark), this.#chosen(mark));
@@ -127,10 +127,10 @@ export class SnapshotDirectory {
   }
 
   async #replaceBy(path: string): Promise<void> {
-    // Excludes a writer that a killed node may have left.
+    // Take the lock to exclude any writer left behind by a killed node.
     const lock = takeWriterLock(this.#dataDir, LOCK_MS_MAX, () => undefined);
     try {
-      // Before the rename, because the old WAL and seal do not belong to the new file.
+      // Remove these before the rename, because the old WAL and seal do not belong to the new file.
       for (const suffix of ["-wal", "-shm", SEAL_SUFFIX, CHANGED_SUFFIX]) {
         this.onStep(`remove ${suffix}`);
         await rm(this.database + suffix, { force: true });
@@ -147,7 +147,7 @@ export class SnapshotDirectory {
     }
   }
 
-  /** Renames a complete, checked and synced snapshot to its final name, durably. */
+  /** Durably renames a complete, checked and synced snapshot to its final name. */
   async keep(mark: EntryId, path = this.incoming): Promise<void> {
     await rename(path, this.ready(mark));
     await rm(this.incomingManifest, { force: true });

@@ -34,19 +34,19 @@ export interface SnapshotFilesOptions {
   readonly directory: SnapshotDirectory;
   readonly supply: ChildSupply;
   readonly logger: Logger;
-  /** Time that an unused copy is kept, so that a transfer can continue. */
+  /** How long an unused copy is kept, so that an interrupted transfer can resume. */
   readonly keepMs: number;
-  /** Time limit of a child process. */
+  /** The time limit for a child process. */
   readonly taskMsMax: number;
 }
 
-/** Each copy is as large as the database. */
+/** Maximum number of copies. Each one is as large as the database. */
 const COPIES_MAX = 2;
-/** Concurrent comparisons: each reads the whole database. */
+/** Maximum number of concurrent comparisons. Each one reads the whole database. */
 const DIGESTS_MAX = 2;
-/** Free space that must remain after a copy. */
+/** The free space that must remain after making a copy. */
 const RESERVE_BYTES = 64 * 1024 * 1024;
-/** A smaller database is not copied to save the transfer of equal pages. */
+/** For a database smaller than this, it is not worth making a copy to avoid transferring identical pages. */
 const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
 
@@ -57,7 +57,7 @@ interface Copy {
   readonly file: FileHandle;
   readonly hashes: FileHandle;
   users: number;
-  /** The database was replaced since, perhaps because it had wrong values. */
+  /** True if the database has been replaced since the copy was made, possibly because it had wrong values. */
   isStale: boolean;
   expiry: NodeJS.Timeout | null;
 }
@@ -65,7 +65,7 @@ interface Copy {
 export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyChecker {
   readonly #options: SnapshotFilesOptions;
   readonly #copies = new Set<Copy>();
-  /** The copy that is being written; concurrent requests wait for it. */
+  /** The copy that is being written. Concurrent requests wait for it. */
   #making: Promise<Copy> | null = null;
   readonly #tasks = new Set<EngineProcess>();
   #digests = 0;
@@ -73,7 +73,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   #incoming: IncomingFile | null = null;
   #begun: string | null = null;
   #copyNumber = 0;
-  /** Serialises calls of `receive`, because they use the same file. */
+  /** Serializes calls to `receive`, because they use the same file. */
   #receiving: Promise<unknown> = Promise.resolve();
   #suspended = false;
   #closed = false;
@@ -91,7 +91,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   async #offer(atLeast: LogIndex, id: string | null): Promise<OutgoingSnapshot> {
     const current = [...this.#copies].filter(({ isStale }) => !isStale);
     for (const copy of current) {
-      // Prefer the copy of which the receiver already has a part.
+      // Prefer the copy that the receiver has already partly fetched.
       if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
     }
     for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
@@ -195,7 +195,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       const text = await readFile(directory.incomingManifest, "utf8");
       this.#begun = (JSON.parse(text) as SnapshotManifest).id;
     } catch {
-      // Missing or incomplete: the pages are still compared.
+      // The manifest is missing or incomplete, but the pages can still be compared.
       this.#begun = null;
     }
   }
@@ -240,7 +240,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     throw new Error(`no space for a snapshot: ${bavail * bsize} bytes free, ${needed} needed`);
   }
 
-  /** Starts with a copy of the own database, so that equal pages are not transferred. */
+  /** Starts from a copy of this node's own database, so that identical pages are not transferred. */
   async #seed(): Promise<void> {
     const { directory, logger } = this.#options;
     try {
@@ -248,7 +248,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     } catch (error) {
       logger.warn(
         { error: (error as Error).message },
-        "cannot copy the own database as a base for the snapshot",
+        "cannot copy this node's database as a base for the snapshot",
       );
       await directory.removeIncoming();
     }
@@ -293,7 +293,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
 
   // --- comparing ----------------------------------------------------------------------------------------------
 
-  /** The whole content is being read. */
+  /** Whether the whole content is currently being read. */
   get isDigesting(): boolean {
     return this.#digests > 0;
   }
@@ -365,7 +365,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     for (const idle of this.#idle.splice(0)) idle();
   }
 
-  /** Ends all children and starts none, because the database will be replaced. */
+  /** Stops all children and prevents new ones from starting, because the database is about to be replaced. */
   suspend(done: () => void): void {
     this.#suspended = true;
     this.#stopTasks(done);

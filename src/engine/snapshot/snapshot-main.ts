@@ -1,4 +1,4 @@
-/** Main function of a snapshot process: copies the database or checks a copy, then ends. */
+/** The main function of a snapshot process, which copies the database or checks a copy, and then exits. */
 
 import { createHash } from "node:crypto";
 import { closeSync, openSync, readSync, rmSync, statfsSync, statSync, writeSync } from "node:fs";
@@ -32,12 +32,12 @@ import {
 } from "../ipc/pipe-messages.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
-/** SQLite pages copied before the event loop turns. */
+/** The number of SQLite pages copied per event loop turn. */
 const COPY_PAGES = 4_096;
-/** Free space that a compact copy must leave. It is small, because a full disk is the reason to make one. */
+/** The free space that must remain after a compact copy. It is small, because such copies are made when the disk is full. */
 const RESERVE_BYTES = 4 * 1024 * 1024;
 
-/** Executes the task and ends the process. @param path of the node's database */
+/** Executes the task and exits. @param path the path of the node's database */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
   if (given.task?.kind === "digest") return runDigestTask(given, path, given.task.deep);
   const channel = new ChildChannel(() => undefined);
@@ -72,7 +72,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
   }
 }
 
-/** Last applied entry, its log time, and the members. */
+/** The last applied entry, its log time, and the members. */
 interface CopiedState extends EntryId {
   readonly configuration: Configuration | null;
   readonly timeMs?: number;
@@ -93,7 +93,7 @@ export async function copyDatabase(path: string, to: string): Promise<CopiedStat
   }
 }
 
-/** Copies the database without free pages; rowids stay. @throws Error if it is damaged */
+/** Copies the database without its free pages, preserving rowids. @throws Error if it is damaged */
 export function compactDatabase(
   path: string,
   to: string,
@@ -120,7 +120,7 @@ function checkSpace(database: Database.Database, dir: string): void {
   throw new Error(`no space for a compact copy: ${bavail * bsize} bytes free, ${needed} needed`);
 }
 
-/** Marks the entries as not executed by the receiver, so that it does not vote about their digests. */
+/** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
 function markOrigin(copy: string): void {
   const database = new Database(copy);
   try {
@@ -179,7 +179,7 @@ export function checkSnapshot(
   syncPathNow(path);
 }
 
-/** Checks a copy, also its indexes, and reads all of its values. */
+/** Checks a copy, including its indexes, and reads all of its values. */
 export function checkCopy(path: string, extensions: readonly Extension[] = []): CopyCheck {
   const database = new Database(path, { readonly: true });
   try {
@@ -205,7 +205,7 @@ function firstDamage(database: Database.Database): string | undefined {
   }
 }
 
-/** @returns the last applied entry @throws Error if the database is damaged */
+/** Checks the database. @returns the last applied entry @throws Error if the database is damaged */
 export function inspectDatabase(path: string, extensions: readonly Extension[] = []): EntryId {
   const database = new Database(path, { fileMustExist: true });
   try {
@@ -245,7 +245,7 @@ function readState(database: Database.Database): CopiedState {
     )
     .raw(true)
     .get();
-  if (row === undefined) throw new Error("balsa_meta is empty: not a database of Balsa's");
+  if (row === undefined) throw new Error("balsa_meta is empty: this is not a Balsa database");
   const [index, term, configuration, timeMs] = row;
   return {
     index,

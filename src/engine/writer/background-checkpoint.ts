@@ -6,11 +6,11 @@
 import { fdatasyncSync, openSync, statSync } from "node:fs";
 import Database from "better-sqlite3";
 
-/** The header of the WAL's index may be locked for a moment. */
+/** The header of the WAL index may be locked briefly. */
 const BUSY_TIMEOUT_MS = 1000;
 
 const PRAGMAS = [
-  // Syncs the WAL before its pages are copied, so that it repairs the file after a power cut.
+  // Sync the WAL before its pages are copied, so that it can repair the file after a power cut.
   "synchronous = NORMAL",
   "wal_autocheckpoint = 0",
   // Copying does not use the page cache.
@@ -21,12 +21,12 @@ const PRAGMAS = [
 type CheckpointRow = [busy: number, log: number, checkpointed: number];
 type CopyStatement = Database.Statement<unknown[], CheckpointRow>;
 
-/** Connections to files that were replaced. Never closed: that could checkpoint into the new file. */
+/** Connections to files that have been replaced. They are never closed, because closing could checkpoint into the new file. */
 const ABANDONED = new Set<Database.Database>();
 
 const SUFFIXES = ["", "-wal", "-shm"];
 
-/** Returns the inodes of a database's files, to notice that they were replaced. */
+/** Returns the inodes of a database's files, which are used to detect that they have been replaced. */
 export function identifyFiles(path: string): string {
   const inodes = SUFFIXES.map((suffix) => {
     return statSync(path + suffix, { bigint: true, throwIfNoEntry: false })?.ino ?? "none";
@@ -39,10 +39,10 @@ export class WalCopy {
   readonly #files: string;
   #database: Database.Database | null = null;
   #copy: CopyStatement | null = null;
-  /** Never closed: that would release all locks of this process on the file. */
+  /** A descriptor that is never closed, because closing it would release all of this process's locks on the file. */
   #file: number | null = null;
 
-  /** @param files from `identifyFiles`, while the writer has them open */
+  /** @param files the result of `identifyFiles`, obtained while the writer has the files open */
   constructor(path: string, files: string) {
     this.#path = path;
     this.#files = files;
@@ -50,8 +50,8 @@ export class WalCopy {
 
   /**
    * Copies the current WAL, as far as readers allow, and syncs the file. Does nothing during another checkpoint.
-   * @returns the number of pages that readers hold back
-   * @throws an error of SQLite or the file system; the next pass opens a new connection
+   * @returns the number of pages that readers are pinning
+   * @throws an SQLite or file system error, after which the next pass opens a new connection
    */
   pass(): number {
     try {
@@ -66,7 +66,7 @@ export class WalCopy {
     }
   }
 
-  /** Call it while the writer's connection is open: closing the last connection would checkpoint. */
+  /** Closes the connection. The writer's connection must still be open, because closing the last connection would checkpoint. */
   close(): void {
     const database = this.#database;
     this.#copy = null;
@@ -81,7 +81,7 @@ export class WalCopy {
     const database = new Database(this.#path, { fileMustExist: true, timeout: BUSY_TIMEOUT_MS });
     this.#database = database;
     for (const pragma of PRAGMAS) database.pragma(pragma);
-    // Reads the schema, and so opens the WAL.
+    // This reads the schema, which opens the WAL.
     const copy = database
       .prepare<unknown[], CheckpointRow>("PRAGMA main.wal_checkpoint(PASSIVE)")
       .raw(true);

@@ -9,13 +9,13 @@ import { Worker } from "node:worker_threads";
 import { messageOf } from "../../std/error-message.ts";
 import { identifyFiles } from "./background-checkpoint.ts";
 
-/** Places in `control`. */
+/** Slots in `control`. */
 export const STATE = 0;
 export const STOPPING = 1;
 const HELD_PAGES = 2;
 const REASON_BYTES = 3;
 
-/** The writer sets COPYING, also to stop the thread; the thread sets the others. */
+/** States. The writer sets COPYING, which it also uses to stop the thread, and the thread sets the others. */
 const RESTING = 0;
 export const COPYING = 1;
 export const FAILED = 2;
@@ -23,36 +23,36 @@ export const CLOSED = 3;
 
 const REASON_BYTES_MAX = 1_024;
 
-/** Shared with the thread. */
+/** The memory that is shared with the thread. */
 export interface CopierMemory {
   readonly path: string;
   /** See `identifyFiles`. */
   readonly files: string;
   readonly control: Int32Array;
-  /** Reason of the last failure, UTF-8. */
+  /** The reason for the last failure, in UTF-8. */
   readonly reason: Uint8Array;
 }
 
 export interface Copier {
   readonly state: "resting" | "copying" | "failed";
-  /** Reason of the last failure. */
+  /** The reason for the last failure. */
   readonly reason: string;
-  /** Pages that readers kept the last pass from copying. */
+  /** The number of pages that the last pass could not copy because of readers. */
   readonly heldPages: number;
-  /** Starts a pass over the current WAL, unless one is running. Call it outside a transaction. */
+  /** Starts a pass over the current WAL, unless one is running. Must be called outside a transaction. */
   begin(): void;
-  /** Blocks until the pass ends. @returns false after `msMax` */
+  /** Blocks until the pass ends. @returns false if it takes longer than `msMax` */
   wait(msMax: number): boolean;
-  /** Closes the thread's connection. @returns false after `msMax` */
+  /** Closes the thread's connection. @returns false if it takes longer than `msMax` */
   stop(msMax: number): boolean;
 }
 
 export interface WalCopierParts {
-  /** Path of the database. */
+  /** The path of the database. */
   readonly path: string;
   /** @throws FileChanged if the files were replaced while the writer has them open */
   checkSameFiles(): void;
-  /** Replaces the built thread in tests. */
+  /** A replacement for the built thread, used in tests. */
   readonly program?: URL;
 }
 
@@ -120,7 +120,7 @@ export class WalCopier implements Copier {
       this.#thread = new Worker(program ?? new URL("./checkpointer-main.js", import.meta.url), {
         workerData: memory,
         resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 1, stackSizeMb: 1 },
-        // Its file must stay open after its end.
+        // The thread's file descriptor must stay open after the thread exits.
         trackUnmanagedFds: false,
       });
       this.#thread.unref();

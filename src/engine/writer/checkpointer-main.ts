@@ -1,5 +1,5 @@
 /**
- * Thread of the writer process that copies the WAL into the file on request.
+ * The thread in the writer process that copies the WAL into the database file on request.
  * It reports errors to the writer, which can copy the WAL itself.
  */
 
@@ -33,7 +33,7 @@ function run(memory: CopierMemory): void {
   }
   copy.close();
   setState(memory, CLOSED);
-  // The end of the thread would close the files that must stay open.
+  // Keep the thread alive, because exiting would close files that must stay open.
   Atomics.wait(control, STATE, CLOSED);
 }
 

@@ -1,6 +1,6 @@
 /**
  * Decides when the writer checkpoints, and when the background checkpointer copies (docs/decisions/latency-and-memory.md).
- * Only the writer's own checkpoint, between two transactions, counts as one.
+ * Only the writer's own checkpoint, made between two transactions, counts as a real checkpoint.
  */
 
 import { EngineFault } from "../engine-fault.ts";
@@ -9,23 +9,23 @@ import type { WriterEngine } from "../ipc/process-engines.ts";
 import { WAL_FRAME_BYTES, type WalSize } from "../state-machine/wal-state.ts";
 import type { Copier } from "./checkpointer-client.ts";
 
-/** Waits for short reads that pin the WAL, not for long ones. */
+/** These attempts are enough to wait out short reads that pin the WAL, but not long ones. */
 const ATTEMPTS = 3;
 const PAUSE_MS = 1;
-/** A busy writer checkpoints at this part of the maximum if the last checkpoint is old enough: a shorter stall. */
+/** If the last checkpoint is old enough, a busy writer checkpoints at this fraction of the maximum, for a shorter stall. */
 const EARLY_PART = 1 / 8;
 const EARLY_PACE_MS = 2_000;
-/** Minimum interval of checkpoints on a tight disk: readers may prevent each of them. */
+/** The minimum interval between checkpoints when disk space is tight. Readers may cause every attempt to fail. */
 const TIGHT_PACE_MS = 50;
-/** The background copy starts at this part of the maximum. More passes would mean more syncs. */
+/** The background copy starts at this fraction of the maximum. More passes would mean more syncs. */
 const COPY_PART = 1 / 16;
-/** With no more than this left to copy, the writer's own checkpoint is short. */
+/** With no more than this fraction left to copy, the writer's own checkpoint is short. */
 const SHORT_PART = 1 / 64;
-/** Background passes before a checkpoint that is due, if the writer keeps adding pages. */
+/** Maximum background passes before a due checkpoint, if the writer keeps adding pages. */
 const PASSES_MAX = 2;
-/** After a failure the writer copies the WAL itself for this time. */
+/** After a failure, the writer copies the WAL itself for this long. */
 const ALONE_MS = 60_000;
-/** Time limit of a pass: far more than a healthy disk needs for the whole WAL. */
+/** The time limit for a pass, which is far more than a healthy disk needs for the whole WAL. */
 const PASS_MS_MAX = 300_000;
 
 export interface CheckpointsParts {
@@ -34,28 +34,28 @@ export interface CheckpointsParts {
     send(type: number, id: number, ...parts: readonly Uint8Array[]): void;
     flush(): void;
   };
-  /** Size of the WAL at which a busy writer checkpoints at the latest. */
+  /** The WAL size that forces a busy writer to checkpoint. */
   readonly walBytesMax: number;
-  /** Null: the writer copies the WAL itself. */
+  /** The background checkpointer, or null if the writer copies the WAL itself. */
   readonly copier: Copier | null;
-  /** Monotonic milliseconds. */
+  /** Returns monotonic time in milliseconds. */
   readonly nowMs?: () => number;
 }
 
 export class Checkpoints {
   readonly #parts: CheckpointsParts;
   readonly #nowMs: () => number;
-  /** At this number of uncopied bytes the writer stops to checkpoint. */
+  /** The writer pauses to checkpoint once this many bytes are uncopied. */
   #boundBytes: number;
   #attemptedAtMs: number;
-  /** Size of the WAL at the last attempt (0 after a reset), and when it was last read. */
+  /** The WAL size at the last attempt (0 after a reset), and its size when it was last read. */
   #attemptedAtBytes = 0;
   #seenBytes = 0;
-  /** Bytes that readers kept the last pass or attempt from copying. */
+  /** The bytes that the last pass or attempt could not copy because of readers. */
   #heldBytes = 0;
-  /** A background pass was started, and its result was not read yet. */
+  /** True if a background pass has been started and its result has not been read yet. */
   #isCopying = false;
-  /** Background passes since a checkpoint is due. */
+  /** The number of background passes since a checkpoint became due. */
   #passes = 0;
   #aloneUntilMs = Number.NEGATIVE_INFINITY;
   #hasReportedFailure = false;
@@ -87,7 +87,7 @@ export class Checkpoints {
     if (isDue || size.uncopied >= this.#heldBytes + this.#part(COPY_PART)) this.#begin(copier);
   }
 
-  /** Checkpoints if the disk needs the space of the WAL. */
+  /** Checkpoints if the disk needs the space used by the WAL. */
   ifDiskIsTight(): void {
     if (this.#nowMs() - this.#attemptedAtMs < TIGHT_PACE_MS) return;
     if (this.#parts.engine.space?.isWalTooLarge() !== true) return;
@@ -95,7 +95,7 @@ export class Checkpoints {
     if (!this.#isCopying) this.#attempt(0);
   }
 
-  /** Answers the node's request for a checkpoint; `copying` means that it shall be repeated. */
+  /** Handles the node's request for a checkpoint. A `copying` response means that the node should ask again. */
   request(id: number): void {
     const size = this.#readSize();
     const copier = this.#copierNow();
@@ -114,7 +114,7 @@ export class Checkpoints {
     return this.#nowMs() - this.#attemptedAtMs >= EARLY_PACE_MS;
   }
 
-  /** Is little left to copy, apart from what readers hold back? */
+  /** Whether little is left to copy, apart from the pages that readers are pinning. */
   #isShort({ uncopied }: WalSize): boolean {
     return uncopied <= this.#heldBytes + this.#part(SHORT_PART);
   }
@@ -149,7 +149,7 @@ export class Checkpoints {
     this.#parts.channel.send(FROM_WRITER.copierFailed, 0, Buffer.from(reason));
   }
 
-  /** Blocks the writer until the pass ends: the WAL grows faster than it is copied. */
+  /** Blocks the writer until the pass ends, because the WAL is growing faster than it can be copied. */
   #awaitPass(copier: Copier): void {
     this.#parts.channel.flush();
     if (!copier.wait(PASS_MS_MAX)) {
@@ -158,7 +158,7 @@ export class Checkpoints {
     this.#passed(copier);
   }
 
-  /** Checkpoints and reports the result; waits a moment for short reads. */
+  /** Checkpoints and reports the result, waiting briefly for short reads. */
   #attempt(id: number): void {
     const { engine, channel, walBytesMax } = this.#parts;
     channel.flush();

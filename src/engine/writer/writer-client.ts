@@ -1,8 +1,8 @@
 /**
  * The node's side of the writer process.
  *
- * Sends calls as frames, and returns the answers as events, in order.
- * Requests a checkpoint when the writer is idle. The node decides about deadlines and restarts.
+ * It sends calls as frames, and emits the responses as events, in order.
+ * It also requests a checkpoint when the writer is idle. Deadlines and restarts are left to the node.
  */
 
 import type {
@@ -35,28 +35,28 @@ import {
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
 
-/** After this silence a busy writer is requested to write the answers that it holds back. */
+/** A busy writer that has been silent for this long is asked to flush its buffered responses. */
 const POKE_MS = 5;
-/** The memory of a busy writer is requested every so many silent intervals. */
+/** A busy writer's memory use is polled once per this many silent intervals. */
 const MEMORY_POKES = 5;
-/** Idle time after a commit before a checkpoint. */
+/** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
 const CLOSE_MS_MAX = 5_000;
-/** Delay of the next checkpoint if readers pin a part of the WAL. */
+/** The delay before the next checkpoint if readers are pinning part of the WAL. */
 const RETRY_MS = 500;
-/** Delay of the next checkpoint while the WAL is copied in the background. */
+/** The delay before the next checkpoint while the WAL is being copied in the background. */
 const COPYING_MS = 50;
-/** Interval of the checks whether another program changed the file. Each transaction checks as well. */
+/** The interval between checks for changes by another program. Each transaction checks as well. */
 const CHECK_MS = 1_000;
-/** Id of a requested checkpoint; the writer's own have id 0. */
+/** The id of a requested checkpoint. Checkpoints that the writer starts itself have id 0. */
 const REQUESTED = 1;
 
 export interface WriterClientEvents extends WriterEvents {
-  /** Readers kept a checkpoint from copying this part of the WAL. */
+  /** Readers kept a checkpoint from copying this many bytes of the WAL. */
   pinned(bytes: number): void;
-  /** The background checkpointer failed: the writer copies the WAL itself. Called once. */
+  /** The background checkpointer has failed, so the writer is copying the WAL itself. Called once. */
   copierFailed(why: string): void;
-  /** It was closed cleanly, but the file has no seal. */
+  /** The writer closed cleanly, but the file could not be sealed. */
   unsealed(why: string): void;
 }
 
@@ -67,20 +67,20 @@ export class WriterClient implements Writer {
   #child: EngineProcess | null = null;
   readonly #events: WriterClientEvents;
   #state: State = "open";
-  /** Ids of the jobs without an answer, in order; frames contain their lower 32 bits. */
+  /** The ids of the pending jobs, in order. Frames contain only their lower 32 bits. */
   #executing: number[] = [];
   #answered = 0;
-  /** Calls without an answer. */
+  /** The number of calls that are waiting for a response. */
   #awaited = 0;
-  /** Intervals in a row without a frame. */
+  /** The number of consecutive intervals without a frame. */
   #silentIntervals = 0;
-  /** The last frame answered a poke: the writer holds back no answers. */
+  /** True if the last frame was the response to a poke, so the writer has no buffered responses. */
   #isFlushed = false;
   #pokeTimer: NodeJS.Timeout | null = null;
   #idleTimer: NodeJS.Timeout | null = null;
   #closeTimer: NodeJS.Timeout | null = null;
   #checkTimer: NodeJS.Timeout | null = null;
-  /** There were commits since the last checkpoint. */
+  /** True if there have been commits since the last checkpoint. */
   #dirty = false;
 
   constructor(supply: ChildSupply, events: WriterClientEvents) {
@@ -88,7 +88,7 @@ export class WriterClient implements Writer {
     this.#events = events;
   }
 
-  /** 0 if it never started. */
+  /** The process id, or 0 if the process never started. */
   get pid(): number {
     return this.#child?.pid ?? 0;
   }
@@ -145,7 +145,7 @@ export class WriterClient implements Writer {
     this.#await();
   }
 
-  /** Afterwards only `exited` is called. */
+  /** Kills the process. `exited` is the only event that follows. */
   kill(): void {
     if (this.#state === "exited") return;
     this.#state = "killed";
@@ -179,7 +179,7 @@ export class WriterClient implements Writer {
         return this.#ready(decodeState(payload));
       case FROM_WRITER.executed: {
         const job = this.#nextJob();
-        // The message is built only if needed: this path is hot.
+        // Build the message only on failure, because this is a hot path.
         if (job >>> 0 !== id) invariant(false, `answer to job ${id}, expected ${job}`);
         this.#countAnswer();
         return this.#events.executed(job, decodeOutcome(payload));
@@ -230,7 +230,7 @@ export class WriterClient implements Writer {
     this.#events.ready(state);
   }
 
-  /** The file was changed by another program: the writer answers only `close`. */
+  /** Handles a change to the file by another program, after which the writer responds only to `close`. */
   #changed(): void {
     this.#stopTimers();
     if (this.#state === "open") this.#state = "changed";
@@ -242,7 +242,7 @@ export class WriterClient implements Writer {
 
   #nextJob(): number {
     const job = this.#executing[this.#answered];
-    invariant(job !== undefined, "an answer from the writer to no job");
+    invariant(job !== undefined, "the writer responded although no job was pending");
     this.#answered += 1;
     if (this.#answered > 1_024 || this.#answered === this.#executing.length) {
       this.#executing = this.#executing.slice(this.#answered);

@@ -1,8 +1,8 @@
 /**
- * Main loop of the writer process.
+ * The main loop of the writer process.
  *
- * Executes all calls that have arrived, in order, writes their answers at once, and checkpoints between transactions.
- * Any fault ends the process, after its reason was sent.
+ * It executes all received calls in order, writes their responses together, and checkpoints between transactions.
+ * Any fault terminates the process, after the reason has been sent to the node.
  */
 
 import { performance } from "node:perf_hooks";
@@ -38,14 +38,14 @@ import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
 
 /**
- * After this much work without a COMMIT, further writes go back to the node. A writer that replaces this one must repeat all
- * uncommitted work, and until the COMMIT neither reads nor settings get their turn.
+ * After this much work without a COMMIT, further writes are returned to the node. A replacement writer must redo all
+ * uncommitted work, and reads and settings have to wait until the COMMIT.
  */
 const UNCOMMITTED_MS_MAX = 1_000;
-/** A write that ends sooner after its log time has that as its commit time, which keeps its entry small. */
+/** A write that finishes within this delay uses its log time as its commit time, which keeps its entry small. */
 const LOGGED_DELAY_MS_MIN = 20;
 
-/** Time limit for the checkpointer to stop; the node kills a writer that does not close within 5 s. */
+/** The time limit for the checkpointer to stop. The node kills a writer that does not close within 5 s. */
 const STOP_MS_MAX = 4_000;
 
 interface Call {
@@ -58,10 +58,10 @@ export type Seal = Pick<FileSeal, "break" | "opened" | "checkSameFile" | "note" 
 
 export interface WriterParts {
   takeLock(onSlow: () => void): object;
-  /** Called when the lock is held. */
+  /** Opens the engine. Called once the lock is held. */
   open(): WriterEngine;
   readonly seal: Seal;
-  /** Copies the WAL in the background. Without it the writer does so itself. */
+  /** Creates the background checkpointer. If this is absent, the writer copies the WAL itself. */
   copier?(engine: WriterEngine): Copier;
 }
 
@@ -72,7 +72,7 @@ export function runWriter(given: ChildArguments, parts: WriterParts): never {
     channel.receive();
     return calls.splice(0);
   };
-  // Kept so that garbage collection does not close the lock's file.
+  // Keep a reference so that garbage collection does not close the lock's file.
   let lock: object | null = null;
   let engine: WriterEngine | null = null;
   let copier: Copier | null = null;
@@ -89,13 +89,13 @@ export function runWriter(given: ChildArguments, parts: WriterParts): never {
     parts.seal.opened();
     channel.send(FROM_WRITER.ready, 0, encodeJson(engine.state));
     channel.flush();
-    // Late, because a thread takes long to start, and an idle writer notices a closed pipe without it.
+    // Start the watchdog late, because a thread is slow to start and an idle writer notices a closed pipe without it.
     channel.startWatchdog();
     copier = parts.copier?.(engine) ?? null;
     loop = new WriterLoop(given, channel, { engine, seal: parts.seal, copier });
     for (;;) {
       for (const call of takeCalls()) loop.run(call);
-      // The engine copies what it keeps of a call.
+      // The engine copies any part of a call that it needs to keep.
       channel.reuse();
       invariant(lock !== null, "the writer's lock is held");
     }
@@ -142,13 +142,13 @@ class WriterLoop {
   readonly #copier: Copier | null;
   readonly #checkpoints: Checkpoints;
   isClosing = false;
-  /** Last sent to the node. */
+  /** The settings that were last sent to the node. */
   #settings: ClusterSettings;
-  /** Execution time of the jobs since the last COMMIT. */
+  /** The execution time of the jobs since the last COMMIT. */
   #uncommittedMs = 0;
-  /** Log time at which the last job ended. Jobs that were sent before then have waited in the pipe. */
+  /** The log time at which the last job ended. Jobs that were sent before then had to wait in the pipe. */
   #busyUntilMs = 0;
-  /** A write waits for a SQLite transaction of its own, and those behind it must not overtake it. */
+  /** True while a write is waiting for its own SQLite transaction. The writes behind it must not overtake it. */
   #isWriteWaiting = false;
 
   constructor(
