@@ -4,6 +4,7 @@ import { crc32 } from "node:zlib";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { LogCorruptionError, LogOpenError } from "../../src/log/errors.ts";
+import type { EntryKind } from "../../src/raft/entry.ts";
 import { cases } from "../support/cases.ts";
 import { Bench, caught, contentOf, DIR, describeEntry, entry, hard, Model } from "./harness.ts";
 
@@ -32,6 +33,15 @@ describe("opening refuses", () => {
     bench.disk.put(path, bytes);
     const fault = caught(() => bench.open());
     expect(fault).toMatchObject({ code: "UNKNOWN_VERSION" });
+  });
+
+  test("opening asks for an upgrade at an intact entry of an unknown kind", () => {
+    const bench = new Bench();
+    bench.append(bench.open(SMALL), hard(1), [entry(1, 1, "", "future" as EntryKind)]);
+    expect(caught(() => bench.open())).toMatchObject({
+      code: "UNKNOWN_VERSION",
+      message: expect.stringContaining("upgrade Balsa"),
+    });
   });
 
   test("opening refuses a log without its first, a middle or its last segment", () => {
