@@ -12,7 +12,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { NodeCalls } from "../../src/client/admin/survey.ts";
 import { openChannel } from "../../src/client/connection/channel.ts";
 import { Connection } from "../../src/client/connection/connection.ts";
-import { ClusterAdmin, connect as connectClient } from "../../src/client/index.ts";
+import { ClusterAdmin } from "../../src/client/index.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { formatAddress, parseAddress } from "../../src/rpc/addresses.ts";
 import type { RunningServer } from "../../src/rpc/server.ts";
@@ -201,34 +201,27 @@ async function balancerOfCalls(choose: () => FakeNode): Promise<string> {
   return `127.0.0.1:${(balancer.address() as AddressInfo).port}`;
 }
 
-test("a client reaches the leader although every second call goes to a removed node", async () => {
-  const removed = await outsider({ id: 4, leader: 0, role: "follower" });
-  removed.isRemoved = true;
-  let calls = 0;
-  const endpoint = await balancerOfCalls(() => (calls++ % 2 === 0 ? follower : removed));
-  const db = connectClient({ endpoints: [endpoint], discover: false });
-  closeLater(() => db.close({ deadlineMs: 0 }));
-  await db.exec("DELETE FROM t", { deadlineMs: 50_000 });
-  expect(leader.executes).toMatchObject([{ action: { kind: "openSession" } }, {}]);
-});
-
 test.each([
-  [0, 2],
-  [0.99, 3],
+  [2, 0],
+  [3, 0.99],
 ])(
-  "with the random number %d, a probe advances a load balancer by %i calls",
-  async (random, copies) => {
+  "a probe of %i copies succeeds although a load balancer passes one to a removed node",
+  async (copies, random) => {
+    const removed = await outsider({ id: 4, leader: 0, role: "follower" });
+    removed.isRemoved = true;
     const choose = vi.fn(() => follower);
     const owner = { connectionReady: vi.fn(), connectionLost: () => {} };
     const connection = new Connection(await balancerOfCalls(choose), owner, 50_000);
     closeLater(async () => connection.close(new BalsaError("CLOSED", "the test has ended")));
-    connection.open();
+    connection.open("leader");
     await eventually(() => expect(owner.connectionReady).toHaveBeenCalled());
-    const answer = vi.fn();
+    choose.mockClear().mockReturnValueOnce(removed);
     const dice = vi.spyOn(Math, "random").mockReturnValue(random);
-    connection.probe(50_000, answer);
+    const answer = new Promise((resolve) =>
+      connection.probe(50_000, (error, status) => resolve(error ?? status)),
+    );
     dice.mockRestore();
-    await eventually(() => expect(answer).toHaveBeenCalledOnce());
-    await eventually(() => expect(choose).toHaveBeenCalledTimes(1 + copies));
+    expect(await answer).toMatchObject({ id: 1, role: "leader" });
+    await eventually(() => expect(choose).toHaveBeenCalledTimes(copies));
   },
 );
