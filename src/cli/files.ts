@@ -5,6 +5,7 @@ import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { syncPath } from "../std/files.ts";
 import { CliError, EXIT } from "./result.ts";
+import { withInterrupt } from "./shutdown.ts";
 
 /** Checks that a file can be created at the path. @throws CliError if it cannot, or if it exists and `--force` is not set */
 export function checkTarget(path: string, mayOverwrite: boolean): void {
@@ -35,6 +36,31 @@ export async function renameDurably(from: string, to: string): Promise<void> {
 }
 
 /** Removes a database along with its WAL, shared-memory and journal files. */
-export async function removeDatabase(path: string): Promise<void> {
-  for (const suffix of ["", "-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
+async function removeDatabase(path: string): Promise<void> {
+  await rm(path, { force: true });
+  await removeLeftovers(path);
+}
+
+/** SQLite would apply the WAL or journal of a replaced file to the new one. */
+async function removeLeftovers(path: string): Promise<void> {
+  for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
+}
+
+/** Has `write` create a database under a temporary name, and renames it to `path` once it is complete. */
+export function createDatabaseFile<T>(
+  path: string,
+  mayOverwrite: boolean,
+  write: (part: string, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const part = `${path}.${process.pid}.part`;
+  const create = async (signal: AbortSignal) => {
+    const result = await write(part, signal);
+    // Another program may have created the file in the meantime.
+    if (mayOverwrite) await removeLeftovers(path);
+    else checkTarget(path, false);
+    await renameDurably(part, path);
+    await removeDatabase(part);
+    return result;
+  };
+  return withInterrupt("no file was written", create, () => removeDatabase(part));
 }

@@ -5,7 +5,6 @@ import type { ExtensionOptions } from "../model/extension.ts";
 import { AUTO_VACUUM } from "../model/settings.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
 import { LOG_LEVELS } from "../server/logging/log-line.ts";
-import { certificateOf } from "../tls/certificate-files.ts";
 import type { TlsOptions } from "../tls/credentials.ts";
 import { CliError, EXIT } from "./result.ts";
 
@@ -68,12 +67,6 @@ export function tlsOf({ tlsCa: ca, tlsCert: cert, tlsKey: key }: TlsFlags): {
   const message =
     "TLS requires --tls-ca, and --tls-cert and --tls-key must be used together: see balsa cert --help";
   throw new CliError(EXIT.usage, message);
-}
-
-/** Returns the TLS flags for a certificate created by `balsa cert`. */
-export function tlsFlags(dir: string, name: string): string[] {
-  const { ca, cert, key } = certificateOf(dir, name);
-  return ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key];
 }
 
 /** Quotes a string as a single shell word. */

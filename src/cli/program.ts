@@ -3,9 +3,9 @@
  * `commands/`, which is loaded only when that command runs.
  */
 
-import { createRequire } from "node:module";
 import { Command, CommanderError } from "commander";
 import { bindingFailure } from "../engine/native-binding.ts";
+import { packageVersion } from "../std/package-version.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { openOutput } from "./output.ts";
@@ -171,7 +171,7 @@ function newProgram({ out, err }: Streams, isJson: boolean): Command {
   return (
     new Command("balsa")
       .description("Replicated SQLite for Node services")
-      .version(packageVersion(), "-v, --version", "print the version")
+      .version(packageVersion("balsa"), "-v, --version", "print the version")
       // Otherwise `balsa load -v FILE` would print the version and succeed.
       .enablePositionalOptions()
       .helpOption("-h, --help", "show this help")
@@ -201,9 +201,4 @@ async function hasLeader(options: ConnectionOptions): Promise<boolean> {
     ({ leader }) => leader !== null,
     () => false,
   );
-}
-
-function packageVersion(): string {
-  const manifest: unknown = createRequire(import.meta.url)("../../package.json");
-  return (manifest as { readonly version: string }).version;
 }

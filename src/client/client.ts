@@ -118,19 +118,15 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #write(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
-    const call = new WriteCall(this, termsOf(batch, options), batch, this.#withBlobTables);
-    this.#submit(call);
-    return call.promise;
+    return this.#submit(new WriteCall(this, termsOf(batch, options), batch, this.#withBlobTables))
+      .promise;
   }
 
   /** Creates the blob tables and retries the write if a foreign key references them before any blob has been written. */
   readonly #withBlobTables: Remedy = (error, batch, terms) => {
     if (!isKeyWithoutTables(error)) return null;
-    const write = (bytes: Uint8Array): Promise<ExecuteResponse> => {
-      const call = new WriteCall(this, termsOf(bytes, terms), bytes);
-      this.#submit(call);
-      return call.promise;
-    };
+    const write = (bytes: Uint8Array) =>
+      this.#submit(new WriteCall(this, termsOf(bytes, terms), bytes)).promise;
     return write(encodeScript(BLOB_TABLES, this.requestLimits)).then(() => write(batch));
   };
 
@@ -146,9 +142,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       ? options.writeOptions
       : withoutForeignKeys(options.writeOptions);
     const request = { ...this.#query(NOTHING, options), ...fields, batch, writeOptions };
-    const call = new TransactionBeginCall(this, { ...termsOf(batch, options), request });
-    this.#submit(call);
-    return call;
+    return this.#submit(new TransactionBeginCall(this, { ...termsOf(batch, options), request }));
   }
 
   /** Sends a step immediately on the transaction's connection. */
@@ -157,30 +151,22 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
     options: ResolvedCallOptions,
   ): TransactionStepCall {
-    const call = new TransactionStepCall(begin, termsOf(step.batch, options), step);
-    this.#submit(call);
-    return call;
+    return this.#submit(new TransactionStepCall(begin, termsOf(step.batch, options), step));
   }
 
   /** Replays an optimistic transaction without applying it. Returns an encoded balsa.v1.BatchResult. */
   replay(batch: Uint8Array, options: ResolvedCallOptions): Promise<Uint8Array> {
-    const call = new ReplayCall(this, termsOf(batch, options), batch);
-    this.#submit(call);
-    return call.promise;
+    return this.#submit(new ReplayCall(this, termsOf(batch, options), batch)).promise;
   }
 
   /** Commits an optimistic transaction. The caller must always call `endTransaction`. */
   commit(batch: Uint8Array, options: ResolvedCallOptions): CommitCall {
-    const call = new CommitCall(this, termsOf(batch, options), batch);
-    this.#submit(call);
-    return call;
+    return this.#submit(new CommitCall(this, termsOf(batch, options), batch));
   }
 
   /** Queries the outcome of a write by its sequence number. If it was not applied, it never will be. */
   resolveTransaction(numbered: NumberedCall, terms: CallerTerms): Promise<ExecuteResponse> {
-    const call = new ResolveTransactionCall(numbered, termsOf(NOTHING, terms));
-    this.#submit(call);
-    return call.promise;
+    return this.#submit(new ResolveTransactionCall(numbered, termsOf(NOTHING, terms))).promise;
   }
 
   /** Rolls back the transaction if it is still open, and releases its sequence number. */
@@ -192,22 +178,19 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   /** Executes an encoded balsa.v1.Statement as a read and collects all rows. */
   read(statement: Uint8Array, options: ResolvedCallOptions): AllRowsCall {
     const { resultBytes } = this.options.limits;
-    const call = new AllRowsCall(this, this.#readTerms(statement, options), resultBytes);
-    this.#submit(call);
-    return call;
+    return this.#submit(new AllRowsCall(this, this.#readTerms(statement, options), resultBytes));
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and returns the first row. */
   readFirst(statement: Uint8Array, options: ResolvedCallOptions): Promise<Row | undefined> {
     const { resultBytes } = this.options.limits;
-    const call = new FirstRowCall(this, this.#readTerms(statement, options), resultBytes);
-    this.#submit(call);
-    return call.promise;
+    return this.#submit(new FirstRowCall(this, this.#readTerms(statement, options), resultBytes))
+      .promise;
   }
 
   stream(statement: Uint8Array, options: ResolvedCallOptions): RowStream {
     const refusal = this.#refusal(options);
-    const start = (stream: RowStream): void => this.#submit(stream, refusal ?? this.#admit(stream));
+    const start = (stream: RowStream) => this.#submit(stream, refusal ?? this.#admit(stream));
     return new RowStream(this, this.#readTerms(statement, options), start);
   }
 
@@ -276,17 +259,18 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   // --- dispatch ------------------------------------------------------------------------------------------------
 
-  #submit(call: Call, refusal = this.#admit(call)): void {
+  #submit<C extends Call>(call: C, refusal = this.#admit(call)): C {
     if (refusal !== null) {
       call.settled = true;
       call.fail(refusal);
-      return;
+      return call;
     }
     this.#pendingRequests += 1;
     this.#pendingBytes += call.bytes;
     this.#deadlines.add(call);
     if (isUnnumbered(call)) this.#writes.add(call);
     else this.#dispatch(call);
+    return call;
   }
 
   #admit(call: Call): BalsaError | SqlError | null {

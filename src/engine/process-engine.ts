@@ -267,5 +267,5 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
     extensions: options.extensions ?? [],
   };
   const reserve = options.reserve ?? true;
-  return { given, reserve, logger, ...(command === undefined ? {} : { command }) };
+  return { given, reserve, logger, command };
 }

@@ -79,29 +79,12 @@ export interface NodeOptions {
   readonly engineVersion?: string;
 }
 
-export interface NodeConfig {
-  readonly id: NodeId;
-  readonly dir: string;
-  readonly peers: ReadonlyMap<NodeId, string>;
+export interface NodeConfig extends Required<Omit<NodeOptions, Converted>> {
   /** Ids of `peers`, ascending; empty for a node that waits to be added. */
   readonly members: readonly NodeId[];
-  readonly advertise: string;
-  readonly heartbeatMs: number;
-  readonly electionMs: number;
   readonly limits: Limits;
-  readonly readersMin: number;
-  readonly readersMax: number;
-  readonly snapshotMsMax: number;
-  readonly snapshotBytesMax: number;
-  readonly readDeadlineMs: number;
-  readonly writeDeadlineMs: number;
-  readonly transactionIdleMs: number;
-  readonly transactionTotalMs: number;
   readonly log: CompactionLimits;
-  readonly scrubIntervalMs: number;
   readonly contentCheckMs: number;
-  readonly isReadLocally: boolean;
-  readonly minFreeBytes: number;
   /** `url` null: there is no archive. */
   readonly archive: {
     readonly url: string | null;
@@ -109,10 +92,15 @@ export interface NodeConfig {
     readonly holdBytes: number;
     readonly keepMs: number;
   };
-  readonly extensions: readonly Extension[];
-  readonly autoVacuum: AutoVacuum;
-  readonly engineVersion: string;
 }
+
+/** The options that `NodeConfig` omits or holds in another form. */
+type Converted =
+  | "join"
+  | "limits"
+  | "contentCheckHours"
+  | "acceptChangedFile"
+  | `${"log" | "archive"}${string}`;
 
 const DAY_MS = 86_400_000;
 const MIB = 1024 * 1024;

@@ -49,14 +49,8 @@ export interface Exposure {
  */
 export function checkExposure({ listen, advertise, insecure }: Exposure): void {
   if (insecure) return;
-  const open = (
-    [
-      ["listen", listen],
-      ["advertise", advertise],
-    ] as const
-  ).find(([, address]) => !isLoopback(address.host));
-  if (open === undefined) return;
-  const [what, address] = open;
+  const [what, address] = isLoopback(listen.host) ? ["advertise", advertise] : ["listen", listen];
+  if (isLoopback(address.host)) return;
   const text = formatAddress(address);
   const message =
     `refusing to ${what} on ${text} without TLS, because other machines can reach it. Make certificates with ` +

@@ -20,7 +20,8 @@ export class LinkProxy {
   /** The port to connect to instead of the target. */
   readonly port: number;
   readonly #connections = new Set<Connection>();
-  #target = 0;
+  /** The port that connections are forwarded to. */
+  target = 0;
   #isCut = false;
   #isRefusing = false;
   /** Latency added to all traffic. It can change at any time without reordering bytes. */
@@ -47,13 +48,6 @@ export class LinkProxy {
   }
 
   /** The port to forward to. Set it before the first connection. */
-  get target(): number {
-    return this.#target;
-  }
-
-  set target(port: number) {
-    this.#target = port;
-  }
 
   get isCut(): boolean {
     return this.#isCut;

@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { FIRST_ADMIN } from "../model/users.ts";
 import { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts";
-import { certificateOf, writeCertificates } from "../tls/certificate-files.ts";
+import { tlsFlags, writeCertificates } from "../tls/certificate-files.ts";
 import type { Network } from "./network.ts";
 
 /** What all nodes of a cluster have in common. */
@@ -41,7 +41,7 @@ export class TestNode extends NodeProcess {
       ...given,
       dir: join(dir, `node${id}`),
       log: join(dir, `node${id}.log`),
-      args: tls ? [...args, ...tlsFlags(join(dir, "certs"), id)] : args,
+      args: tls ? [...args, ...tlsFlags(join(dir, "certs"), `node-${id}`)] : args,
       env: { ...withoutSettings(), ...env, ...links },
     });
     this.#network = network;
@@ -113,9 +113,4 @@ export async function issueCertificates(setup: NodeSetup, ids: readonly number[]
     clients: [FIRST_ADMIN],
     days: 30,
   });
-}
-
-function tlsFlags(dir: string, id: number): string[] {
-  const { ca, cert, key } = certificateOf(dir, `node-${id}`);
-  return ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key];
 }

@@ -147,3 +147,9 @@ function writeAtomically(path: string, text: string, mode: number): void {
 function describe(path: string, { cert }: KeyPair): CertificateFile {
   return { path, expires: new Date(new X509Certificate(cert).validTo) };
 }
+
+/** Returns the command-line flags for the certificate `name` in `dir`. */
+export function tlsFlags(dir: string, name: string): string[] {
+  const { ca, cert, key } = certificateOf(dir, name);
+  return ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key];
+}

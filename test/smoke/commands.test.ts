@@ -5,13 +5,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
-import { tlsFlags } from "../../src/cli/options.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
-import { certificateOf } from "../../src/tls/certificate-files.ts";
+import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
 import { balsa, commandLines, isAlive, killAll, RunningCommand } from "../cli/command.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../support/rich-database.ts";
 

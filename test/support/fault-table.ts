@@ -8,12 +8,11 @@ import { get } from "node:https";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { ALERTS } from "../../cluster/deploy/monitoring/alerts.ts";
-import { tlsFlags } from "../../src/cli/options.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import type { Problem } from "../../src/client/index.ts";
 import { PROBLEMS, type ProblemCode, runbookOf } from "../../src/model/problems.ts";
 import { TestCluster, type TestClusterOptions } from "../../src/testing/index.ts";
-import { certificateOf } from "../../src/tls/certificate-files.ts";
+import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
 import { parseMetrics } from "./prometheus-text.ts";
 
 export interface Fault {

@@ -6,7 +6,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import { planRestore } from "../../archive/coverage.ts";
 import { readFileContent } from "../../engine/content/content-digest.ts";
@@ -39,10 +39,11 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
   connectionOptions(command, "for receiving more data from the cluster", 600_000);
   command
     .option("--scratch <dir>", "directory with space for three copies of the database", tmpdir())
-    .addOption(
-      new Option("--wait-ms <ms>", "how long to wait for the archive to catch up with the cluster")
-        .argParser(parseInteger(0, 86_400_000))
-        .default(WAIT_MS),
+    .option(
+      "--wait-ms <ms>",
+      "how long to wait for the archive to catch up with the cluster",
+      parseInteger(0, 86_400_000),
+      WAIT_MS,
     )
     .addOption(extensionOption())
     .addOption(otherEngineOption())

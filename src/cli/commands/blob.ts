@@ -9,36 +9,33 @@ import type { BlobInfo } from "../../client/index.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { checkTarget } from "../files.ts";
-import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { outputEnd, withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
 
 const STANDARD = "-";
 
-export function define(blob: Command, output: Output, finish: Finish): void {
+export function define(blob: Command, output: Output): void {
   blob.description("write, read, list and remove large values (docs/SQL.md)");
-  const add = (name: string, description: string): Command => {
-    const command = blob.command(name).description(description);
-    connectionOptions(command, "for each request", 10_000);
-    return command;
-  };
+  const add = (name: string, description: string): Command =>
+    connectionOptions(blob.command(name).description(description), "for each request", 10_000);
   add("put", "store a file as a blob; replaces a blob of the same name")
     .argument("<name>", "name of the blob")
     .argument("<file>", "file to read, or - for standard input")
     .option("--type <type>", "media type, such as image/png")
-    .action(async (name, file, options) => finish(await putBlob(name, file, options, output)));
+    .action((name, file, options) => putBlob(name, file, options, output));
   add("get", "copy a blob into a file")
     .argument("<name>", "name of the blob")
     .argument("<file>", "file to create, or - for standard output")
     .option("--force", "replace an existing file")
-    .action(async (name, file, options) => finish(await getBlob(name, file, options, output)));
+    .action((name, file, options) => getBlob(name, file, options, output));
   add("list", "list blobs by name")
     .argument("[prefix]", "list only names with this prefix")
     .option("--json", "print one JSON object for each blob")
-    .action(async (prefix, options) => finish(await listBlobs(prefix, options, output)));
+    .action((prefix, options) => listBlobs(prefix, options, output));
   add("rm", "remove a blob")
     .argument("<name>", "name of the blob")
-    .action(async (name, options) => finish(await removeBlob(name, options, output)));
+    .action((name, options) => removeBlob(name, options, output));
 }
 
 async function putBlob(
@@ -46,7 +43,7 @@ async function putBlob(
   file: string,
   options: ConnectionOptions & { readonly type?: string },
   output: Output,
-): Promise<ExitCode> {
+): Promise<void> {
   const { type } = options;
   await withDatabase(options, (db) =>
     withInterrupt(
@@ -59,7 +56,6 @@ async function putBlob(
       },
     ),
   );
-  return EXIT.ok;
 }
 
 async function getBlob(
@@ -67,7 +63,7 @@ async function getBlob(
   file: string,
   options: ConnectionOptions & { readonly force?: boolean },
   output: Output,
-): Promise<ExitCode> {
+): Promise<void> {
   const path = file === STANDARD ? null : resolve(file);
   if (path !== null) checkTarget(path, options.force === true);
   const part = `${path}.part`;
@@ -90,14 +86,13 @@ async function getBlob(
     ),
   );
   if (path !== null) output.out(`${file}: ${statSync(path).size} bytes\n`);
-  return EXIT.ok;
 }
 
 async function listBlobs(
   prefix: string | undefined,
   options: ConnectionOptions & { readonly json?: boolean },
   output: Output,
-): Promise<ExitCode> {
+): Promise<void> {
   await withDatabase(options, async (db) => {
     const rows: string[][] = [];
     for await (const blob of db.blob.list(prefix === undefined ? {} : { prefix })) {
@@ -106,7 +101,6 @@ async function listBlobs(
     }
     if (options.json !== true) output.out(formatTable(COLUMNS, rows));
   });
-  return EXIT.ok;
 }
 
 const COLUMNS = [
@@ -121,16 +115,11 @@ function cellsOf({ id, size, writtenAt, type, name }: BlobInfo): string[] {
   return [`${id}`, `${size}`, writtenAt.toISOString(), type ?? "", name];
 }
 
-async function removeBlob(
-  name: string,
-  options: ConnectionOptions,
-  output: Output,
-): Promise<ExitCode> {
+async function removeBlob(name: string, options: ConnectionOptions, output: Output): Promise<void> {
   await withDatabase(options, async (db) => {
     if (!(await db.blob.delete(name)))
       throw new CliError(EXIT.failed, `there is no blob "${name}"; see balsa blob list`);
     await db.blob.sweep();
     output.out(`removed ${name}; its space can be reused in a minute\n`);
   });
-  return EXIT.ok;
 }

@@ -3,15 +3,14 @@
 import type { Command } from "commander";
 import { cellText } from "../cell.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { EXIT, type Finish, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   connectionOptions(command, "for each node to respond", 5_000);
   command
     .argument("<id>", "id shown by balsa activity")
     .action(async (id: string, options: ConnectionOptions) => {
       const { kind, client } = await withAdmin(options, (admin) => admin.cancel(id));
       output.out(`cancelled ${kind} ${id} of ${cellText(client)}\n`);
-      finish(EXIT.ok);
     });
 }

@@ -10,7 +10,7 @@ import {
   writeCertificates,
 } from "../../tls/certificate-files.ts";
 import { parseId, parseInteger } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
 interface NodeList {
@@ -37,28 +37,21 @@ balsa cert --renew renews all certificates in the directory, keeping their ids, 
 Nodes and clients reload changed files automatically.
 Copy to node 1: ca.pem, node-1.pem and node-1.key. Keep ca.key away from the nodes: it can issue certificates for any identity.`;
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command
     .description("create or renew TLS certificates for nodes and clients")
     .option("--dir <dir>", "directory for the files", "certs")
-    .addOption(
-      new Option("--nodes <list>", "ids and host names of the nodes: ID=NAME,ID=NAME,…").argParser(
-        parseNodes,
-      ),
+    .option("--nodes <list>", "ids and host names of the nodes: ID=NAME,ID=NAME,…", parseNodes)
+    .option(
+      "--client <name>",
+      "client name; repeat the option or pass a comma-separated list",
+      parseClients,
     )
-    .addOption(
-      new Option(
-        "--client <name>",
-        "client name; repeat the option or pass a comma-separated list",
-      ).argParser(parseClients),
-    )
-    .addOption(
-      new Option(
-        "--days <n>",
-        "validity of the certificates in days; the CA is valid for ten years",
-      )
-        .argParser(parseInteger(1, 3_650))
-        .default(365),
+    .option(
+      "--days <n>",
+      "validity of the certificates in days; the CA is valid for ten years",
+      parseInteger(1, 3_650),
+      365,
     )
     .addOption(
       new Option("--renew", "renew all certificates in the directory").conflicts([
@@ -69,16 +62,10 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .option("--replace", "overwrite the existing certificates of these nodes and clients")
     .addHelpText("after", HELP_END)
-    .action(async (options) => {
-      try {
-        finish(await makeCertificates(options, output));
-      } catch (error) {
-        failLocally(error);
-      }
-    });
+    .action((options) => makeCertificates(options, output).catch(failLocally));
 }
 
-async function makeCertificates(options: CertOptions, output: Output): Promise<ExitCode> {
+async function makeCertificates(options: CertOptions, output: Output): Promise<void> {
   const { dir, days } = options;
   const isNewAuthority = !existsSync(join(dir, "ca.pem")) && !existsSync(join(dir, "ca.key"));
   const wanted = options.renew === true ? allToRenew(dir) : requested(options, isNewAuthority);
@@ -103,7 +90,6 @@ async function makeCertificates(options: CertOptions, output: Output): Promise<E
   output.err(
     "Each certificate's key is stored next to it (.key). Keep ca.key away from the nodes.\n",
   );
-  return EXIT.ok;
 }
 
 const OWN_FILE = /^(node|client)-.*\.pem$/;

@@ -16,7 +16,7 @@ import {
   toNodeEvent,
 } from "../../server/logging/log-line.ts";
 import { NodeProcess, serveCommand } from "../../server/node-process.ts";
-import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
+import { certificateOf, tlsFlags, writeCertificates } from "../../tls/certificate-files.ts";
 import {
   acceptOption,
   autoVacuumOption,
@@ -24,7 +24,6 @@ import {
   formatExtension,
   logLevelOption,
   parseInteger,
-  tlsFlags,
 } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";

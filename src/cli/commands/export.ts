@@ -4,9 +4,9 @@
  */
 
 import { statSync } from "node:fs";
-import { open, rm } from "node:fs/promises";
+import { open } from "node:fs/promises";
 import { resolve } from "node:path";
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import { exportDatabase } from "../../client/admin/database-export.ts";
 import { type EndpointStatus, ofOneCluster } from "../../client/admin/status.ts";
 import { type NodeRoute, routeTo, untilRelayed } from "../../client/admin/survey.ts";
@@ -20,10 +20,10 @@ import {
   securityOf,
   withAdmin,
 } from "../connection-options.ts";
-import { checkTarget, removeDatabase, renameDurably } from "../files.ts";
+import { checkTarget, createDatabaseFile } from "../files.ts";
 import { extensionOption, parseId } from "../options.ts";
-import { CliError, EXIT, type Finish, failLocally, type Output } from "../result.ts";
-import { checkInterrupt, withInterrupt } from "../shutdown.ts";
+import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import { checkInterrupt } from "../shutdown.ts";
 
 interface ExportOptions extends ConnectionOptions {
   /** Data directory of a stopped node, used instead of `endpoints`. */
@@ -45,7 +45,7 @@ interface TakenCopy {
 
 const STATUS_MS_MAX = 5_000;
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command
     .description(
       "copy the database into a plain SQLite file, as of one log index, while the cluster stays online",
@@ -54,9 +54,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--force", "replace an existing file");
   connectionOptions(command, "for receiving more data from the node", 600_000);
   command
-    .addOption(
-      new Option("--node <id>", "node to copy from (default: a follower)").argParser(parseId),
-    )
+    .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
     .option("--accept-changed-file", "with --dir: copy a main.db that another program has changed")
@@ -64,7 +62,6 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--json", "print the result as JSON")
     .action(async (file: string, options) => {
       await exportFile(file, options, output);
-      finish(EXIT.ok);
     });
 }
 
@@ -77,31 +74,21 @@ export async function exportFile(
   const path = resolve(target);
   checkTarget(path, options.force === true);
   const extensions = readExtensions(options.extension ?? []);
-  const part = `${path}.${process.pid}.part`;
-  const copy = await withInterrupt(
-    "no file was written",
-    async (signal) => {
+  const { index, from } = await createDatabaseFile(
+    path,
+    options.force === true,
+    async (part, signal) => {
       const taken = await takeCopy(options, part, output, signal);
       output.progress({ step: "checking and compacting the copy" });
       makePlain(part, extensions);
       await checkInterrupt(signal);
-      if (options.force === true) await removeLeftovers(path);
-      else checkTarget(path, false);
-      await renameDurably(part, path);
       return taken;
     },
-    () => removeDatabase(part),
   );
-  await removeDatabase(part);
-  const { index, from } = copy;
   const bytes = statSync(path).size;
   if (options.json === true) output.out(`${JSON.stringify({ path, index, bytes, from })}\n`);
   else output.out(`${target}: copy of ${from} at log index ${index}, ${bytes} bytes\n`);
   return index;
-}
-
-async function removeLeftovers(path: string): Promise<void> {
-  for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
 }
 
 async function takeCopy(

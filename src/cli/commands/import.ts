@@ -2,13 +2,13 @@
 
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import { checkSeed } from "../../engine/import-export/import-database.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { requireEmpty, seedDirectories } from "../seed-directories.ts";
 
 interface ImportOptions {
@@ -21,27 +21,24 @@ interface ImportOptions {
 /** The log position assigned to the file. A node that was not seeded has to fetch a snapshot. */
 const BEGIN = { at: { index: 1, term: 1 }, settings: null };
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command
     .description("seed empty data directories from a SQLite file before starting a new cluster")
     .argument("<file>", "SQLite file; must not be open in another program")
-    .addOption(
-      new Option(
-        "--node <id=dir>",
-        "id and data directory of a node; repeat the option for each node, or run the command on each machine with the same file",
-      )
-        .argParser(parseDirectories)
-        .makeOptionMandatory(),
+    .requiredOption(
+      "--node <id=dir>",
+      "id and data directory of a node; repeat the option for each node, or run the command on each machine with the same file",
+      parseDirectories,
     )
     .addOption(extensionOption())
-    .action(async (file: string, options) => finish(await importFile(file, options, output)));
+    .action((file: string, options) => importFile(file, options, output));
 }
 
 async function importFile(
   file: string,
   { node: places, extension = [] }: ImportOptions,
   output: Output,
-): Promise<ExitCode> {
+): Promise<void> {
   const extensions = readExtensions(extension).map(learnNames);
   if (!existsSync(file)) throw new CliError(EXIT.failed, `the file ${file} does not exist`);
   requireEmpty(places);
@@ -55,5 +52,4 @@ async function importFile(
   for (const [id, dir] of places)
     output.out(`${dir}: node ${id} will start with the contents of ${file}\n`);
   output.out(`SHA-256 ${digest}\n`);
-  return EXIT.ok;
 }

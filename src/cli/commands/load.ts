@@ -5,7 +5,7 @@
 
 import { createReadStream, statSync } from "node:fs";
 import type { Readable } from "node:stream";
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import { type BatchStatementResult, connect, type Database } from "../../client/index.ts";
 import { withKeysOff } from "../../client/options.ts";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
@@ -21,15 +21,7 @@ import {
 import { DumpInternals } from "../dump-internals.ts";
 import { parseInteger, shellWord } from "../options.ts";
 import { PostponedStatements } from "../postponed-statements.ts";
-import {
-  CliError,
-  EXIT,
-  type ExitCode,
-  exitCodeOf,
-  type Finish,
-  Interrupted,
-  type Output,
-} from "../result.ts";
+import { CliError, EXIT, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";
 import { type FileStatement, readStatements } from "../sql-file.ts";
 
@@ -45,19 +37,18 @@ A file that fits into one request runs as one transaction. A larger one is sent 
 Ctrl-C, balsa load prints a command to resume. PRAGMA foreign_keys works as in SQLite. After
 PRAGMA defer_foreign_keys, rows with forward references are inserted after their parents.`;
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command
     .description("run an SQL file of any size, such as a dump, on a running cluster")
     .argument("<file>", "SQL file, or - for standard input")
-    .addOption(
-      new Option("--from <n>", "number of the first statement to run")
-        .argParser(parseInteger(1, Number.MAX_SAFE_INTEGER))
-        .default(1),
+    .option(
+      "--from <n>",
+      "number of the first statement to run",
+      parseInteger(1, Number.MAX_SAFE_INTEGER),
+      1,
     )
     .addHelpText("after", HELP_END)
-    .action(async (file: string, options) => {
-      finish(await loadFile(file, options, connectionFlags(command), output));
-    });
+    .action((file: string, options) => loadFile(file, options, connectionFlags(command), output));
   connectionOptions(command, "for each request, with retries", 60_000);
 }
 
@@ -71,7 +62,7 @@ async function loadFile(
   options: LoadOptions,
   flags: string,
   output: Output,
-): Promise<ExitCode> {
+): Promise<void> {
   const size = file === STANDARD ? null : sizeOf(file);
   const source = file === STANDARD ? process.stdin : createReadStream(file);
   const db = connect(clientOptions(options));
@@ -84,7 +75,6 @@ async function loadFile(
   try {
     await load.run(readStatements(source), options.from);
     output.out(`${load.executed} statements were executed\n`);
-    return EXIT.ok;
   } catch (error) {
     throw load.explain(error, flags);
   } finally {

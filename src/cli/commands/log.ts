@@ -20,7 +20,7 @@ export function define(log: Command, output: Output, finish: Finish): void {
     log.command(name).description(description).argument("<dir>", "data directory of the node");
   const index = (flag: string, what: string) =>
     new Option(`--${flag} <index>`, what).argParser(parseInteger(1, Number.MAX_SAFE_INTEGER));
-  add("list", "list the log's segment files").action((dir: string) => finish(listLog(dir, output)));
+  add("list", "list the log's segment files").action((dir: string) => listLog(dir, output));
   add("dump", "print the log's entries")
     .addOption(index("from", "first index to print"))
     .addOption(index("to", "last index to print"))
@@ -31,7 +31,7 @@ export function define(log: Command, output: Output, finish: Finish): void {
   );
 }
 
-function listLog(dir: string, output: Output): ExitCode {
+function listLog(dir: string, output: Output): void {
   const { segments } = withLog(dir, (path) => inspectLog(path));
   const right = { align: "right" } as const;
   const columns = [
@@ -50,7 +50,6 @@ function listLog(dir: string, output: Output): ExitCode {
     return [name, state, ...numbers, span(firstIndex, lastIndex), span(firstTerm, lastTerm)];
   });
   output.out(formatTable(columns, rows));
-  return EXIT.ok;
 }
 
 function span(first: number, last: number): string {

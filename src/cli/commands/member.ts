@@ -6,7 +6,7 @@ import type { ClusterAdmin, MemberStatus, NodeStatus } from "../../client/index.
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { healthText, problemText } from "../health-text.ts";
 import { parseHostPort, parseId } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
 
 interface MemberOptions extends ConnectionOptions {
@@ -18,19 +18,16 @@ interface AddOptions extends MemberOptions {
   readonly learner?: boolean;
 }
 
-export function define(member: Command, output: Output, finish: Finish): void {
+export function define(member: Command, output: Output): void {
   member.description("list, add, promote or remove the nodes of a running cluster");
   const id = () =>
     new Option("--id <id>", "id of the node").argParser(parseId).makeOptionMandatory();
-  const add = (name: string, description: string, limits: string, deadlineMs: number) => {
-    const command = member.command(name).description(description);
-    connectionOptions(command, limits, deadlineMs);
-    return command;
-  };
+  const add = (name: string, description: string, limits: string, deadlineMs: number) =>
+    connectionOptions(member.command(name).description(description), limits, deadlineMs);
   const whole = "for the whole command";
   add("list", "list the members and their replication progress", whole, 10_000)
     .option("--json", "print the result as JSON")
-    .action(async (options) => finish(await listMembers(options, output)));
+    .action((options) => listMembers(options, output));
   add(
     "add",
     "add a node that was started with --join; it becomes a voter once it has caught up",
@@ -38,19 +35,19 @@ export function define(member: Command, output: Output, finish: Finish): void {
     30_000,
   )
     .addOption(id())
-    .addOption(
-      new Option("--address <host:port>", "address of the node for clients and other nodes")
-        .argParser(parseHostPort)
-        .makeOptionMandatory(),
+    .requiredOption(
+      "--address <host:port>",
+      "address of the node for clients and other nodes",
+      parseHostPort,
     )
     .option("--learner", "add it as a permanent non-voting replica")
-    .action(async (options) => finish(await addMember(options, output)));
+    .action((options) => addMember(options, output));
   add("promote", "promote a caught-up learner to voter", whole, 10_000)
     .addOption(id())
-    .action(async (options) => finish(await promoteMember(options, output)));
+    .action((options) => promoteMember(options, output));
   add("remove", "remove a node; the leader can be removed too", whole, 30_000)
     .addOption(id())
-    .action(async (options) => finish(await removeMember(options, output)));
+    .action((options) => removeMember(options, output));
 }
 
 const POLL_MS = 200;
@@ -68,7 +65,7 @@ const COLUMNS: readonly Column[] = [
 async function listMembers(
   options: ConnectionOptions & { readonly json?: boolean },
   output: Output,
-): Promise<ExitCode> {
+): Promise<void> {
   return withAdmin(options, async (admin) => {
     const leader = await admin.leader();
     const { members, configurationIndex } = leader;
@@ -85,7 +82,6 @@ async function listMembers(
       );
       output.out(healthText({ problems, canLose }));
     }
-    return EXIT.ok;
   });
 }
 
@@ -102,18 +98,14 @@ function rowOf(member: MemberStatus, leader: NodeStatus): string[] {
   ];
 }
 
-async function addMember(options: AddOptions, output: Output): Promise<ExitCode> {
+async function addMember(options: AddOptions, output: Output): Promise<void> {
   const { id, address, learner = false } = options;
   return withAdmin(options, async (admin) => {
     output.err(`adding node ${id} at ${address} as a learner\n`);
     await admin.changeMembers({ steps: [{ kind: "add", id, address, learner }] });
-    if (learner) {
-      output.out(`node ${id} is a learner\n`);
-      return EXIT.ok;
-    }
+    if (learner) return output.out(`node ${id} is a learner\n`);
     await untilVoter(admin, options, output);
     output.out(`node ${id} is a voter\n`);
-    return EXIT.ok;
   });
 }
 
@@ -150,16 +142,15 @@ async function untilVoter(
   }
 }
 
-async function promoteMember(options: MemberOptions, output: Output): Promise<ExitCode> {
+async function promoteMember(options: MemberOptions, output: Output): Promise<void> {
   const { id } = options;
   return withAdmin(options, async (admin) => {
     await admin.changeMembers({ steps: [{ kind: "promote", id }] });
     output.out(`node ${id} is a voter\n`);
-    return EXIT.ok;
   });
 }
 
-async function removeMember(options: MemberOptions, output: Output): Promise<ExitCode> {
+async function removeMember(options: MemberOptions, output: Output): Promise<void> {
   const { id } = options;
   return withAdmin(options, async (admin) => {
     await admin.changeMembers({ steps: [{ kind: "remove", id }] });
@@ -171,7 +162,6 @@ async function removeMember(options: MemberOptions, output: Output): Promise<Exi
     // If the leader was removed, a new one has not been elected yet.
     const left = healthOf(others, []).problems.filter(({ code }) => MEMBER_PROBLEMS.includes(code));
     output.err(left.map(problemText).join(""));
-    return EXIT.ok;
   });
 }
 

@@ -11,7 +11,7 @@ import {
   tryMigrations,
 } from "../../migrate/index.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
-import { CliError, EXIT, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
 interface MigrateOptions extends ConnectionOptions {
@@ -35,7 +35,7 @@ const TOOLS: { readonly [tool: string]: string } = {
   prisma: "prisma/migrations",
 };
 
-export function define(migrations: Command, output: Output, finish: Finish): void {
+export function define(migrations: Command, output: Output): void {
   migrations.description("apply SQL migration files, each atomically and exactly once");
   migrations.addHelpText("after", HELP);
   const add = (name: string, description: string) =>
@@ -55,7 +55,6 @@ export function define(migrations: Command, output: Output, finish: Finish): voi
     .argument("<name>", "what it does, such as add_email")
     .action((name: string, { dir }: { readonly dir: string }) => {
       output.out(`${createMigration(dir, name)}\n`);
-      finish(EXIT.ok);
     });
   connectionOptions(add("up", "apply all pending migrations"), "for each migration", 60_000)
     .option(...from)
@@ -63,7 +62,6 @@ export function define(migrations: Command, output: Output, finish: Finish): voi
     .option("--record-only", "record them as applied without running them")
     .action(async (options: UpOptions) => {
       await applyPending(options, output);
-      finish(EXIT.ok);
     });
   connectionOptions(add("status", "list all migrations"), "for the whole command", 10_000)
     .option(...from)
@@ -71,7 +69,6 @@ export function define(migrations: Command, output: Output, finish: Finish): voi
     .action(async (options: MigrateOptions & { readonly json?: boolean }) => {
       const found = await withDatabase(options, (db) => migrationStatus(db, folderOf(options)));
       output.out(options.json === true ? `${JSON.stringify(found, null, 2)}\n` : format(found));
-      finish(EXIT.ok);
     });
 }
 

@@ -3,7 +3,7 @@
 import type { Command } from "commander";
 import { recoverNode } from "../../server/recover-node.ts";
 import { acceptOption } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 
 interface RecoverOptions {
   readonly dir: string;
@@ -16,7 +16,7 @@ const WARNING =
   "node of the old cluster can rejoin with its data. Choose the node with the longest log (balsa log list DIR), stop all " +
   "others permanently, then repeat the command with --yes";
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command
     .description(
       "make a stopped node the only member of a new cluster, after the permanent loss of a majority",
@@ -24,10 +24,10 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .requiredOption("--dir <dir>", "data directory of the node")
     .option("--yes", "confirm that writes may be lost")
     .addOption(acceptOption())
-    .action(async (options) => finish(await recover(options, output)));
+    .action((options) => recover(options, output));
 }
 
-async function recover(options: RecoverOptions, output: Output): Promise<ExitCode> {
+async function recover(options: RecoverOptions, output: Output): Promise<void> {
   const { dir, yes, acceptChangedFile = false } = options;
   if (yes !== true) throw new CliError(EXIT.usage, WARNING);
   const { id, clusterId, lastIndex } = await recoverNode(dir, acceptChangedFile).catch(failLocally);
@@ -36,5 +36,4 @@ async function recover(options: RecoverOptions, output: Output): Promise<ExitCod
       `Start it as before or with --peers ${id}=HOST:PORT, then add nodes with balsa member add.\n` +
       "Keep the other nodes from starting with their old directories, and restart your apps.\n",
   );
-  return EXIT.ok;
 }

@@ -3,7 +3,6 @@
  * cluster.
  */
 
-import { rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { Archive } from "../../archive/archive.ts";
@@ -22,11 +21,11 @@ import { makePlain, makePlainInPlace } from "../../engine/import-export/export-d
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
-import { checkTarget, removeDatabase, renameDurably } from "../files.ts";
+import { checkTarget, createDatabaseFile } from "../files.ts";
 import { extensionOption, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
-import { checkInterrupt, withInterrupt } from "../shutdown.ts";
+import { checkInterrupt } from "../shutdown.ts";
 
 interface RestoreOptions extends ClusterOption, AcceptedRisks {
   readonly at?: number;
@@ -53,23 +52,21 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .argument("[url]", URL_TEXT)
     .argument("[file]", "file to create")
-    .addOption(
-      new Option(
-        "--at <time>",
-        "everything committed up to this time, such as 2026-12-18T14:05:00Z",
-      ).argParser(parseTime),
+    .option(
+      "--at <time>",
+      "everything committed up to this time, such as 2026-12-18T14:05:00Z",
+      parseTime,
     )
-    .addOption(
-      new Option("--index <n>", "everything up to this log entry").argParser(
-        parseInteger(1, Number.MAX_SAFE_INTEGER),
-      ),
+    .option(
+      "--index <n>",
+      "everything up to this log entry",
+      parseInteger(1, Number.MAX_SAFE_INTEGER),
     )
     .option("--latest", "everything that was archived")
-    .addOption(
-      new Option(
-        "--node <id=dir>",
-        "instead of the file: id and data directory of a node of a new cluster; repeat the option for each node",
-      ).argParser(parseDirectories),
+    .option(
+      "--node <id=dir>",
+      "instead of the file: id and data directory of a node of a new cluster; repeat the option for each node",
+      parseDirectories,
     )
     .option("--plan", "only show what would be read")
     .addOption(clusterOption())
@@ -142,7 +139,9 @@ async function restore(
   }
   const path = resolve(file ?? "");
   checkTarget(path, options.force === true);
-  const restored = await restoreFile(task, path, options.force === true, output);
+  const restored = await createDatabaseFile(path, options.force === true, (part, signal) =>
+    writePlain(task, part, output, signal),
+  );
   const what = restored.isDamaged ? "the DAMAGED database" : "the database";
   report(`${file}: ${what}`, restored, { ...options, path }, output);
   if (!restored.isDamaged) return EXIT.ok;
@@ -176,28 +175,6 @@ export async function restoreCluster(
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");
   return restored;
-}
-
-/** Restores into a temporary file, and renames it into place once it is complete and verified. */
-async function restoreFile(
-  task: Task,
-  path: string,
-  mayReplace: boolean,
-  output: Output,
-): Promise<Restored> {
-  const part = `${path}.${process.pid}.part`;
-  return withInterrupt(
-    "no file was written",
-    async (signal) => {
-      const restored = await writePlain(task, part, output, signal);
-      if (mayReplace) {
-        for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
-      } else checkTarget(path, false);
-      await renameDurably(part, path);
-      return restored;
-    },
-    () => removeDatabase(part),
-  );
 }
 
 async function writePlain(

@@ -16,6 +16,7 @@ import {
   openLogger,
 } from "../../server/logging/logger.ts";
 import { checkNetwork, serveNode } from "../../server/serve-node.ts";
+import { withResolvers } from "../../std/with-resolvers.ts";
 import {
   acceptOption,
   autoVacuumOption,
@@ -254,15 +255,17 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const writer = new LogWriter(2);
   const { logLevel: level, logFormat: format } = options;
   const logger = openLogger({ level, format, base: { node: options.id } }, writer);
-  const shutdown = new Shutdown(writer);
+  // Resolves with the first reason to shut down: a fatal error in the node, or the name of a signal.
+  const shutdown = withResolvers<Error | string>();
+  const unsubscribe = onStopSignals(shutdown.resolve, () => void abandon(writer));
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
     served.node.onHalt = (error) => {
       // Keep running if the log is missing: a supervisor would restart the node on an empty mount point, where a single node
       // would form a new cluster.
-      if (!(error instanceof LogMissingError)) shutdown.end(error);
+      if (!(error instanceof LogMissingError)) shutdown.resolve(error);
     };
-    if (options.untilEof === true) onInputEnd((why) => shutdown.end(why));
+    if (options.untilEof === true) onInputEnd(shutdown.resolve);
     const why = await shutdown.promise;
     if (why instanceof Error) {
       logger.error({ error: why.message }, "the node has halted");
@@ -273,8 +276,8 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
     await served.stop();
     return why instanceof Error ? EXIT.failed : EXIT.ok;
   } finally {
-    shutdown.forget();
-    if (!(await writer.flush(FLUSH_MS_MAX))) shutdown.endNow();
+    unsubscribe();
+    if (!(await writer.flush(FLUSH_MS_MAX))) killProcess();
   }
 }
 
@@ -318,31 +321,16 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
   };
 }
 
-/** Captures the first reason to shut down: a fatal error in the node, or the name of a signal. */
-class Shutdown {
-  readonly promise: Promise<Error | string>;
-  readonly forget: () => void;
-  end: (why: Error | string) => void = () => {};
-
-  constructor(writer: LogWriter) {
-    this.promise = new Promise((resolve) => {
-      this.end = resolve;
-    });
-    const abandon = async () => {
-      if (await writer.flush(FLUSH_MS_MAX)) process.exit(ABANDONED);
-      this.endNow();
-    };
-    this.forget = onStopSignals(
-      (signal) => this.end(signal),
-      () => void abandon(),
-    );
-  }
-
-  /** Kills the process. `process.exit` would wait for a thread that is blocked writing to a full pipe. */
-  endNow(): void {
-    process.kill(process.pid, "SIGKILL");
-  }
-}
-
 /** Exit status after a second signal, which by shell convention means Ctrl-C. */
 const ABANDONED = 130;
+
+/** Exits without waiting for the node to stop. */
+async function abandon(writer: LogWriter): Promise<void> {
+  if (await writer.flush(FLUSH_MS_MAX)) process.exit(ABANDONED);
+  killProcess();
+}
+
+/** Kills the process. `process.exit` would wait for a thread that is blocked writing to a full pipe. */
+function killProcess(): void {
+  process.kill(process.pid, "SIGKILL");
+}

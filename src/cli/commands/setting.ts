@@ -2,9 +2,9 @@
 
 import { type Command, InvalidArgumentError } from "commander";
 import { connectionOptions, withAdmin } from "../connection-options.ts";
-import { EXIT, type Finish, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command
     .description(
       "change an SQLite setting on all nodes, permanently; balsa status shows changed settings",
@@ -18,6 +18,5 @@ export function define(command: Command, output: Output, finish: Finish): void {
   command.action(async (name: string, value: "on" | "off", options) => {
     await withAdmin(options, (admin) => admin.set(name, value));
     output.out(`${name} is ${value} on all nodes\n`);
-    finish(EXIT.ok);
   });
 }

@@ -16,7 +16,7 @@ import { jsonText } from "../cell.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
-import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { RowPrinter } from "../row-printer.ts";
 import { outputEnd } from "../shutdown.ts";
 
@@ -26,7 +26,7 @@ interface SqlOptions extends ConnectionOptions {
   readonly json?: boolean;
 }
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   connectionOptions(command, "for the whole command, with retries", 10_000);
   command
     .argument(
@@ -48,11 +48,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "--json",
       'print one JSON object for each row, and one for the changes of a write or script; a blob is {"base64":"…"}',
     )
-    .action(async (sql: string, options) => finish(await runSql(sql, options, output)));
+    .action((sql: string, options) => runSql(sql, options, output));
 }
 
 /** Runs the SQL and prints its result. @throws SqlError, BalsaError or CliError */
-async function runSql(argument: string, options: SqlOptions, output: Output): Promise<ExitCode> {
+async function runSql(argument: string, options: SqlOptions, output: Output): Promise<void> {
   const sql = argument === "-" ? decodeUtf8(await buffer(process.stdin), "the input") : argument;
   const kind = kindOf(sql);
   // Piped input, such as a migration file, may contain only comments.
@@ -70,7 +70,6 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
       showScript(await on.exec(sql).catch(adviseLoad), options, output);
     } else if (kind === "write") showResult(await db.prepare(sql).run(), options, output);
     else await showRows(db, sql, options, output);
-    return EXIT.ok;
   } finally {
     await db.close({ deadlineMs: 0 });
   }

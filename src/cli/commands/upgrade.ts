@@ -2,9 +2,9 @@
 
 import type { Command } from "commander";
 import { connectionOptions, withAdmin } from "../connection-options.ts";
-import { EXIT, type Finish, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 
-export function define(command: Command, output: Output, finish: Finish): void {
+export function define(command: Command, output: Output): void {
   command.description(
     "complete a rolling upgrade: once all voters run the new engine version, only nodes on that version can become leader",
   );
@@ -20,6 +20,5 @@ export function define(command: Command, output: Output, finish: Finish): void {
       const now = await withAdmin(options, (admin) => admin.upgrade({ version, majority }));
       const was = now.before === now.version ? "unchanged" : `before: ${now.before || "none"}`;
       output.out(`engine version ${now.version} (${was})\n`);
-      finish(EXIT.ok);
     });
 }

@@ -5,7 +5,7 @@ import type { Role, UserStatus } from "../../client/index.ts";
 import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
-import { CliError, EXIT, type Finish, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { type Column, formatTable } from "../table.ts";
 
 interface TokenOptions extends ConnectionOptions {
@@ -18,7 +18,7 @@ Roles apply to the whole database: read; write, which includes read; admin, whic
 A user logs in with a token, or with a certificate from balsa cert --client NAME. The user admin always exists.
 Tokens and roles take effect on all nodes within a second. Nodes without TLS serve everyone.`;
 
-export function define(user: Command, output: Output, finish: Finish): void {
+export function define(user: Command, output: Output): void {
   user.description("add, list and remove users, and create their API tokens");
   user.addHelpText("after", HELP);
   const add = (name: string, description: string) =>
@@ -30,7 +30,6 @@ export function define(user: Command, output: Output, finish: Finish): void {
       await withAdmin(options, (admin) => admin.addUser(name, options.role));
       output.out(`user ${name} has the role ${options.role}\n`);
       output.err(`create a token with: balsa user token ${name}\n`);
-      finish(EXIT.ok);
     });
   add("remove", "remove a user and their tokens, and close their connections")
     .argument("<name>", "the user")
@@ -41,27 +40,20 @@ export function define(user: Command, output: Output, finish: Finish): void {
       });
       const what = name === FIRST_ADMIN ? `all tokens of ${name}` : `user ${name}`;
       output.out(`removed ${what}\n`);
-      finish(EXIT.ok);
     });
   add("token", "create an API token and print it once, or remove a token")
     .argument("<name>", "the user")
-    .addOption(
-      new Option("--days <n>", "days until the token expires (default: never)").argParser(
-        parseInteger(1, 36_500),
-      ),
-    )
-    .addOption(new Option("--remove <id>", "remove this token; balsa user list shows its id"))
+    .option("--days <n>", "days until the token expires (default: never)", parseInteger(1, 36_500))
+    .option("--remove <id>", "remove this token; balsa user list shows its id")
     .action(async (name: string, options: TokenOptions) => {
       if (options.remove === undefined) await createToken(name, options, output);
       else await removeToken(name, options.remove, options, output);
-      finish(EXIT.ok);
     });
   add("list", "list the users and their tokens")
     .option("--json", "print the result as JSON")
     .action(async (options: ConnectionOptions & { readonly json?: boolean }) => {
       const users = await withAdmin(options, (admin) => admin.users());
       output.out(options.json === true ? `${JSON.stringify(users, null, 2)}\n` : format(users));
-      finish(EXIT.ok);
     });
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import type { ClusterAdmin } from "../../client/index.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
@@ -31,7 +31,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
   );
   connectionOptions(command, "for each node", 3_600_000);
   command
-    .addOption(new Option("--node <id>", "only this node (default: all)").argParser(parseId))
+    .option("--node <id>", "only this node (default: all)", parseId)
     .action(async (options) => finish(await vacuumNodes(options, output)));
 }
 

@@ -139,20 +139,12 @@ export class ClusterAdmin {
       return { kind, id, address, learner };
     });
     const request = { steps: wire, expected };
-    const response = await this.#ask(CLUSTER_METHODS.changeMembers, (timeoutMs) => ({
-      ...request,
-      timeoutMs,
-    }));
-    return response.configurationIndex;
+    return (await this.#ask(CLUSTER_METHODS.changeMembers, request)).configurationIndex;
   }
 
   /** Resolves with the id of the node that leads now. `to` 0: the follower that is furthest. @throws BalsaError */
   async transferLeadership(to = 0): Promise<number> {
-    const response = await this.#ask(CLUSTER_METHODS.transferLeadership, (timeoutMs) => ({
-      to,
-      timeoutMs,
-    }));
-    return response.leader;
+    return (await this.#ask(CLUSTER_METHODS.transferLeadership, { to })).leader;
   }
 
   /**
@@ -167,11 +159,7 @@ export class ClusterAdmin {
     } = {},
   ): Promise<{ readonly version: string; readonly before: string }> {
     const { version = "", majority = false } = options;
-    return this.#ask(CLUSTER_METHODS.upgradeEngine, (timeoutMs) => ({
-      version,
-      majority,
-      timeoutMs,
-    }));
+    return this.#ask(CLUSTER_METHODS.upgradeEngine, { version, majority });
   }
 
   /**
@@ -184,7 +172,7 @@ export class ClusterAdmin {
 
   /** All users with their tokens, sorted by name. @throws BalsaError */
   async users(): Promise<readonly UserStatus[]> {
-    const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, () => ({}));
+    const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, {});
     const listed = [{ name: FIRST_ADMIN, role: "admin" }, ...users].map(({ name, role }) => ({
       name,
       role: role as Role,
@@ -219,7 +207,7 @@ export class ClusterAdmin {
   }
 
   async #set({ name, value }: Setting): Promise<void> {
-    await this.#ask(CLUSTER_METHODS.setSetting, (timeoutMs) => ({ name, value, timeoutMs }));
+    await this.#ask(CLUSTER_METHODS.setSetting, { name, value });
   }
 
   /**
@@ -324,13 +312,13 @@ export class ClusterAdmin {
   }
 
   /** Calls a method of the leader, and searches for it again if it has changed. */
-  async #ask<R, T>(method: Method<R, T>, requestOf: (timeoutMs: number) => R): Promise<T> {
+  async #ask<R, T>(method: Method<R, T>, fields: Omit<R, "timeoutMs">): Promise<T> {
     const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
       const { route } = await this.#findLeader();
       const leftMs = deadline - performance.now();
       try {
-        const request = requestOf(Math.max(1, leftMs));
+        const request = { ...fields, timeoutMs: Math.max(1, leftMs) } as R;
         return await this.#call(route, method, request, leftMs + ANSWER_MS);
       } catch (error) {
         const isElsewhere =

@@ -1,14 +1,14 @@
 /** Computes a digest of one node's whole content, table by table, as of a snapshot that the caller triggers. */
 
 import type { Client, ClientDuplexStream } from "@grpc/grpc-js";
-import { BalsaError, toError } from "../../model/errors.ts";
-import { clearTimeout, setTimeout } from "../../std/timers.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
-import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
+import { metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
+import { SilenceTimer } from "./silence-timer.ts";
 import type { NodeRoute } from "./survey.ts";
 
 export interface ContentDigestOptions extends SecurityOptions, NodeRoute {
@@ -51,13 +51,12 @@ export class ContentDigest {
   readonly #client: Client;
   readonly #call: ClientDuplexStream<Buffer, Buffer>;
   readonly #options: ContentDigestOptions;
-  readonly #silence: NodeJS.Timeout;
-  #isSilent = false;
+  readonly #silence: SilenceTimer;
   #isCancelled = false;
 
   constructor(options: ContentDigestOptions) {
     this.#options = options;
-    const { endpoint, deep, silenceMs } = options;
+    const { endpoint, deep } = options;
     this.#client = openChannel(endpoint, openCredentials(options));
     this.#call = this.#client.makeBidiStreamRequest(
       CLUSTER_METHODS.digest.path,
@@ -65,10 +64,7 @@ export class ContentDigest {
       same,
       metadataFor(options.node, options.cluster),
     );
-    this.#silence = setTimeout(() => {
-      this.#isSilent = true;
-      this.#call.cancel();
-    }, silenceMs);
+    this.#silence = new SilenceTimer(this.#call, options);
     const ready = withResolvers<void>();
     const opened = withResolvers<number>();
     const content = withResolvers<NodeContent>();
@@ -77,7 +73,9 @@ export class ContentDigest {
     this.content = content.promise;
     for (const promise of [this.ready, this.opened, this.content]) promise.catch(() => undefined);
     this.#receive(ready.resolve, opened.resolve).then(content.resolve, (error: unknown) => {
-      const known = this.#explain(error);
+      const known = this.#isCancelled
+        ? new BalsaError("CANCELLED", "the comparison was interrupted")
+        : this.#silence.explain(error);
       for (const { reject } of [ready, opened, content]) reject(known);
     });
     this.#call.write(DigestRequestCodec.encode({ deep, open: false }));
@@ -92,7 +90,7 @@ export class ContentDigest {
   /** The node stops reading. */
   cancel(): void {
     this.#isCancelled = true;
-    clearTimeout(this.#silence);
+    this.#silence.stop();
     this.#call.cancel();
     this.#client.close();
   }
@@ -104,7 +102,7 @@ export class ContentDigest {
     let isDone = false;
     try {
       for await (const message of this.#call) {
-        this.#silence.refresh();
+        this.#silence.restart();
         const response = DigestResponseCodec.decode(message as Buffer);
         const { kind, table: name, rows, hash } = response;
         node = response.node;
@@ -121,20 +119,10 @@ export class ContentDigest {
         }
       }
     } finally {
-      clearTimeout(this.#silence);
+      this.#silence.stop();
       this.#client.close();
     }
     if (!isDone) throw new BalsaError("PROTOCOL", "the answer is incomplete");
     return { node, index: at, tables, damage };
-  }
-
-  #explain(error: unknown): unknown {
-    const { endpoint, silenceMs } = this.#options;
-    if (this.#isCancelled) return new BalsaError("CANCELLED", "the comparison was interrupted");
-    if (this.#isSilent) {
-      const message = `${endpoint} has sent nothing for ${silenceMs} ms`;
-      return new BalsaError("DEADLINE_EXCEEDED", message);
-    }
-    return isServiceError(error) ? toError(fromGrpc(error, "not-applied")) : error;
   }
 }

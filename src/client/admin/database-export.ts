@@ -2,14 +2,14 @@
 
 import { createHash } from "node:crypto";
 import type { ClientReadableStream } from "@grpc/grpc-js";
-import { BalsaError, toError } from "../../model/errors.ts";
-import { clearTimeout, setTimeout } from "../../std/timers.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
-import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
+import { metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
 import { openCredentials, type SecurityOptions } from "../options.ts";
+import { SilenceTimer } from "./silence-timer.ts";
 import type { NodeRoute } from "./survey.ts";
 
 export interface ExportOptions extends SecurityOptions, NodeRoute {
@@ -35,22 +35,16 @@ export async function exportDatabase(
   options: ExportOptions,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
 ): Promise<ExportFacts> {
-  const { endpoint, stale, silenceMs, signal } = options;
+  const { endpoint, stale, signal } = options;
   const client = openChannel(endpoint, openCredentials(options), {
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": 10_000,
   });
   const request = ExportRequestCodec.encode({ stale });
-  const path = CLUSTER_METHODS.export.path;
-  const call = client.makeServerStreamRequest(
-    path,
-    same,
-    same,
-    request,
-    metadataFor(options.node, options.cluster),
-    {},
-  );
-  const silence = new Silence(call, silenceMs);
+  const metadata = metadataFor(options.node, options.cluster);
+  const { path } = CLUSTER_METHODS.export;
+  const call = client.makeServerStreamRequest(path, same, same, request, metadata, {});
+  const silence = new SilenceTimer(call, options);
   const abort = () => call.cancel();
   signal.addEventListener("abort", abort, { once: true });
   try {
@@ -58,14 +52,10 @@ export async function exportDatabase(
     return await receive(call, silence, take);
   } catch (error) {
     if (signal.aborted) throw new BalsaError("CANCELLED", "the export was interrupted");
-    if (silence.isBroken) {
-      const message = `${endpoint} has sent nothing for ${silenceMs} ms`;
-      throw new BalsaError("DEADLINE_EXCEEDED", message);
-    }
-    throw isServiceError(error) ? toError(fromGrpc(error, "not-applied")) : error;
+    throw silence.explain(error);
   } finally {
     signal.removeEventListener("abort", abort);
-    silence.end();
+    silence.stop();
     call.cancel();
     client.close();
   }
@@ -73,21 +63,21 @@ export async function exportDatabase(
 
 async function receive(
   call: ClientReadableStream<Buffer>,
-  silence: Silence,
+  silence: SilenceTimer,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
 ): Promise<ExportFacts> {
   const digest = createHash("sha256");
   let facts: ExportResponse | null = null;
   let received = 0;
   for await (const message of call) {
-    silence.heard();
+    silence.restart();
     const response = ExportResponseCodec.decode(message as Buffer);
     facts ??= response;
     if (response.data.length === 0) continue;
     received += response.data.length;
     digest.update(response.data);
     await take(response.data, facts);
-    silence.heard();
+    silence.restart();
   }
   if (facts === null || received !== facts.bytes || digest.digest("hex") !== facts.digest) {
     const message = `the copy arrived incomplete or altered: ${received} of ${facts?.bytes ?? "?"} bytes`;
@@ -95,25 +85,4 @@ async function receive(
   }
   const { node, index, bytes } = facts;
   return { node, index, bytes };
-}
-
-/** Ends a call without messages. */
-class Silence {
-  readonly #timer: NodeJS.Timeout;
-  isBroken = false;
-
-  constructor(call: ClientReadableStream<Buffer>, limitMs: number) {
-    this.#timer = setTimeout(() => {
-      this.isBroken = true;
-      call.cancel();
-    }, limitMs);
-  }
-
-  heard(): void {
-    this.#timer.refresh();
-  }
-
-  end(): void {
-    clearTimeout(this.#timer);
-  }
 }

@@ -11,7 +11,7 @@ import {
   type Metadata,
   status,
 } from "@grpc/grpc-js";
-import { BalsaError, isBalsaCode } from "../../model/errors.ts";
+import { type BalsaCode, BalsaError, type Facts, isBalsaCode } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { IdTable } from "../../std/id-table.ts";
@@ -468,30 +468,25 @@ function takeGroup(connection: Connection): void {
  * nothing answers.
  */
 function toBalsaError(address: string, error: ServiceError | null): BalsaError {
+  const atAddress = (code: BalsaCode, message: string, facts: Facts = {}) =>
+    new BalsaError(code, `${address}: ${message}`, { facts: { ...facts, endpoint: address } });
   const failure = error === null ? null : sentFailure(error);
   if (failure !== null) {
-    const { message, facts } = failure;
-    const code = isBalsaCode(failure.code) ? failure.code : "PROTOCOL";
-    const options = { facts: { ...facts, endpoint: address } };
-    return new BalsaError(code, `${address}: ${message}`, options);
+    return atAddress(
+      isBalsaCode(failure.code) ? failure.code : "PROTOCOL",
+      failure.message,
+      failure.facts,
+    );
   }
   const details = connectionError(error?.details ?? "no answer");
   const tls = error === null ? null : tlsError(error);
-  if (tls !== null) {
-    return new BalsaError("PROTOCOL", `${address}: ${tls}`, { facts: { endpoint: address } });
-  }
+  if (tls !== null) return atAddress("PROTOCOL", tls);
   if (/status code 50[234]/.test(details)) {
-    const message = `${address}: the load balancer reaches no node (${details})`;
-    return new BalsaError("UNAVAILABLE", message, { facts: { endpoint: address } });
+    return atAddress("UNAVAILABLE", `the load balancer reaches no node (${details})`);
   }
   const isOther =
     error?.code === status.UNIMPLEMENTED ||
     /protocol error|HTTP\/?1|http status|content-type/i.test(details);
-  if (isOther) {
-    const message = `${address}: something other than a Balsa node answers there (${details})`;
-    return new BalsaError("PROTOCOL", message, { facts: { endpoint: address } });
-  }
-  return new BalsaError("UNAVAILABLE", `${address}: ${details}`, {
-    facts: { endpoint: address },
-  });
+  if (!isOther) return atAddress("UNAVAILABLE", details);
+  return atAddress("PROTOCOL", `something other than a Balsa node answers there (${details})`);
 }

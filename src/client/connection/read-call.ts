@@ -118,8 +118,8 @@ abstract class ValueRead<T> extends ReadCall {
   readonly promise: Promise<T>;
   readonly #resultBytesMax: number;
   #resultBytes = 0;
-  #resolve: (value: T) => void = ignore;
-  #reject: (error: BalsaError | SqlError) => void = ignore;
+  #resolve: (value: T) => void = () => {};
+  #reject: (error: BalsaError | SqlError) => void = () => {};
 
   constructor(owner: CallOwner, terms: ReadTerms, resultBytesMax: number) {
     super(owner, terms);
@@ -351,8 +351,4 @@ function tooLarge(max: number): BalsaError {
   const advice =
     "read in parts with LIMIT; with Balsa's client, use iterate() or raise limits.resultBytes";
   return limitExceeded("resultBytes", max, "the result", advice);
-}
-
-function ignore(): void {
-  // Replaced in the constructor.
 }

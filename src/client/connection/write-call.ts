@@ -37,8 +37,8 @@ export class WriteCall extends NumberedCall {
   readonly promise: Promise<ExecuteResponse>;
   readonly #batch: Uint8Array;
   readonly #remedy: Remedy | null;
-  #resolve: (response: ExecuteResponse | Promise<ExecuteResponse>) => void = ignore;
-  #reject: (error: BalsaError | SqlError) => void = ignore;
+  #resolve: (response: ExecuteResponse | Promise<ExecuteResponse>) => void = () => {};
+  #reject: (error: BalsaError | SqlError) => void = () => {};
 
   constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array, remedy: Remedy | null = null) {
     super(owner, terms);
@@ -117,8 +117,4 @@ export class OpenSessionCall extends Call {
   fail(error: BalsaError | SqlError): void {
     this.#failed(error);
   }
-}
-
-function ignore(): void {
-  // Replaced in the constructor.
 }

@@ -36,13 +36,13 @@ export class TransactionBeginCall extends NumberedCall {
   /** Result of the first step, an encoded balsa.v1.BatchResult; empty: it must be sent as a step of its own. */
   readonly opened: Promise<Uint8Array>;
   /** The node has ended it. */
-  onEnd: (error: BalsaError | SqlError) => void = ignore;
+  onEnd: (error: BalsaError | SqlError) => void = () => {};
   readonly #terms: BeginTerms;
   /** Once it is open. */
   served: Served = { node: 0, index: 0, lagMs: null };
   isOpen = false;
-  #resolve: (result: Uint8Array) => void = ignore;
-  #reject: (error: BalsaError | SqlError) => void = ignore;
+  #resolve: (result: Uint8Array) => void = () => {};
+  #reject: (error: BalsaError | SqlError) => void = () => {};
 
   constructor(owner: CallOwner, terms: BeginTerms) {
     super(owner, terms);
@@ -101,8 +101,8 @@ export class TransactionStepCall extends Call {
   readonly begin: TransactionBeginCall;
   readonly #step: StepKind;
   readonly #batch: Uint8Array;
-  #resolve: (response: ExecuteResponse) => void = ignore;
-  #reject: (error: BalsaError | SqlError) => void = ignore;
+  #resolve: (response: ExecuteResponse) => void = () => {};
+  #reject: (error: BalsaError | SqlError) => void = () => {};
 
   constructor(
     begin: TransactionBeginCall,
@@ -160,8 +160,8 @@ export class ReplayCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<Uint8Array>;
   readonly #batch: Uint8Array;
-  #resolve: (result: Uint8Array) => void = ignore;
-  #reject: (error: BalsaError | SqlError) => void = ignore;
+  #resolve: (result: Uint8Array) => void = () => {};
+  #reject: (error: BalsaError | SqlError) => void = () => {};
 
   constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
     super(owner, terms);
@@ -244,8 +244,4 @@ export function endingError(ended: BalsaError | null): SqlError | null {
   if (ended.cause instanceof SqlError) return ended.cause;
   const { code = "", message = ended.message, statementIndex = 0 } = ended.facts;
   return code.startsWith("SQLITE_") ? new SqlError(code, message, Number(statementIndex)) : null;
-}
-
-function ignore(): void {
-  // Replaced in the constructor.
 }

@@ -17,8 +17,8 @@ import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
 import { quoteName, quoteText } from "../../model/tokenizer.ts";
 import type { ContentDigests } from "../../ports/snapshot.ts";
+import { withDatabaseFile } from "../database-file.ts";
 import { isFault, isSqliteError } from "../engine-fault.ts";
-import { loadExtensions } from "../extension/extension-files.ts";
 import { RowBytes } from "./row-encoder.ts";
 import { readRows } from "./row-reader.ts";
 import {
@@ -99,13 +99,9 @@ export function digestsOf(tables: readonly TableContent[]): ContentDigests {
 }
 
 export function readFileContent(path: string, extensions: readonly Extension[] = []): Content {
-  const database = new Database(path, { readonly: true, fileMustExist: true });
-  try {
-    loadExtensions(database, extensions);
-    return readContent(database);
-  } finally {
-    database.close();
-  }
+  return withDatabaseFile(path, { readonly: true, extensions }, (database) =>
+    readContent(database),
+  );
 }
 
 /** Reads the schema and then the tables in name order, within the open transaction. */

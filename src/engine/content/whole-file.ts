@@ -3,6 +3,7 @@
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
 import { createPrivateFile } from "../../std/files.ts";
+import { withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { readContent } from "./content-digest.ts";
@@ -38,12 +39,7 @@ export function vacuumInto(database: Database.Database, path: string): void {
     .raw(true)
     .safeIntegers(true)
     .all();
-  const copy = new Database(path, { fileMustExist: true });
-  try {
-    restoreSchemaOrder(copy, rows);
-  } finally {
-    copy.close();
-  }
+  withDatabaseFile(path, {}, (copy) => restoreSchemaOrder(copy, rows));
 }
 
 /** Restores the schema's order, which ANALYZE and schema queries depend on. VACUUM moves views and triggers after the tables. */

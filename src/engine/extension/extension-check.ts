@@ -40,22 +40,17 @@ export async function checkExtensions(
 
 /** @throws BalsaError INVALID_ARGUMENT if two extensions define the same name, as one would silently override the other */
 export function checkDistinctNames(known: readonly KnownExtension[]): void {
-  for (const kind of ["functions", "collations", "modules"] as const) checkUniqueOwner(known, kind);
-}
-
-function checkUniqueOwner(
-  known: readonly KnownExtension[],
-  kind: "functions" | "collations" | "modules",
-): void {
-  const owners = new Map<string, string>();
-  for (const { name, [kind]: names } of known) {
-    for (const one of names) {
-      const other = owners.get(one);
-      if (other !== undefined) {
-        const what = `${one} is among the ${kind} of both ${other} and ${name}`;
-        throw new BalsaError("INVALID_ARGUMENT", `extensions: ${what}; use only one of them`);
+  for (const kind of ["functions", "collations", "modules"] as const) {
+    const owners = new Map<string, string>();
+    for (const { name, [kind]: names } of known) {
+      for (const one of names) {
+        const other = owners.get(one);
+        if (other !== undefined) {
+          const what = `${one} is among the ${kind} of both ${other} and ${name}`;
+          throw new BalsaError("INVALID_ARGUMENT", `extensions: ${what}; use only one of them`);
+        }
+        owners.set(one, name);
       }
-      owners.set(one, name);
     }
   }
 }
@@ -65,11 +60,7 @@ function inspectInChild(
   { logger, loadMsMax = LOAD_MS_MAX, command }: ExtensionCheckParts,
 ): Promise<readonly KnownExtension[]> {
   return new Promise((resolve, reject) => {
-    const child = new EngineProcess({
-      logger,
-      dir: "",
-      ...(command === undefined ? {} : { command }),
-    });
+    const child = new EngineProcess({ logger, dir: "", command });
     let loading = "";
     let known: readonly KnownExtension[] | null = null;
     let fault: string | null = null;

@@ -2,7 +2,7 @@
 
 import { existsSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import type { EntryId } from "../../raft/entry.ts";
@@ -11,7 +11,7 @@ import { findDamage } from "../content/find-damage.ts";
 import { vacuumInto } from "../content/whole-file.ts";
 import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
-import { loadExtensions } from "../extension/extension-files.ts";
+import { withDatabaseFile } from "../database-file.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyDatabase } from "../snapshot/snapshot-main.ts";
 
@@ -65,24 +65,15 @@ export async function copyStopped(
  */
 export function makePlain(path: string, extensions: readonly Extension[] = []): void {
   const rebuilt = `${path}.rebuilt`;
-  const withFile = (file: string, use: (database: Database.Database) => void) => {
-    const database = new Database(file, { fileMustExist: true });
-    try {
-      loadExtensions(database, extensions);
-      use(database);
-    } finally {
-      database.close();
-    }
-  };
   try {
-    withFile(path, (database) => {
+    withDatabaseFile(path, { extensions }, (database) => {
       database.pragma("journal_mode = DELETE");
       database.pragma("foreign_keys = OFF");
       dropOwnTables(database);
       checkIntegrity(database, path);
       vacuumInto(database, rebuilt);
     });
-    withFile(rebuilt, (database) => checkIntegrity(database, path));
+    withDatabaseFile(rebuilt, { extensions }, (database) => checkIntegrity(database, path));
     renameSync(rebuilt, path);
   } finally {
     rmSync(rebuilt, { force: true });
@@ -91,15 +82,12 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
 
 /** Removes Balsa's tables from a copy that is too damaged to be rebuilt. Its free pages may still hold their content. */
 export function makePlainInPlace(path: string): void {
-  const database = new Database(path, { fileMustExist: true });
-  try {
+  withDatabaseFile(path, {}, (database) => {
     database.pragma("journal_mode = DELETE");
     database.pragma("foreign_keys = OFF");
     database.pragma("secure_delete = ON");
     dropOwnTables(database);
-  } finally {
-    database.close();
-  }
+  });
 }
 
 function dropOwnTables(database: Database.Database): void {

@@ -17,6 +17,7 @@ import type { EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { findDamage } from "../content/find-damage.ts";
+import { withDatabaseFile } from "../database-file.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
@@ -197,14 +198,11 @@ function compileSchema(database: Database.Database): void {
     try {
       database.prepare(`SELECT * FROM ${table}`);
       if (sql !== null && VIRTUAL.test(sql)) continue;
-      database.prepare(`INSERT INTO ${table} DEFAULT VALUES`);
-      database.prepare(`DELETE FROM ${table}`);
       const columns = database
         .prepare<unknown[], string>("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 0")
         .pluck()
         .all(name);
-      const same = columns.map(quoteName).map((column) => `${column} = ${column}`);
-      database.prepare(`UPDATE ${table} SET ${same.join(", ")}`);
+      for (const write of writesOf(name, columns)) database.prepare(write);
     } catch (error) {
       // Other errors come from the schema itself, such as a trigger whose table was dropped.
       if (!UNUSABLE.test((error as Error).message)) continue;
@@ -299,16 +297,13 @@ export function finishSeed(
   at: EntryId,
   settings: ClusterSettings | null = null,
 ): void {
-  const database = new Database(copy, { fileMustExist: true });
-  try {
+  withDatabaseFile(copy, {}, (database) => {
     database.pragma("journal_mode = DELETE");
     database.pragma("synchronous = EXTRA");
     addOwnTables(database, at);
     if (settings === null) return;
     database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
-  } finally {
-    database.close();
-  }
+  });
 }
 
 function refused(path: string, why: string, cause?: unknown): BalsaError {

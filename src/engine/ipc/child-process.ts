@@ -14,7 +14,7 @@ export interface ChildOptions {
   /** The data directory. SQLite's temporary files go there, because /tmp may be small or read-only. */
   readonly dir: string;
   /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
-  readonly command?: readonly string[];
+  readonly command?: readonly string[] | undefined;
   readonly logger: Logger;
 }
 

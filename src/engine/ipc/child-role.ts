@@ -9,7 +9,7 @@ import { readSync, writeFileSync } from "node:fs";
 import { invariant } from "../../std/invariant.ts";
 import { PIPE_FD } from "./child-channel.ts";
 import { BECOME, FRAME_HEADER_BYTES } from "./frames.ts";
-import { type ChildArguments, decodeArguments } from "./pipe-messages.ts";
+import { type ChildArguments, decodeJson } from "./pipe-messages.ts";
 
 /** Blocks until the first frame arrives. It reads nothing beyond that frame, because the rest belongs to the channel. */
 export function awaitRole(): ChildArguments {
@@ -17,7 +17,7 @@ export function awaitRole(): ChildArguments {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => undefined);
   const header = readExactly(FRAME_HEADER_BYTES);
   invariant(header[4] === BECOME, `the first frame is of type ${header[4]}`);
-  const given = decodeArguments(readExactly(header.readUInt32LE(0)));
+  const given = decodeJson<ChildArguments>(readExactly(header.readUInt32LE(0)));
   process.title = `balsa ${given.role}`;
   setOomScore(given.role === "writer" ? 500 : 900);
   return given;

@@ -15,7 +15,7 @@ export interface ChildSupplyOptions {
   /** Whether to keep a process in reserve. */
   readonly reserve: boolean;
   /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
-  readonly command?: readonly string[];
+  readonly command?: readonly string[] | undefined;
   readonly logger: Logger;
 }
 
@@ -95,11 +95,7 @@ export class ChildSupply {
 
   #spawn(): EngineProcess {
     const { command, logger, given } = this.#options;
-    const child = new EngineProcess({
-      logger,
-      dir: given.dir,
-      ...(command === undefined ? {} : { command }),
-    });
+    const child = new EngineProcess({ logger, dir: given.dir, command });
     child.start();
     return child;
   }

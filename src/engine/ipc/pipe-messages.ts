@@ -8,14 +8,9 @@
 import type { Failure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import type { Limits } from "../../model/limits.ts";
-import type { AutoVacuum, ClusterSettings, Setting } from "../../model/settings.ts";
+import type { AutoVacuum, Setting } from "../../model/settings.ts";
 import type { WriteAction } from "../../model/write-action.ts";
-import type {
-  DigestMismatch,
-  EngineState,
-  ExecuteJob,
-  ExecuteOutcome,
-} from "../../ports/engine.ts";
+import type { DigestMismatch, ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
 import type { Entry, EntryId, EntryKind } from "../../raft/entry.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import { unreachable } from "../../std/invariant.ts";
@@ -193,28 +188,12 @@ export function encodeJson(value: unknown): Uint8Array {
   return Buffer.from(JSON.stringify(value));
 }
 
-export function decodeJson(bytes: Uint8Array): unknown {
+export function decodeJson<T = unknown>(bytes: Uint8Array): T {
   return JSON.parse(asBuffer(bytes).toString());
 }
 
 export function decodeText(bytes: Uint8Array): string {
   return asBuffer(bytes).toString();
-}
-
-export function decodeFailure(bytes: Uint8Array): Failure {
-  return decodeJson(bytes) as Failure;
-}
-
-export function decodeArguments(bytes: Uint8Array): ChildArguments {
-  return decodeJson(bytes) as ChildArguments;
-}
-
-export function decodeSettings(bytes: Uint8Array): ClusterSettings {
-  return decodeJson(bytes) as ClusterSettings;
-}
-
-export function decodeState(bytes: Uint8Array): EngineState {
-  return decodeJson(bytes) as EngineState;
 }
 
 // --- execute --------------------------------------------------------------------------------------------------
@@ -330,7 +309,7 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
   if (kind === OUTCOME.provisional) return { kind: "provisional", result: bytes.subarray(1) };
   if (kind === OUTCOME.needsOwnTransaction) return { kind: "needsOwnTransaction" };
   if (kind === OUTCOME.needsCommit) return { kind: "needsCommit" };
-  const failure = decodeFailure(bytes.subarray(1));
+  const failure = decodeJson<Failure>(bytes.subarray(1));
   return { kind: kind === OUTCOME.broken ? "broken" : "failure", failure };
 }
 
@@ -411,8 +390,4 @@ export function encodeCount(count: number): Uint8Array {
 
 export function decodeCount(bytes: Uint8Array): number {
   return getU32(bytes, 0);
-}
-
-export function decodeQuery(payload: Uint8Array): { credit: number; statement: Uint8Array } {
-  return { credit: decodeCount(payload), statement: payload.subarray(4) };
 }

@@ -10,7 +10,7 @@ import type { ChildSupply } from "../ipc/child-supply.ts";
 import { POKED } from "../ipc/frames.ts";
 import {
   decodeEntryId,
-  decodeFailure,
+  decodeJson,
   decodeText,
   encodeCount,
   FROM_READER,
@@ -272,7 +272,7 @@ export class ReaderClient {
         this.#end(id, nowMs)?.deliver(payload, true, this.#appliedIndex);
         return this.#events.progressed();
       case FROM_READER.failed:
-        this.#end(id, nowMs)?.fail(decodeFailure(payload));
+        this.#end(id, nowMs)?.fail(decodeJson(payload));
         return this.#events.progressed();
       case FROM_READER.dropped:
         this.#end(id, nowMs);

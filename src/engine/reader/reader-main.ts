@@ -11,7 +11,6 @@ import { invariant } from "../../std/invariant.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import {
   decodeCount,
-  decodeQuery,
   encodeEntryId,
   encodeJson,
   FROM_READER,
@@ -76,7 +75,7 @@ class ReaderLoop {
   take(type: number, id: number, payload: Uint8Array): void {
     switch (type) {
       case TO_READER.query: {
-        const { credit, statement } = decodeQuery(payload);
+        const [credit, statement] = [decodeCount(payload), payload.subarray(4)];
         this.#queue.push({ id, statement, credit, cancelled: false, steps: [] });
         return;
       }

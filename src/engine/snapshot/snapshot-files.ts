@@ -4,8 +4,16 @@
  * Child processes copy and check whole files; this class reads and writes pieces of them.
  */
 
-import type { FileHandle } from "node:fs/promises";
-import { open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
+import {
+  constants,
+  type FileHandle,
+  open,
+  readFile,
+  rm,
+  stat,
+  statfs,
+  writeFile,
+} from "node:fs/promises";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -218,11 +226,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     }
     await writeFile(directory.incomingManifest, JSON.stringify(manifest), { mode: PRIVATE_FILE });
     this.#begun = manifest.id;
-    const file = await open(
-      directory.incoming,
-      (await exists(directory.incoming)) ? "r+" : "w+",
-      PRIVATE_FILE,
-    );
+    const file = await open(directory.incoming, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
     const incoming = new IncomingFile(file, manifest, {
       check: () => this.#check(manifest),
       ended: () => {
@@ -469,13 +473,6 @@ async function sizeOf(path: string): Promise<number> {
   return stat(path).then(
     ({ size }) => size,
     () => 0,
-  );
-}
-
-function exists(path: string): Promise<boolean> {
-  return stat(path).then(
-    () => true,
-    () => false,
   );
 }
 

@@ -21,6 +21,7 @@ import { readContent } from "../content/content-digest.ts";
 import { runDigestTask } from "../content/digest-main.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { vacuumInto } from "../content/whole-file.ts";
+import { withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
@@ -99,14 +100,10 @@ export function compactDatabase(
   to: string,
   extensions: readonly Extension[] = [],
 ): EntryId {
-  const database = new Database(path, { readonly: true });
-  try {
-    loadExtensions(database, extensions);
+  withDatabaseFile(path, { readonly: true, extensions }, (database) => {
     checkSpace(database, dirname(to));
     vacuumInto(database, to);
-  } finally {
-    database.close();
-  }
+  });
   const at = inspectDatabase(to, extensions);
   syncPathNow(to);
   return at;
@@ -122,12 +119,9 @@ function checkSpace(database: Database.Database, dir: string): void {
 
 /** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
 function markOrigin(copy: string): void {
-  const database = new Database(copy);
-  try {
-    database.exec("UPDATE main.balsa_meta SET origin_index = applied_index");
-  } finally {
-    database.close();
-  }
+  withDatabaseFile(copy, {}, (database) =>
+    database.exec("UPDATE main.balsa_meta SET origin_index = applied_index"),
+  );
 }
 
 /** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */
@@ -207,33 +201,23 @@ function firstDamage(database: Database.Database): string | undefined {
 
 /** Checks the database. @returns the last applied entry @throws Error if the database is damaged */
 export function inspectDatabase(path: string, extensions: readonly Extension[] = []): EntryId {
-  const database = new Database(path, { fileMustExist: true });
-  try {
-    return checkIntegrity(database, extensions);
-  } finally {
-    database.close();
-  }
-}
-
-function checkIntegrity(database: Database.Database, extensions: readonly Extension[]): EntryId {
   // Constraints and indexes may use functions of extensions.
-  loadExtensions(database, extensions);
-  const [damage] = findDamage(database, "quick_check");
-  if (damage !== undefined) throw new Error(`the database is damaged: ${damage}`);
-  database.prepare("SELECT count(*) FROM main.balsa_session").get();
-  const { index, term } = readState(database);
-  return { index, term };
+  return withDatabaseFile(path, { extensions }, (database) => {
+    const [damage] = findDamage(database, "quick_check");
+    if (damage !== undefined) throw new Error(`the database is damaged: ${damage}`);
+    database.prepare("SELECT count(*) FROM main.balsa_session").get();
+    const { index, term } = readState(database);
+    return { index, term };
+  });
 }
 
 function checkDatabase(path: string, expected: EntryId, extensions: readonly Extension[]): void {
-  const database = new Database(path);
   try {
-    const { index, term } = checkIntegrity(database, extensions);
+    const { index, term } = inspectDatabase(path, extensions);
     if (index !== expected.index || term !== expected.term) {
       throw new Error(`it holds entry ${index} of term ${term}`);
     }
   } finally {
-    database.close();
     for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
   }
 }

@@ -4,7 +4,6 @@
  * Some settings are pragmas that SQLite can change only between transactions, so they are applied before they are stored.
  */
 
-import { createRequire } from "node:module";
 import { crc32 } from "node:zlib";
 import type { Database } from "better-sqlite3";
 import { BalsaError, type Failure } from "../../model/errors.ts";
@@ -19,6 +18,7 @@ import {
   withSetting,
 } from "../../model/settings.ts";
 import { invariant } from "../../std/invariant.ts";
+import { packageVersion } from "../../std/package-version.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
 /** The version of Balsa's executor. CONTRIBUTING.md says when to raise it. */
@@ -30,9 +30,7 @@ const ENGINE = 1;
  * nodes that match the cluster's value execute requests (docs/decisions/settings-and-upgrades.md).
  */
 export function ownEngineVersion(): string {
-  const manifest: unknown = createRequire(import.meta.url)("better-sqlite3/package.json");
-  const { version } = manifest as { readonly version: string };
-  return `better-sqlite3 ${version}, executor ${ENGINE}`;
+  return `better-sqlite3 ${packageVersion("better-sqlite3")}, executor ${ENGINE}`;
 }
 
 export class ActiveSettings {

@@ -7,9 +7,6 @@ import { FileChanged } from "../engine-fault.ts";
 export interface Checkpoint {
   /** Whether everything has been copied to the database file and synced, so the log can be compacted up to the applied index. */
   readonly complete: boolean;
-  /** The number of pages in the WAL. `copiedPages` of them have been copied to the database file. */
-  readonly walPages: number;
-  readonly copiedPages: number;
 }
 
 /** The size of the WAL in bytes. */
@@ -63,8 +60,7 @@ export class WalState {
   /** Copies the WAL into the database file as far as readers allow, without waiting for them. */
   checkpoint(): Checkpoint {
     const [busy, log, copied] = this.#passive.get() ?? [1n, 0n, 0n];
-    const complete = busy === 0n && log === copied;
-    return { complete, walPages: Number(log), copiedPages: Number(copied) };
+    return { complete: busy === 0n && log === copied };
   }
 
   /** Copies and truncates the whole WAL, waiting for readers up to the busy timeout. Returns false if a reader blocked it. */

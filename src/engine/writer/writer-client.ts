@@ -24,8 +24,6 @@ import {
   decodeEntryId,
   decodeJson,
   decodeOutcome,
-  decodeSettings,
-  decodeState,
   decodeText,
   encodeEntries,
   encodeEntryId,
@@ -176,7 +174,7 @@ export class WriterClient implements Writer {
         // The WAL may contain pages of an earlier writer.
         this.#dirty = true;
         this.#armIdle(IDLE_MS);
-        return this.#ready(decodeState(payload));
+        return this.#ready(decodeJson(payload));
       case FROM_WRITER.executed: {
         const job = this.#nextJob();
         // Build the message only on failure, because this is a hot path.
@@ -195,7 +193,7 @@ export class WriterClient implements Writer {
         this.#countAnswer();
         return this.#events.committed(decodeEntryId(payload));
       case FROM_WRITER.settings:
-        return this.#events.settings(decodeSettings(payload));
+        return this.#events.settings(decodeJson(payload));
       case FROM_WRITER.checkpointed:
         return this.#checkpointed(id === REQUESTED, payload);
       case FROM_WRITER.pinned:

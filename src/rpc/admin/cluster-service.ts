@@ -1,29 +1,17 @@
 /** balsa.v1.Cluster for gRPC: requests of operators to one node. */
 
-import { readFileSync } from "node:fs";
-import { fileURLToPath } from "node:url";
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
-import { BalsaError, type Failure } from "../../model/errors.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { SnapshotFiles } from "../../ports/snapshot.ts";
+import { packageVersion } from "../../std/package-version.ts";
+import type { Method } from "../../wire/codec.ts";
 import {
   ActivityResponseCodec,
-  ArchiveRequestCodec,
-  ArchiveResponseCodec,
-  CancelActivityRequestCodec,
-  CancelActivityResponseCodec,
-  ChangeMembersRequestCodec,
-  ChangeMembersResponseCodec,
-  SetSettingRequestCodec,
-  SetSettingResponseCodec,
   SlowStatementsResponseCodec,
   StatusResponseCodec,
-  TransferLeadershipRequestCodec,
-  TransferLeadershipResponseCodec,
-  UpgradeEngineRequestCodec,
-  UpgradeEngineResponseCodec,
   UsersResponseCodec,
   VacuumResponseCodec,
 } from "../../wire/generated/codecs.ts";
@@ -32,6 +20,7 @@ import type {
   ChangeMembersRequest,
   Problem,
 } from "../../wire/generated/messages.ts";
+import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { Access } from "../access/access.ts";
 import { formatAddress, parseAddress } from "../addresses.ts";
@@ -40,9 +29,6 @@ import { refuse, remainingMs } from "../grpc-calls.ts";
 import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type DigestCall, serveDigest } from "./digest-stream.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
-
-/** Where package.json lies, seen from src/rpc and from dist/rpc. */
-const PACKAGE_FILE = fileURLToPath(new URL("../../../package.json", import.meta.url));
 
 /** Time limit of a call without one. */
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -69,7 +55,7 @@ export interface ClusterServiceParts {
 
 export function clusterService(parts: ClusterServiceParts): UntypedServiceImplementation {
   const { node, monitor, access, files, archiver } = parts;
-  const version = packageVersion();
+  const version = packageVersion("balsa");
   return {
     status: (call: UnaryCall, callback: UnaryCallback) => {
       const status = node.status();
@@ -79,62 +65,70 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       callback(null, StatusResponseCodec.encode({ ...shown, caller: access.callerOf(call) }));
     },
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
-      const statements = monitor.slowStatements();
-      callback(null, SlowStatementsResponseCodec.encode({ statements }));
+      callback(null, SlowStatementsResponseCodec.encode({ statements: monitor.slowStatements() }));
     },
     users: (_call: UnaryCall, callback: UnaryCallback) => {
       callback(null, encodeUsers(node.users() ?? NO_USERS));
     },
     digest: (call: DigestCall) => serveDigest(call, node, files()),
     export: (call: ExportCall) => serveExport(call, node, files()),
-    changeMembers: (call: UnaryCall, callback: UnaryCallback) => {
-      answer(callback, () => {
-        const request = checkChange(ChangeMembersRequestCodec.decode(call.request));
-        const timeoutMs = timeoutOf(call, request.timeoutMs);
-        node.changeMembers(
-          { ...request, timeoutMs },
-          sinkOf(callback, (configurationIndex: number) =>
-            ChangeMembersResponseCodec.encode({ configurationIndex }),
-          ),
-        );
+    changeMembers: unary(CLUSTER_METHODS.changeMembers, (request, call, { done, failed }) => {
+      const change = withTimeout(checkChange(request), call);
+      node.changeMembers(change, {
+        done: (configurationIndex) => done({ configurationIndex }),
+        failed,
       });
+    }),
+    upgradeEngine: unary(CLUSTER_METHODS.upgradeEngine, (request, call, { done, failed }) => {
+      const { user, token } = access.callerOf(call);
+      const upgrade = { ...withTimeout(request, call), user, token };
+      node.upgrade(upgrade, { done: (version, before) => done({ version, before }), failed });
+    }),
+    setSetting: unary(CLUSTER_METHODS.setSetting, (request, call, { done, failed }) => {
+      const { user, token } = access.callerOf(call);
+      node.set({ ...withTimeout(request, call), user, token }, { done: () => done({}), failed });
+    }),
+    activity: (call: UnaryCall, callback: UnaryCallback) => {
+      callback(null, ActivityResponseCodec.encode(listActivity(node, access.callerOf(call))));
     },
-    upgradeEngine: (call: UnaryCall, callback: UnaryCallback) => {
-      answer(callback, () => {
-        const request = UpgradeEngineRequestCodec.decode(call.request);
-        const timeoutMs = timeoutOf(call, request.timeoutMs);
-        const sink = sinkOf(callback, (version: string, before: string) =>
-          UpgradeEngineResponseCodec.encode({ version, before }),
-        );
-        const { user, token } = access.callerOf(call);
-        node.upgrade({ ...request, timeoutMs, user, token }, sink);
-      });
-    },
-    setSetting: (call: UnaryCall, callback: UnaryCallback) => {
-      answer(callback, () => {
-        const request = SetSettingRequestCodec.decode(call.request);
-        const timeoutMs = timeoutOf(call, request.timeoutMs);
-        const sink = sinkOf(callback, () => SetSettingResponseCodec.encode({}));
-        const { user, token } = access.callerOf(call);
-        node.set({ ...request, timeoutMs, user, token }, sink);
-      });
-    },
-    ...activityMethods(parts),
-    archive: archiveMethod(archiver),
+    cancelActivity: unary(CLUSTER_METHODS.cancelActivity, ({ id }, call, { done }) => {
+      done(cancelActivity(node, id, access.callerOf(call), access.audit));
+    }),
+    archive: unary(CLUSTER_METHODS.archive, (request, call, { done, failed }) => {
+      if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
+      const { index, timeoutMs } = withTimeout(request, call);
+      archiver.archived(index, timeoutMs).then(() => done({}), failed);
+    }),
     vacuum: (_call: UnaryCall, callback: UnaryCallback) => {
-      const encode = (before: number, after: number) =>
-        VacuumResponseCodec.encode({ before, after });
-      node.vacuum(sinkOf(callback, encode));
-    },
-    transferLeadership: (call: UnaryCall, callback: UnaryCallback) => {
-      answer(callback, () => {
-        const request = TransferLeadershipRequestCodec.decode(call.request);
-        node.transferLeadership(
-          { ...request, timeoutMs: timeoutOf(call, request.timeoutMs) },
-          sinkOf(callback, (leader: number) => TransferLeadershipResponseCodec.encode({ leader })),
-        );
+      node.vacuum({
+        done: (before, after) => callback(null, VacuumResponseCodec.encode({ before, after })),
+        failed: (why) => refuse(callback, why),
       });
     },
+    transferLeadership: unary(CLUSTER_METHODS.transferLeadership, (request, call, sink) => {
+      const done = (leader: number) => sink.done({ leader });
+      node.transferLeadership(withTimeout(request, call), { done, failed: sink.failed });
+    }),
+  };
+}
+
+/** Returns a gRPC handler that decodes the request, encodes the response, and reports exceptions to the client. */
+function unary<R, T>(
+  method: Method<R, T>,
+  handle: (
+    request: R,
+    call: UnaryCall,
+    sink: { done(response: T): void; failed(why: unknown): void },
+  ) => void,
+) {
+  return (call: UnaryCall, callback: UnaryCallback): void => {
+    const done = (response: T) => callback(null, method.response.encode(response));
+    const failed = (why: unknown) => refuse(callback, why);
+    try {
+      handle(method.request.decode(call.request), call, { done, failed });
+    } catch (error) {
+      failed(error);
+    }
   };
 }
 
@@ -146,34 +140,6 @@ function archiveFacts(archiver: ServedArchiver | null, problems: readonly Proble
   return { archiveProblem, archive: { archivedIndex, lagMs: Math.ceil(lagMs) } };
 }
 
-function activityMethods({ node, access }: ClusterServiceParts): UntypedServiceImplementation {
-  return {
-    activity: (call: UnaryCall, callback: UnaryCallback) => {
-      callback(null, ActivityResponseCodec.encode(listActivity(node, access.callerOf(call))));
-    },
-    cancelActivity: (call: UnaryCall, callback: UnaryCallback) => {
-      answer(callback, () => {
-        const { id } = CancelActivityRequestCodec.decode(call.request);
-        const cancelled = cancelActivity(node, id, access.callerOf(call), access.audit);
-        callback(null, CancelActivityResponseCodec.encode(cancelled));
-      });
-    },
-  };
-}
-
-function archiveMethod(archiver: ServedArchiver | null) {
-  return (call: UnaryCall, callback: UnaryCallback): void => {
-    answer(callback, () => {
-      if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
-      const { index, timeoutMs } = ArchiveRequestCodec.decode(call.request);
-      archiver.archived(index, timeoutOf(call, timeoutMs)).then(
-        () => callback(null, ArchiveResponseCodec.encode({})),
-        (error: unknown) => refuse(callback, error),
-      );
-    });
-  };
-}
-
 function encodeUsers({ roles, tokens }: Users): Buffer {
   return UsersResponseCodec.encode({
     users: Object.entries(roles).map(([name, role]) => ({ name, role })),
@@ -181,26 +147,11 @@ function encodeUsers({ roles, tokens }: Users): Buffer {
   });
 }
 
-function answer(callback: UnaryCallback, run: () => void): void {
-  try {
-    run();
-  } catch (error) {
-    refuse(callback, error);
-  }
-}
-
-function sinkOf<A extends unknown[]>(callback: UnaryCallback, encode: (...answer: A) => Buffer) {
-  return {
-    done: (...answer: A) => callback(null, encode(...answer)),
-    failed: (why: Failure) => refuse(callback, why),
-  };
-}
-
 /** @throws BalsaError DEADLINE_EXCEEDED */
-function timeoutOf(call: UnaryCall, timeoutMs: number): number {
-  const left = remainingMs(timeoutMs === 0 ? DEFAULT_TIMEOUT_MS : timeoutMs, call.getDeadline());
+function withTimeout<R extends { readonly timeoutMs: number }>(request: R, call: UnaryCall): R {
+  const left = remainingMs(request.timeoutMs || DEFAULT_TIMEOUT_MS, call.getDeadline());
   if (left === null) throw new BalsaError("DEADLINE_EXCEEDED", "the deadline has passed");
-  return left;
+  return { ...request, timeoutMs: left };
 }
 
 /** @throws BalsaError INVALID_ARGUMENT */
@@ -216,10 +167,4 @@ function checkChange(request: ChangeMembersRequest): ChangeMembersRequest {
 
 function invalid(message: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message);
-}
-
-function packageVersion(): string {
-  const content: unknown = JSON.parse(readFileSync(PACKAGE_FILE, "utf8"));
-  if (typeof content !== "object" || content === null || !("version" in content)) return "";
-  return String(content.version);
 }

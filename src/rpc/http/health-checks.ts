@@ -5,7 +5,7 @@
 
 import type { ProblemCode } from "../../model/problems.ts";
 import type { LocalStatus, NodeService } from "../../ports/node-service.ts";
-import { encodeStatement } from "../../wire/statement-codec.ts";
+import { currentIndex } from "../admin/export-stream.ts";
 
 export interface HealthCheck {
   readonly name: string;
@@ -66,31 +66,18 @@ export class HealthChecks {
 
   /** Whether a linearizable read succeeds, so that the cluster has a leader and a majority. */
   leader(): Promise<HealthCheck> {
-    this.#read ??= this.#readFromLeader().finally(() => {
-      this.#read = null;
-    });
+    this.#read ??= currentIndex(this.#node, READ_MS)
+      .then(() => check("leader", null))
+      .catch(({ code }) => check("leader", `a linearizable read failed: ${code}`))
+      .finally(() => {
+        this.#read = null;
+      });
     return this.#read;
   }
 
   /** The lag alone is not enough: it is unknown for a moment after this node has led. */
   #observe({ lagMs }: LocalStatus): void {
     if (lagMs >= 0) this.#hasCaughtUp = true;
-  }
-
-  #readFromLeader(): Promise<HealthCheck> {
-    const statement = encodeStatement({ sql: "SELECT 1" });
-    const bounds = { atLeast: 0, maxStalenessMs: 0, timeoutMs: READ_MS, window: 0 };
-    return new Promise((resolve) => {
-      this.#node.query(
-        { statement, consistency: "linearizable", ...bounds },
-        {
-          chunk: (_rows, done) => {
-            if (done) resolve(check("leader", null));
-          },
-          failed: ({ code }) => resolve(check("leader", `a linearizable read failed: ${code}`)),
-        },
-      );
-    });
   }
 }
 

@@ -63,25 +63,17 @@ export interface HttpServiceParts {
 
 export class HttpService {
   readonly #server: Server;
-  readonly #node: NodeService;
+  readonly #parts: HttpServiceParts;
   readonly #health: HealthChecks;
-  readonly #monitor: Pick<Monitor, "metrics">;
-  readonly #access: Pick<Access, "http">;
-  readonly #handler: HttpHandler | null;
-  readonly #allowedHosts: readonly string[];
   readonly #handled: HandledRequests | null;
   /** Those that have not sent a request for another protocol, in the order of their arrival. */
   readonly #connections = new Map<Socket, { readonly timer: NodeJS.Timeout; admit(): boolean }>();
   readonly #openRequests = new WeakMap<Socket, number>();
 
-  constructor({ node, monitor, access, logger, handler, allowedHosts, tls }: HttpServiceParts) {
-    this.#allowedHosts = allowedHosts;
-    this.#node = node;
-    this.#monitor = monitor;
-    this.#access = access;
-    this.#handler = handler;
-    this.#handled =
-      handler === null ? null : new HandledRequests({ handler, access, node, monitor, tls });
+  constructor(parts: HttpServiceParts) {
+    const { node, logger, handler } = parts;
+    this.#parts = parts;
+    this.#handled = handler === null ? null : new HandledRequests({ ...parts, handler });
     this.#health = new HealthChecks(node);
     const options = { maxHeaderSize: HEAD_BYTES_MAX, keepAliveTimeout: KEEP_ALIVE_MS };
     this.#server = createServer(options, (request, response) => {
@@ -125,7 +117,7 @@ export class HttpService {
     await Promise.race([this.#handled.idle(), late]);
     clearTimeout(timer);
     this.#handled.close();
-    await this.#handler?.close();
+    await this.#parts.handler?.close();
   }
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -133,7 +125,7 @@ export class HttpService {
     if (this.#countRequests(socket, 1) > PIPELINED_MAX) socket.destroy();
     response.once("close", () => this.#countRequests(socket, -1));
     if (socket.destroyed) return;
-    if (!(socket instanceof TLSSocket || isAllowedHost(headers.host, this.#allowedHosts))) {
+    if (!(socket instanceof TLSSocket || isAllowedHost(headers.host, this.#parts.allowedHosts))) {
       return respond(response, UNKNOWN_HOST);
     }
     const isRead = request.method === "GET" || request.method === "HEAD";
@@ -167,9 +159,9 @@ export class HttpService {
     const path = pathOf(request);
     switch (path) {
       case "/": {
-        const caller = await this.#access.http(request);
+        const caller = await this.#parts.access.http(request);
         if (!("role" in caller)) return { status: 401, body: `${caller.message}\n\n${PATHS}` };
-        return { status: 200, body: `${roleText(this.#node)}\n${PATHS}` };
+        return { status: 200, body: `${roleText(this.#parts.node)}\n${PATHS}` };
       }
       case "/livez":
         return healthAnswer(this.#health.live());
@@ -180,9 +172,9 @@ export class HttpService {
         return healthAnswer(checks);
       }
       case "/metrics": {
-        const caller = await this.#access.http(request);
+        const caller = await this.#parts.access.http(request);
         if (!("role" in caller)) return { status: 401, body: `${caller.message}\n` };
-        return { status: 200, body: await this.#monitor.metrics() };
+        return { status: 200, body: await this.#parts.monitor.metrics() };
       }
       default:
         // Clients ask in this way which versions of their protocol there are.

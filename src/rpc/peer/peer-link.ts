@@ -125,10 +125,7 @@ export class PeerLink {
   #failingSinceMs: number | null = null;
   /** Answer of the failure that was logged last: empty if there was none, null if nothing was logged. */
   #reported: string | null = null;
-  #sentMessages = 0;
-  #sentBytes = 0;
-  #droppedDown = 0;
-  #droppedFull = 0;
+  readonly #counts = { sentMessages: 0, sentBytes: 0, droppedDown: 0, droppedFull: 0 };
   #complained = false;
   #unanswered = 0;
   #pingedAtMs = 0;
@@ -154,12 +151,7 @@ export class PeerLink {
   }
 
   counts(): PeerLinkCounts {
-    return {
-      sentMessages: this.#sentMessages,
-      sentBytes: this.#sentBytes,
-      droppedDown: this.#droppedDown,
-      droppedFull: this.#droppedFull,
-    };
+    return { ...this.#counts };
   }
 
   start(): void {
@@ -225,7 +217,7 @@ export class PeerLink {
       return;
     }
     if (state.kind !== "established") {
-      this.#droppedDown += held.count;
+      this.#counts.droppedDown += held.count;
       return;
     }
     const queued = state.connection.queuedBytes;
@@ -233,17 +225,17 @@ export class PeerLink {
       this.#dropFull(held.count, queued);
       return;
     }
-    this.#sentMessages += held.count;
-    this.#sentBytes += held.frame.length;
+    this.#counts.sentMessages += held.count;
+    this.#counts.sentBytes += held.frame.length;
     state.connection.write(held.frame);
   }
 
   #dropFull(count: number, queuedBytes: number): void {
-    this.#droppedFull += count;
+    this.#counts.droppedFull += count;
     if (this.#complained) return;
     this.#complained = true;
     const { peer, logger } = this.#parts;
-    const facts = { peer, queuedBytes, droppedFull: this.#droppedFull };
+    const facts = { peer, queuedBytes, droppedFull: this.#counts.droppedFull };
     logger.warn(facts, "the peer takes messages too slowly: dropping, until it has caught up");
   }
 
@@ -354,7 +346,7 @@ export class PeerLink {
     const isReplaced = this.#incarnation !== null && this.#incarnation !== hello.incarnation;
     this.#incarnation = hello.incarnation;
     for (const one of held) {
-      if (isReplaced) this.#droppedDown += one.count;
+      if (isReplaced) this.#counts.droppedDown += one.count;
       else this.#write(one);
     }
     this.#parts.events.established(hello, route);
@@ -395,7 +387,7 @@ export class PeerLink {
     clearTimeout(state.timer);
     state.connection?.destroy();
     state.dialing.cancel();
-    for (const { count } of state.held) this.#droppedDown += count;
+    for (const { count } of state.held) this.#counts.droppedDown += count;
     this.#report({ how, error: reason }, answer);
     this.#at = (this.#at + 1) % this.#addresses.length;
     this.#redial(how);

@@ -4,7 +4,7 @@
  * checks.
  */
 
-import { createRequire } from "node:module";
+import { packageVersion } from "../../std/package-version.ts";
 import { processorAndLibrary } from "../../std/processor.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
@@ -22,7 +22,7 @@ let own: Omit<Platform, "extensions"> | null = null;
 export function ownPlatform(extensions: readonly string[] = []): Platform {
   own ??= {
     host: processorAndLibrary(),
-    engine: `better-sqlite3 ${bindingVersion()}`,
+    engine: `better-sqlite3 ${packageVersion("better-sqlite3")}`,
   };
   return { ...own, extensions };
 }
@@ -36,9 +36,4 @@ export function platformConflict(mine: Platform, other: Platform): string | null
     );
   }
   return extensionConflict(mine.extensions, other.extensions);
-}
-
-function bindingVersion(): string {
-  const manifest: unknown = createRequire(import.meta.url)("better-sqlite3/package.json");
-  return (manifest as { readonly version: string }).version;
 }

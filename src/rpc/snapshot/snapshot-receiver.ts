@@ -71,7 +71,7 @@ export class SnapshotReceiver {
   #incoming: IncomingSnapshot | null = null;
   #next = 0;
   readonly #work = new Map<number, Work>();
-  #waiting: NodeJS.Timeout | null = null;
+  #waiting: NodeJS.Timeout | undefined;
   #over = false;
 
   constructor(socket: Socket, request: GetSnapshot, parts: SnapshotReceiverParts) {
@@ -91,7 +91,7 @@ export class SnapshotReceiver {
   /** No event follows. */
   cancel(): void {
     this.#over = true;
-    this.#stopWaiting();
+    clearInterval(this.#waiting);
     this.#connection.destroy();
     this.#incoming?.abandon();
   }
@@ -129,7 +129,7 @@ export class SnapshotReceiver {
       KEEP_ALIVE_MS,
     );
     this.#parts.receive(manifest, (error, incoming) => {
-      this.#stopWaiting();
+      clearInterval(this.#waiting);
       if (this.#over) return incoming?.abandon();
       if (incoming === null) return this.#fail(error?.message ?? "no file");
       this.#incoming = incoming;
@@ -234,17 +234,9 @@ export class SnapshotReceiver {
     });
   }
 
-  #stopWaiting(): void {
-    if (this.#waiting !== null) clearInterval(this.#waiting);
-    this.#waiting = null;
-  }
-
   #fail(reason: string): void {
     if (this.#over) return;
-    this.#over = true;
-    this.#stopWaiting();
-    this.#connection.destroy();
-    this.#incoming?.abandon();
+    this.cancel();
     this.#parts.failed(reason);
   }
 }

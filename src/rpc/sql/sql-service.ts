@@ -51,10 +51,14 @@ export class SqlService {
   }
 
   implementation(): UntypedServiceImplementation {
+    const unary =
+      (handle: (call: UnaryCall, callback: UnaryCallback) => void) =>
+      (call: UnaryCall, callback: UnaryCallback) =>
+        guarded(refuse.bind(null, callback), () => handle.call(this, call, callback));
     return {
       connect: (call: ServerDuplexStream<Buffer, Buffer>) => this.#connect(call),
-      execute: (call: UnaryCall, callback: UnaryCallback) => this.#execute(call, callback),
-      openSession: (call: UnaryCall, callback: UnaryCallback) => this.#openSession(call, callback),
+      execute: unary(this.#execute),
+      openSession: unary(this.#openSession),
       query: (call: ServerWritableStream<Buffer, Buffer>) => this.#query(call),
     };
   }
@@ -80,31 +84,19 @@ export class SqlService {
   }
 
   #execute(call: UnaryCall, callback: UnaryCallback): void {
-    guarded(
-      (reason) => refuse(callback, reason),
-      () => {
-        const request = toWrite(
-          ExecuteRequestCodec.decode(call.request),
-          this.#parts.access.callerOf(call),
-        );
-        this.#write(call, request, callback, (result, index) => {
-          return ExecuteResponseCodec.encode({ result, index });
-        });
-      },
+    const request = toWrite(
+      ExecuteRequestCodec.decode(call.request),
+      this.#parts.access.callerOf(call),
     );
+    this.#write(call, request, callback, (result, index) => {
+      return ExecuteResponseCodec.encode({ result, index });
+    });
   }
 
   #openSession(call: UnaryCall, callback: UnaryCallback): void {
-    guarded(
-      (reason) => refuse(callback, reason),
-      () => {
-        const request = toOpenSession(
-          OpenSessionRequestCodec.decode(call.request),
-          this.#parts.access.callerOf(call),
-        );
-        this.#write(call, request, callback, (result) => Buffer.from(result));
-      },
-    );
+    const request = OpenSessionRequestCodec.decode(call.request);
+    const write = toOpenSession(request, this.#parts.access.callerOf(call));
+    this.#write(call, write, callback, (result) => Buffer.from(result));
   }
 
   #write(

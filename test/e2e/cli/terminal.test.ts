@@ -4,10 +4,10 @@ import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { tlsFlags } from "../../../src/cli/options.ts";
 import type { Database, Transaction } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { tlsFlags } from "../../../src/tls/certificate-files.ts";
 import { MAIN, until } from "../../cli/command.ts";
 import { Terminal } from "../../cli/terminal.ts";
 

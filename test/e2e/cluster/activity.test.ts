@@ -5,10 +5,10 @@ import { request } from "node:https";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { tlsFlags } from "../../../src/cli/options.ts";
 import { runProgram } from "../../../src/cli/program.ts";
 import { type Activity, ClusterAdmin, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { tlsFlags } from "../../../src/tls/certificate-files.ts";
 import { gate } from "../../support/gate.ts";
 
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT";
