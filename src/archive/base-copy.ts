@@ -11,6 +11,7 @@ import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
 import type { OutgoingSnapshot } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
+import { completed } from "../std/completed.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText } from "./log-object.ts";
@@ -127,21 +128,13 @@ export async function writePieces(
 async function readPiece(copy: OutgoingSnapshot, from: number, bytes: number): Promise<Buffer> {
   const parts: Uint8Array[] = [];
   for (let read = 0; read < bytes; ) {
-    const part = await readPart(copy, from + read, Math.min(MIB, bytes - read));
+    const length = Math.min(MIB, bytes - read);
+    const part = await completed<Uint8Array>((done) => copy.read(from + read, length, done));
     if (part.length === 0) throw new Error("the copy of the database is truncated");
     parts.push(part);
     read += part.length;
   }
   return Buffer.concat(parts);
-}
-
-function readPart(copy: OutgoingSnapshot, from: number, bytes: number): Promise<Uint8Array> {
-  return new Promise((resolve, reject) => {
-    copy.read(from, bytes, (error, part) => {
-      if (part === null) reject(error ?? new Error("the copy of the database cannot be read"));
-      else resolve(part);
-    });
-  });
 }
 
 /** Serializes a manifest with a checksum, because a corrupted digit would still be valid JSON. */

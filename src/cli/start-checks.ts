@@ -3,14 +3,14 @@
 import { accessSync, constants, statSync } from "node:fs";
 import { createServer } from "node:net";
 import { resolve } from "node:path";
+import { makeDirectoryDurably } from "../log/fs-disk.ts";
 import { type Address, formatAddress } from "../rpc/addresses.ts";
-import { makeDataDirectory } from "../server/open-node.ts";
 import { CliError, EXIT } from "./result.ts";
 
 /** Creates the directory if necessary and checks that it is writable. @throws CliError */
 export function prepareDirectory(dir: string): void {
   try {
-    makeDataDirectory(resolve(dir));
+    makeDirectoryDurably(resolve(dir));
     if (!statSync(dir).isDirectory()) throw Object.assign(new Error(), { code: "ENOTDIR" });
     accessSync(dir, constants.R_OK | constants.W_OK | constants.X_OK);
   } catch (error) {

@@ -5,10 +5,11 @@ import type stringWidth from "string-width";
 
 const require = createRequire(import.meta.url);
 
-export interface Column {
-  readonly title: string;
-  /** Defaults to `left`. */
-  readonly align?: "left" | "right";
+/** The title of a column, which is left-aligned unless it is wrapped in `right()`. */
+export type Column = string | { readonly right: string };
+
+export function right(title: string): Column {
+  return { right: title };
 }
 
 const GAP = "  ";
@@ -18,7 +19,7 @@ export function formatTable(
   columns: readonly Column[],
   rows: readonly (readonly string[])[],
 ): string {
-  const titles = columns.map((column) => column.title);
+  const titles = columns.map((column) => (typeof column === "string" ? column : column.right));
   const widths = columnWidths([titles, ...rows], columns.length);
   return [titles, ...rows].map((cells) => formatLine(columns, widths, cells)).join("");
 }
@@ -37,11 +38,13 @@ function formatLine(
   widths: readonly number[],
   cells: readonly string[],
 ): string {
-  const parts = columns.map(({ align }, i) => padded(cells[i] ?? "", widths[i] ?? 0, align));
+  const parts = columns.map((column, i) =>
+    padded(cells[i] ?? "", widths[i] ?? 0, typeof column === "string" ? "left" : "right"),
+  );
   return `${parts.join(GAP).trimEnd()}\n`;
 }
 
-export function padded(cell: string, width: number, align: Column["align"] = "left"): string {
+export function padded(cell: string, width: number, align: "left" | "right" = "left"): string {
   const filling = " ".repeat(Math.max(0, width - displayWidth(cell)));
   return align === "right" ? filling + cell : cell + filling;
 }

@@ -154,8 +154,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return this.#submit(new TransactionStepCall(begin, termsOf(step.batch, options), step));
   }
 
-  /** Replays an optimistic transaction without applying it. Returns an encoded balsa.v1.BatchResult. */
-  replay(batch: Uint8Array, options: ResolvedCallOptions): Promise<Uint8Array> {
+  /** Replays an optimistic transaction without applying it. The result is an encoded balsa.v1.BatchResult. */
+  replay(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
     return this.#submit(new ReplayCall(this, termsOf(batch, options), batch)).promise;
   }
 

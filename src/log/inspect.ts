@@ -83,7 +83,10 @@ interface Scan {
 }
 
 /** Inspects a log. Damage is included in the report rather than thrown. @throws any file system error */
-export function inspectLog(directory: string, disk: Disk = readOnlyDisk()): LogReport {
+export function inspectLog(
+  directory: string,
+  disk: Disk = new FsDisk({ readOnly: true }),
+): LogReport {
   const names = disk.listNow(directory).sort();
   const damages: Damage[] = [];
   for (const name of IDENTITY_NAMES.filter((each) => names.includes(each))) {
@@ -110,10 +113,6 @@ export function inspectLog(directory: string, disk: Disk = readOnlyDisk()): LogR
     return report.number === active ? { ...report, state: "active" } : report;
   });
   return { identity, segments, damages, start };
-}
-
-function readOnlyDisk(): Disk {
-  return new FsDisk({ readOnly: true });
 }
 
 function segmentsOf(names: readonly string[]): number[] {
@@ -246,7 +245,7 @@ export function* readEntries(
   directory: string,
   from: number,
   to: number,
-  disk: Disk = readOnlyDisk(),
+  disk: Disk = new FsDisk({ readOnly: true }),
 ): Generator<Entry> {
   const numbers = segmentsOf(disk.listNow(directory));
   const contentOf = (number: number): Buffer =>

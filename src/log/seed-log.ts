@@ -33,7 +33,7 @@ export async function seedLog(
   }
 }
 
-function durably(log: Log, act: (done: () => void) => void): Promise<void> {
+export function durably(log: Log, act: (done: () => void) => void): Promise<void> {
   return new Promise((resolve, reject) => {
     log.onFailure = reject;
     act(resolve);

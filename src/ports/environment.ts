@@ -29,12 +29,6 @@ export interface Logger {
   error(facts: LogFacts, message: string): void;
 }
 
-/** Reports free disk space. */
-export interface FreeSpace {
-  /** Reports the bytes available to this process on the file system that holds `dir`, or null if that is unknown. */
-  freeBytes(dir: string, done: (bytes: number | null) => void): void;
-}
-
 /** The disk usage of a data directory at one point in time. */
 export interface DiskUsage {
   /** Free bytes on the file system. */

@@ -92,30 +92,20 @@ export interface QueryCallSink {
   failed(failure: Failure): void;
 }
 
-export interface ChangeSink {
-  /** `index` is the log index of the new configuration. */
-  done(index: number): void;
+/** Receives the outcome of an administrative call. */
+interface AdminSink<Result extends unknown[]> {
+  done(...result: Result): void;
   failed(failure: Failure): void;
 }
 
-export interface TransferSink {
-  done(leader: NodeId): void;
-  failed(failure: Failure): void;
-}
-
-export interface VacuumSink {
-  /** Reports the size of the database in bytes, before and after the vacuum. */
-  done(before: number, after: number): void;
-  failed(failure: Failure): void;
-}
+export type ChangeSink = AdminSink<[configurationIndex: number]>;
+export type TransferSink = AdminSink<[leader: NodeId]>;
+/** Receives the size of the database in bytes, before and after the vacuum. */
+export type VacuumSink = AdminSink<[before: number, after: number]>;
+/** Receives the cluster's new and previous engine versions. `before` is empty if no version was set. */
+export type UpgradeSink = AdminSink<[version: string, before: string]>;
 
 export interface UpgradeCall extends UpgradeEngineRequest, Sender {}
-
-export interface UpgradeSink {
-  /** Reports the cluster's new and previous engine versions. `before` is empty if no version was set. */
-  done(version: string, before: string): void;
-  failed(failure: Failure): void;
-}
 
 export interface SetCall extends SetSettingRequest, Sender {}
 

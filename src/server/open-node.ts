@@ -1,6 +1,5 @@
 /** Opens a node's data directory, spawns its child processes, and starts the node. */
 
-import { statfs } from "node:fs";
 import { totalmem } from "node:os";
 import { join } from "node:path";
 import { Archiver } from "../archive/archiver/archiver.ts";
@@ -27,7 +26,7 @@ import { holdsEntry } from "../node/consensus/restore-raft.ts";
 import { Node } from "../node/node.ts";
 import { checkFileAtStart } from "../node/repair/external-change-at-start.ts";
 import { realEnvironment } from "../node/time/environment.ts";
-import type { FreeSpace, Logger } from "../ports/environment.ts";
+import type { Logger } from "../ports/environment.ts";
 import type { Log } from "../ports/log.ts";
 import type { NodeService } from "../ports/node-service.ts";
 import type { SnapshotTransport } from "../ports/snapshot.ts";
@@ -218,27 +217,11 @@ function defaultMemoryBytes(): number {
   return Math.round(Math.min(DEFAULT_LIMITS.memoryBytes, Math.max(MEMORY_BYTES_MIN, share)));
 }
 
-export const space: FreeSpace = {
-  freeBytes(dir, done) {
-    statfs(dir, (error, found) => done(error === null ? found.bavail * found.bsize : null));
-  },
-};
-
-/** Durably creates the directory and any missing parents. @throws the underlying file system error */
-export function makeDataDirectory(dir: string): void {
-  makeDirectoryDurably(dir);
-}
-
 function makeDirectory(dir: string): void {
   try {
-    makeDataDirectory(dir);
+    makeDirectoryDurably(dir);
   } catch (error) {
-    throw new BalsaError(
-      "UNAVAILABLE",
-      `cannot create the data directory ${dir}: ${messageOf(error)}`,
-      {
-        cause: error,
-      },
-    );
+    const message = `cannot create the data directory ${dir}: ${messageOf(error)}`;
+    throw new BalsaError("UNAVAILABLE", message, { cause: error });
   }
 }

@@ -14,6 +14,7 @@ import { StateMachine } from "../engine/state-machine/state-machine.ts";
 import { FsDisk } from "../log/fs-disk.ts";
 import { loadIdentity } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
+import { durably } from "../log/seed-log.ts";
 import { successorId } from "../model/cluster-id.ts";
 import { BalsaError } from "../model/errors.ts";
 import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
@@ -81,10 +82,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     }
     const clusterId = successorId(log.identity.clusterId, randomBytes(8).toString("hex"));
     const identity: Identity = { ...log.identity, clusterId, members: [id], votesFrom: 0 };
-    await new Promise<void>((resolve, reject) => {
-      log.onFailure = reject;
-      log.setIdentity(identity, resolve);
-    });
+    await durably(log, (done) => log.setIdentity(identity, done));
     return { id, clusterId, lastIndex };
   } finally {
     await new Promise<void>((resolve) => log.close(resolve));

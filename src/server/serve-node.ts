@@ -3,6 +3,7 @@
  * `balsa serve` calls this on the main thread; an embedded node calls it on a worker thread.
  */
 
+import { statfs } from "node:fs/promises";
 import { LibsqlThreads } from "../libsql/thread-client.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Logger } from "../ports/environment.ts";
@@ -18,7 +19,7 @@ import { SnapshotTransfer } from "../rpc/snapshot/snapshot-transfer.ts";
 import type { TlsOptions } from "../tls/credentials.ts";
 import type { NodeEvent } from "./logging/log-line.ts";
 import { NodeMonitor } from "./metrics/node-monitor.ts";
-import { type ArchivingNodeOptions, openNode, type RunningNode, space } from "./open-node.ts";
+import { type ArchivingNodeOptions, openNode, type RunningNode } from "./open-node.ts";
 
 /** The validated network settings of a node. */
 export interface NetworkConfig {
@@ -117,7 +118,10 @@ export async function serveNode(
     dir,
     node,
     roundTrips: () => transport.roundTrips(),
-    freeBytes: () => new Promise((resolve) => space.freeBytes(dir, resolve)),
+    freeBytes: () =>
+      statfs(dir)
+        .then(({ bavail, bsize }) => bavail * bsize)
+        .catch(() => null),
     certificateExpiresMs: () => tls?.credentials.expiresMs ?? null,
   });
   const own = formatAddress({

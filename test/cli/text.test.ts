@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import { cellText, jsonRow, jsonText } from "../../src/cli/cell.ts";
-import { formatTable, padded } from "../../src/cli/table.ts";
+import { formatTable, padded, right } from "../../src/cli/table.ts";
 import { parseLogRecord, textFormatter } from "../../src/server/logging/log-line.ts";
 
 describe("values", () => {
@@ -33,7 +33,7 @@ describe("values", () => {
 
 describe("tables", () => {
   test("table columns are aligned with wide and combining characters", () => {
-    const columns = [{ title: "NAME" }, { title: "N", align: "right" as const }, { title: "X" }];
+    const columns = ["NAME", right("N"), "X"];
     const rows = [
       ["東京", "7", "a"],
       ["Sa\u0303o", "1234", ""],
@@ -56,7 +56,7 @@ describe("tables", () => {
   });
 
   test("a table without rows shows its header", () => {
-    expect(formatTable([{ title: "A" }, { title: "B" }], [])).toBe("A  B\n");
+    expect(formatTable(["A", "B"], [])).toBe("A  B\n");
   });
 });
 

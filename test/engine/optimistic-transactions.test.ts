@@ -73,7 +73,11 @@ interface Attempt {
 /** Runs the function until it has committed. Returns its last attempt, and notes it in the order of the commits. */
 async function transact(requests: Requests, order: Attempt[], run: Run): Promise<number> {
   for (let attempt = 1; ; attempt += 1) {
-    const steps = new OptimisticSteps({ turns: new Turns(), send: requests.send, onEnd: () => {} });
+    const steps = new OptimisticSteps({
+      turns: new Turns(),
+      send: async (batch) => ({ result: await requests.send(batch) }),
+      onEnd: () => {},
+    });
     const seen: Attempt["seen"] = [];
     try {
       await run(async (sql, ...args) => {
@@ -212,7 +216,7 @@ describe("optimistic transactions", () => {
       const requests = new Requests(leader);
       const steps = new OptimisticSteps({
         turns: new Turns(),
-        send: requests.send,
+        send: async (batch) => ({ result: await requests.send(batch) }),
         onEnd: () => {},
       });
       const step = steps.step("run", encodeBatch([{ sql }]));

@@ -1,8 +1,9 @@
 /** Copies the database, checks the copy and uploads its pieces in the background. */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
-import type { Completion, CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
+import type { CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
 import { backoffMs } from "../../std/backoff.ts";
+import { completed } from "../../std/completed.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, writePieces } from "../base-copy.ts";
@@ -121,10 +122,4 @@ export class BaseUploader {
   #isStopped(): boolean {
     return this.#lifecycle.phase === "stopped";
   }
-}
-
-function completed<T>(start: (done: Completion<T>) => void): Promise<T> {
-  return new Promise((resolve, reject) => {
-    start((error, value) => (value === null ? reject(error) : resolve(value)));
-  });
 }

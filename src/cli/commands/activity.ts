@@ -5,22 +5,13 @@ import type { Activity } from "../../client/index.ts";
 import { cellText } from "../cell.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { CliError, EXIT, type Finish, type Output } from "../result.ts";
-import { type Column, formatTable } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 interface ActivityOptions extends ConnectionOptions {
   readonly json?: boolean;
 }
 
-const COLUMNS: readonly Column[] = [
-  { title: "ID" },
-  { title: "KIND" },
-  { title: "STATE" },
-  { title: "AGE", align: "right" },
-  { title: "USER" },
-  { title: "CLIENT" },
-  { title: "BLOCKS" },
-  { title: "SQL" },
-];
+const COLUMNS = ["ID", "KIND", "STATE", right("AGE"), "USER", "CLIENT", "BLOCKS", "SQL"];
 
 export function define(command: Command, output: Output, finish: Finish): void {
   connectionOptions(command, "for each node to respond", 5_000);

@@ -29,7 +29,7 @@ import {
 import { extensionOption } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
-import { formatTable } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 import { defineDrill } from "./archive-drill.ts";
 
 interface ArchiveOptions extends ClusterOption {
@@ -142,12 +142,7 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
     output.out(`${JSON.stringify(found, null, 2)}\n`);
     return EXIT.ok;
   }
-  const columns = [
-    { title: "CLUSTER" },
-    { title: "ENTRY", align: "right" },
-    { title: "TIME" },
-    { title: "BYTES", align: "right" },
-  ] as const;
+  const columns = ["CLUSTER", right("ENTRY"), "TIME", right("BYTES")];
   const rows = found.map(({ cluster, index, time, bytes }) => [
     cluster,
     `${index}`,

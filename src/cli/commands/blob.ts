@@ -11,7 +11,7 @@ import { type ConnectionOptions, connectionOptions, withDatabase } from "../conn
 import { checkTarget } from "../files.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { outputEnd, withInterrupt } from "../shutdown.ts";
-import { formatTable } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 const STANDARD = "-";
 
@@ -103,13 +103,7 @@ async function listBlobs(
   });
 }
 
-const COLUMNS = [
-  { title: "id", align: "right" },
-  { title: "bytes", align: "right" },
-  { title: "written" },
-  { title: "type" },
-  { title: "name" },
-] as const;
+const COLUMNS = [right("id"), right("bytes"), "written", "type", "name"];
 
 function cellsOf({ id, size, writtenAt, type, name }: BlobInfo): string[] {
   return [`${id}`, `${size}`, writtenAt.toISOString(), type ?? "", name];

@@ -79,9 +79,7 @@ async function makeCertificates(options: CertOptions, output: Output): Promise<v
   const rows = files.map(({ path, expires }) => {
     return [path, hosts.get(basename(path)) ?? "", expires.toISOString().slice(0, 10)];
   });
-  output.out(
-    formatTable([{ title: "CERTIFICATE" }, { title: "HOSTS" }, { title: "EXPIRES" }], rows),
-  );
+  output.out(formatTable(["CERTIFICATE", "HOSTS", "EXPIRES"], rows));
   output.err(
     isNewAuthority
       ? `Created a new CA in ${dir}. The nodes of an existing cluster will not accept its certificates.\n`

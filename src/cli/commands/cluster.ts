@@ -237,7 +237,7 @@ class Cluster {
   }
 
   #introduction(): string {
-    const columns = [{ title: "NODE" }, { title: "ADDRESS" }, { title: "PID" }, { title: "DATA" }];
+    const columns = ["NODE", "ADDRESS", "PID", "DATA"];
     const rows = this.#nodes.map(({ id, endpoint, pid, dir }) => {
       return [`${id}`, endpoint, `${pid}`, relative(".", dir) || "."];
     });

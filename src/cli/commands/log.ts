@@ -12,7 +12,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { entryJson, entryText } from "../log-entry-text.ts";
 import { parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
-import { formatTable } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 export function define(log: Command, output: Output, finish: Finish): void {
   log.description("show and check the log of a stopped node, without changing it");
@@ -33,15 +33,14 @@ export function define(log: Command, output: Output, finish: Finish): void {
 
 function listLog(dir: string, output: Output): void {
   const { segments } = withLog(dir, (path) => inspectLog(path));
-  const right = { align: "right" } as const;
   const columns = [
-    { title: "SEGMENT" },
-    { title: "STATE" },
-    { title: "BYTES", ...right },
-    { title: "USED", ...right },
-    { title: "BATCHES", ...right },
-    { title: "ENTRIES", ...right },
-    { title: "TERMS", ...right },
+    "SEGMENT",
+    "STATE",
+    right("BYTES"),
+    right("USED"),
+    right("BATCHES"),
+    right("ENTRIES"),
+    right("TERMS"),
   ];
   const rows = segments.map((segment) => {
     const { firstIndex, lastIndex, firstTerm, lastTerm } = segment;

@@ -7,7 +7,7 @@ import { type ConnectionOptions, connectionOptions, withAdmin } from "../connect
 import { healthText, problemText } from "../health-text.ts";
 import { parseHostPort, parseId } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { type Column, formatTable } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 interface MemberOptions extends ConnectionOptions {
   readonly id: number;
@@ -53,14 +53,7 @@ export function define(member: Command, output: Output): void {
 const POLL_MS = 200;
 const MEMBER_PROBLEMS = ["NO_SPARE_VOTER", "NODE_UNREACHABLE"];
 
-const COLUMNS: readonly Column[] = [
-  { title: "ID", align: "right" },
-  { title: "ADDRESS" },
-  { title: "ROLE" },
-  { title: "CONNECTED" },
-  { title: "LOG", align: "right" },
-  { title: "BEHIND", align: "right" },
-];
+const COLUMNS = [right("ID"), "ADDRESS", "ROLE", "CONNECTED", right("LOG"), right("BEHIND")];
 
 async function listMembers(
   options: ConnectionOptions & { readonly json?: boolean },

@@ -117,5 +117,5 @@ function format(migrations: readonly MigrationStatus[]): string {
   const rows = migrations.map(({ name, appliedAt, file }) => {
     return [name, appliedAt ?? "pending", file === "present" ? "" : file];
   });
-  return formatTable([{ title: "MIGRATION" }, { title: "APPLIED" }, { title: "FILE" }], rows);
+  return formatTable(["MIGRATION", "APPLIED", "FILE"], rows);
 }

@@ -2,7 +2,7 @@
 
 import { buffer } from "node:stream/consumers";
 import { type Command, Option } from "commander";
-import { connect, type Database, type ExecResult } from "../../client/index.ts";
+import type { Database, ExecResult } from "../../client/index.ts";
 import { withKeysOff } from "../../client/options.ts";
 import { routeOf } from "../../client/sql-text.ts";
 import { controlOf } from "../../model/control-statement.ts";
@@ -13,7 +13,7 @@ import { splitStatements } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { jsonText } from "../cell.ts";
-import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
+import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -60,9 +60,8 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
     throw new CliError(EXIT.usage, "the argument contains no SQL statement");
   }
   const { consistency, maxStalenessMs } = options;
-  const bound = maxStalenessMs === undefined ? {} : { maxStalenessMs };
-  const db = connect({ ...clientOptions(options), consistency, ...bound, raw: true });
-  try {
+  await withDatabase(options, async (connected) => {
+    const db = connected.with({ consistency, maxStalenessMs, raw: true });
     if (kind === "script" || kind === "nothing") {
       // A dump that turns foreign keys off may contain orphaned rows.
       const first = controlOf(splitStatements(sql)[0]?.text ?? "");
@@ -70,9 +69,7 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
       showScript(await on.exec(sql).catch(adviseLoad), options, output);
     } else if (kind === "write") showResult(await db.prepare(sql).run(), options, output);
     else await showRows(db, sql, options, output);
-  } finally {
-    await db.close({ deadlineMs: 0 });
-  }
+  });
 }
 
 function adviseLoad(error: unknown): never {

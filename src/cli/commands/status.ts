@@ -18,7 +18,7 @@ import {
 } from "../connection-options.ts";
 import { healthExitCode, healthText } from "../health-text.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
-import { type Column, formatTable } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 interface StatusOptions extends ConnectionOptions {
   readonly json?: boolean;
@@ -121,17 +121,17 @@ function newestOf({ nodes }: ClusterStatus): NodeStatus | undefined {
   return found.sort((one, other) => other.appliedIndex - one.appliedIndex)[0];
 }
 
-const COLUMNS: readonly Column[] = [
-  { title: "ID", align: "right" },
-  { title: "ADDRESS" },
-  { title: "ROLE" },
-  { title: "TERM", align: "right" },
-  { title: "LAST", align: "right" },
-  { title: "COMMIT", align: "right" },
-  { title: "APPLIED", align: "right" },
-  { title: "LAG", align: "right" },
-  { title: "DATABASE", align: "right" },
-  { title: "LEADER", align: "right" },
+const COLUMNS = [
+  right("ID"),
+  "ADDRESS",
+  "ROLE",
+  right("TERM"),
+  right("LAST"),
+  right("COMMIT"),
+  right("APPLIED"),
+  right("LAG"),
+  right("DATABASE"),
+  right("LEADER"),
 ];
 
 export function formatNodes(nodes: readonly EndpointStatus[]): string {
@@ -183,13 +183,7 @@ interface ClusterStatement extends SlowStatement {
 
 const STATEMENTS_MAX = 100;
 
-const SLOW_COLUMNS: readonly Column[] = [
-  { title: "SLOWEST", align: "right" },
-  { title: "MEAN", align: "right" },
-  { title: "COUNT", align: "right" },
-  { title: "NODES" },
-  { title: "STATEMENT" },
-];
+const SLOW_COLUMNS = [right("SLOWEST"), right("MEAN"), right("COUNT"), "NODES", "STATEMENT"];
 
 async function showSlowStatements(options: StatusOptions, output: Output): Promise<ExitCode> {
   return withAdmin(options, async (admin) => {

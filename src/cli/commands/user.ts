@@ -6,7 +6,7 @@ import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { type Column, formatTable } from "../table.ts";
+import { formatTable } from "../table.ts";
 
 interface TokenOptions extends ConnectionOptions {
   readonly days?: number;
@@ -94,12 +94,7 @@ function findUser(users: readonly UserStatus[], name: string): UserStatus {
 
 /** Number of hash digits shown as a token's id. */
 const ID_DIGITS = 12;
-const COLUMNS: readonly Column[] = [
-  { title: "USER" },
-  { title: "ROLE" },
-  { title: "TOKEN" },
-  { title: "EXPIRES" },
-];
+const COLUMNS = ["USER", "ROLE", "TOKEN", "EXPIRES"];
 
 function format(users: readonly UserStatus[]): string {
   const rows = users.flatMap(({ name, role, tokens }) => {

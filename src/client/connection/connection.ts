@@ -472,11 +472,8 @@ function toBalsaError(address: string, error: ServiceError | null): BalsaError {
     new BalsaError(code, `${address}: ${message}`, { facts: { ...facts, endpoint: address } });
   const failure = error === null ? null : sentFailure(error);
   if (failure !== null) {
-    return atAddress(
-      isBalsaCode(failure.code) ? failure.code : "PROTOCOL",
-      failure.message,
-      failure.facts,
-    );
+    const { code, message, facts } = failure;
+    return atAddress(isBalsaCode(code) ? code : "PROTOCOL", message, facts);
   }
   const details = connectionError(error?.details ?? "no answer");
   const tls = error === null ? null : tlsError(error);

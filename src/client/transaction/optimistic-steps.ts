@@ -45,7 +45,7 @@ class Step implements ReplayStep {
 export interface OptimisticParts {
   readonly turns: Turns;
   /** Sends a replay that has no effect, and returns its result. */
-  send(batch: Uint8Array): Promise<Uint8Array>;
+  send(batch: Uint8Array): Promise<{ readonly result: Uint8Array }>;
   /** The transaction is over: it must be run again, or has failed. */
   onEnd(error: BalsaError | SqlError): void;
 }
@@ -109,7 +109,8 @@ export class OptimisticSteps implements TransactionSteps {
         if (this.#steps.length > STEPS_MAX || this.#bytes > BYTES_MAX) throw tooLong();
         const turn = this.#endTurn === null ? this.#nextTurn() : null;
         if (turn !== null) this.#endTurn = await turn;
-        this.#take(decodeReplayResult(await this.#parts.send(this.#encode("open"))));
+        const { result } = await this.#parts.send(this.#encode("open"));
+        this.#take(decodeReplayResult(result));
       }
     } catch (error) {
       // The limits are for one request, and this one repeats the earlier steps.

@@ -94,40 +94,21 @@ export class TransactionBeginCall extends NumberedCall {
   }
 }
 
-/** Never retried: the outcome of a lost step follows from that of its transaction. */
-export class TransactionStepCall extends Call {
+/** A request with statements of a transaction. It needs no sequence number. */
+abstract class StepCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;
-  readonly begin: TransactionBeginCall;
-  readonly #step: StepKind;
-  readonly #batch: Uint8Array;
+  protected readonly batch: Uint8Array;
   #resolve: (response: ExecuteResponse) => void = () => {};
   #reject: (error: BalsaError | SqlError) => void = () => {};
 
-  constructor(
-    begin: TransactionBeginCall,
-    terms: CallTerms,
-    step: { readonly kind: StepKind; readonly batch: Uint8Array },
-  ) {
-    super(begin.owner, terms);
-    this.begin = begin;
-    this.#step = step.kind;
-    this.#batch = step.batch;
+  constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
+    super(owner, terms);
+    this.batch = batch;
     this.promise = answerOf((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
     });
-  }
-
-  body(now: number): RequestBody {
-    const timeoutMs = this.timeoutMs(now);
-    return {
-      kind: "step",
-      transaction: this.begin.id,
-      step: this.#step,
-      batch: this.#batch,
-      timeoutMs,
-    };
   }
 
   receive(response: ResponseBody): Receipt {
@@ -137,16 +118,43 @@ export class TransactionStepCall extends Call {
     return "last";
   }
 
+  fail(error: BalsaError | SqlError): void {
+    this.#reject(error);
+  }
+}
+
+/** Never retried: the outcome of a lost step follows from that of its transaction. */
+export class TransactionStepCall extends StepCall {
+  readonly begin: TransactionBeginCall;
+  readonly #step: StepKind;
+
+  constructor(
+    begin: TransactionBeginCall,
+    terms: CallTerms,
+    step: { readonly kind: StepKind; readonly batch: Uint8Array },
+  ) {
+    super(begin.owner, terms, step.batch);
+    this.begin = begin;
+    this.#step = step.kind;
+  }
+
+  body(now: number): RequestBody {
+    const timeoutMs = this.timeoutMs(now);
+    return {
+      kind: "step",
+      transaction: this.begin.id,
+      step: this.#step,
+      batch: this.batch,
+      timeoutMs,
+    };
+  }
+
   override restart(): boolean {
     return false;
   }
 
   override get interrupted(): string {
     return "the connection broke inside a transaction";
-  }
-
-  fail(error: BalsaError | SqlError): void {
-    this.#reject(error);
   }
 }
 
@@ -156,26 +164,11 @@ export class CommitCall extends WriteCall {
 }
 
 /** Repeats an optimistic transaction without an effect, so it needs no number to be sent again. */
-export class ReplayCall extends Call {
-  readonly kind = "step";
-  readonly promise: Promise<Uint8Array>;
-  readonly #batch: Uint8Array;
-  #resolve: (result: Uint8Array) => void = () => {};
-  #reject: (error: BalsaError | SqlError) => void = () => {};
-
-  constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
-    super(owner, terms);
-    this.#batch = batch;
-    this.promise = answerOf((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
-  }
-
+export class ReplayCall extends StepCall {
   body(now: number): RequestBody {
     return {
       kind: "execute",
-      batch: this.#batch,
+      batch: this.batch,
       session: 0,
       sequence: 0,
       acknowledgedThrough: 0,
@@ -183,17 +176,6 @@ export class ReplayCall extends Call {
       noForward: true,
       writeOptions: this.writeOptions,
     };
-  }
-
-  receive(response: ResponseBody): Receipt {
-    if (response.kind !== "execute") throw unexpected(response.kind);
-    this.owner.saw(response.index);
-    this.#resolve(response.result);
-    return "last";
-  }
-
-  fail(error: BalsaError | SqlError): void {
-    this.#reject(error);
   }
 }
 

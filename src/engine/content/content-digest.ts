@@ -99,9 +99,7 @@ export function digestsOf(tables: readonly TableContent[]): ContentDigests {
 }
 
 export function readFileContent(path: string, extensions: readonly Extension[] = []): Content {
-  return withDatabaseFile(path, { readonly: true, extensions }, (database) =>
-    readContent(database),
-  );
+  return withDatabaseFile(path, { readonly: true, extensions }, readContent);
 }
 
 /** Reads the schema and then the tables in name order, within the open transaction. */

@@ -4,16 +4,8 @@
  * Child processes copy and check whole files; this class reads and writes pieces of them.
  */
 
-import {
-  constants,
-  type FileHandle,
-  open,
-  readFile,
-  rm,
-  stat,
-  statfs,
-  writeFile,
-} from "node:fs/promises";
+import { constants } from "node:fs";
+import { type FileHandle, open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";

@@ -8,7 +8,7 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
-import { type Instruction, programOf } from "./statement-program.ts";
+import { type Instruction, programOf, splitPrograms } from "./statement-program.ts";
 
 /** The code of the FAIL conflict clause, found in p2 of a Halt and in p5 of a VUpdate. */
 const FAIL = 3n;
@@ -40,12 +40,6 @@ export function refusalOfFail(
     `${message}; with FAIL, SQLite would keep the statement's earlier changes, but Balsa has rolled them back: ` +
       "use ABORT or IGNORE instead of FAIL, or write one row at a time",
   );
-}
-
-/** Splits the bytecode into the statement's own program, followed by the programs of its direct and nested triggers. */
-function splitPrograms(instructions: readonly Instruction[]): (readonly Instruction[])[] {
-  const starts = instructions.flatMap(({ addr }, at) => (addr === 0n ? [at] : []));
-  return starts.map((start, at) => instructions.slice(start, starts[at + 1]));
 }
 
 function failsWith(program: readonly Instruction[], message: string): boolean {

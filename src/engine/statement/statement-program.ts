@@ -169,14 +169,9 @@ export interface ConnectionUse {
 const LAST_ROWID = 0x20n;
 
 export function connectionUseOf(database: Database, prepared: PreparedStatement): ConnectionUse {
-  const programs: Instruction[][] = [];
-  if (prepared.shape.pragma === null && !prepared.shape.explain) {
-    // EXPLAIN lists triggers and actions after the statement, in the order in which it encounters them.
-    for (const instruction of programOf(database, prepared)) {
-      if (instruction.addr === 0n) programs.push([]);
-      programs.at(-1)?.push(instruction);
-    }
-  }
+  // EXPLAIN lists triggers and actions after the statement, in the order in which it encounters them.
+  const hasProgram = prepared.shape.pragma === null && !prepared.shape.explain;
+  const programs = hasProgram ? splitPrograms(programOf(database, prepared)) : [];
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
     opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
   // The first instruction of a trigger contains the trigger's name.
@@ -206,4 +201,10 @@ function callsBefore(
   return (isNested ? heads : direct)
     .flat()
     .some(({ opcode, p4 }) => opcode === "Function" && p4 === name);
+}
+
+/** Splits the output of EXPLAIN into the statement's own program, followed by those of its triggers. */
+export function splitPrograms(instructions: readonly Instruction[]): (readonly Instruction[])[] {
+  const starts = instructions.flatMap(({ addr }, at) => (addr === 0n ? [at] : []));
+  return starts.map((start, at) => instructions.slice(start, starts[at + 1]));
 }

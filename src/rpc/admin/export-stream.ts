@@ -4,6 +4,7 @@ import type { ServerWritableStream } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
+import { completed } from "../../std/completed.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
@@ -29,7 +30,9 @@ export async function serveExport(
     const { stale } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const atLeast = stale ? appliedIndex : await currentIndex(node);
-    copy = await offer(files, atLeast);
+    copy = await completed<OutgoingSnapshot>((done) => files.offer(atLeast, null, done)).catch(
+      unavailable,
+    );
     await send(call, id, copy);
     call.end();
   } catch (reason) {
@@ -59,33 +62,17 @@ export function currentIndex(
   });
 }
 
-function offer(files: SnapshotFiles, atLeast: number): Promise<OutgoingSnapshot> {
-  return new Promise((resolve, reject) => {
-    files.offer(atLeast, null, (error, copy) => {
-      if (copy !== null) resolve(copy);
-      else reject(new BalsaError("UNAVAILABLE", error?.message ?? "no copy was made"));
-    });
-  });
-}
-
 async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Promise<void> {
   const { index, term, bytes, digest } = copy.manifest;
   const facts = { index, term, bytes, digest, node };
   await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));
   const none = { index: 0, term: 0, bytes: 0, digest: "", node: 0 };
   for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {
-    const data = await read(copy, offset, Math.min(PIECE_BYTES, bytes - offset));
+    const length = Math.min(PIECE_BYTES, bytes - offset);
+    const data = await completed<Uint8Array>((done) => copy.read(offset, length, done));
+    if (data.length !== length) throw new BalsaError("UNAVAILABLE", "the copy was cut short");
     await write(call, ExportResponseCodec.encode({ ...none, data }));
   }
-}
-
-function read(copy: OutgoingSnapshot, offset: number, bytes: number): Promise<Uint8Array> {
-  return new Promise((resolve, reject) => {
-    copy.read(offset, bytes, (error, data) => {
-      if (data !== null && data.length === bytes) resolve(data);
-      else reject(error ?? new BalsaError("UNAVAILABLE", "the copy was cut short"));
-    });
-  });
 }
 
 /** Resolves when there is room for more. @throws BalsaError when the client has disconnected or stopped reading */
@@ -111,4 +98,8 @@ function write(call: ExportCall, message: Uint8Array): Promise<void> {
     call.once("drain", taken);
     call.once("cancelled", gone);
   });
+}
+
+function unavailable(error: Error): never {
+  throw new BalsaError("UNAVAILABLE", error.message);
 }
