@@ -1,3 +1,5 @@
+/** Short-lived connections to a database file, for copies, checks, imports and exports. */
+
 import Database from "better-sqlite3";
 import type { Extension } from "../model/extension.ts";
 import { loadExtensions } from "./extension/extension-files.ts";

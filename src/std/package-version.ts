@@ -1,3 +1,5 @@
+/** Reads versions from package manifests. */
+
 import { createRequire } from "node:module";
 
 /** Returns the installed version of Balsa or of its SQLite binding. */

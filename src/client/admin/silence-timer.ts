@@ -1,3 +1,5 @@
+/** A timeout for streaming administrative calls, which may run for any length of time while messages arrive. */
+
 import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { fromGrpc, isServiceError } from "../../wire/status.ts";
