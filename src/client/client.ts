@@ -628,7 +628,7 @@ function ruleFor(call: Call, { code }: Failure): RetryRule {
   if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
   const now = performance.now();
   call.noSpaceAt ??= now;
-  // It ends well before the deadline, during which an attempt would have an unknown outcome.
+  // Stop retrying well before the deadline, because an attempt cut off by it would have an unknown outcome.
   const endsAt = Math.min(call.noSpaceAt + NO_SPACE_RETRY_MS, call.deadline - call.deadlineMs / 2);
   return now < endsAt ? RETRY[code] : "never";
 }

@@ -94,7 +94,7 @@ export class ConnectionTracker {
     return this.#history.order;
   }
 
-  /** `lastInsertRowid` of a statement that inserts nothing. An open transaction changes it only when it ends. */
+  /** The `lastInsertRowid` for a statement that inserts nothing. A transaction updates it only when it ends. */
   get rowid(): Rowid {
     return this.#history.rowid;
   }
@@ -158,7 +158,7 @@ export class TrackedCall {
   readonly rowidBefore: Rowid;
   /** Null if the call has not set changes(). */
   changes: number | null = null;
-  /** A failed insert has left last_insert_rowid() unknown, unless `rowid` was set since. */
+  /** Whether a failed insert made last_insert_rowid() unknown. This is ignored if `rowid` has been set since. */
   isRowidLost = false;
   keys: ConnectionKeys;
   readonly #state: ConnectionState;

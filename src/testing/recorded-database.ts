@@ -143,9 +143,9 @@ function recordedTransaction(tx: Transaction, steps: Steps): Transaction {
       steps.add(tx.exec(...given), () => textOf(given[0])),
     batch: (...given: Parameters<Transaction["batch"]>) =>
       steps.add(tx.batch(...given), () => textOf(given[0].map(({ sql }) => sql).join("; "))),
-    transaction(...[run, ...beside]: Parameters<Transaction["transaction"]>) {
+    transaction(...[run, ...extra]: Parameters<Transaction["transaction"]>) {
       checkFunction(run);
-      return tx.transaction((inner) => run(recordedTransaction(inner, steps)), ...beside);
+      return tx.transaction((inner) => run(recordedTransaction(inner, steps)), ...extra);
     },
   });
   return recorded;

@@ -50,7 +50,7 @@ export class Requests {
 
 const INTERRUPTED = "the test cluster was reset while this call was in progress";
 
-/** @param changed the switches that differ from the defaults, as in a node's status */
+/** @param changed the settings that differ from the defaults, as in a node's status */
 export async function resetSettings(
   admin: ClusterAdmin,
   changed: readonly string[],

@@ -108,7 +108,7 @@ test.each(SITUATIONS)(
 test("a cluster without a majority points to balsa recover", () => {
   const nodes = { 1: { role: "candidate", leader: 0 }, 2: DOWN, 3: DOWN } as const;
   expect(healthText(assess({ nodes }))).toMatch(
-    /1 of 3 voters answer, 2 are needed\n.*balsa recover/,
+    /1 of 3 voters responded, 2 are needed\n.*balsa recover/,
   );
 });
 
@@ -117,7 +117,7 @@ test("a new cluster whose nodes refuse each other does not blame the network", (
   const text = (third: Partial<NodeStatus>) =>
     healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } }));
   expect(text({})).toContain("once all 3 nodes reach each other");
-  expect(text(STOPPED)).toMatch(/cannot form yet.*\n.*correct the other problems first/);
+  expect(text(STOPPED)).toMatch(/cannot form yet.*\n.*fix the other problems first/);
 });
 
 test("a cluster whose disks are all full does not claim that writes work until a node fails", () => {
@@ -130,7 +130,7 @@ test("a member does not count as healthy if another node answers at its address"
   const status = { ...own, members, problems: [], unavailableReason: "" } as unknown as NodeStatus;
   const { problems } = summarize([{ endpoint: "n:1", status, error: null }], ["n:1"]);
   expect(problems.map(({ message }) => message).join()).toMatch(
-    /1 of 2 voters.*node 1 answers there/,
+    /1 of 2 voters.*node 1 responded at that address/,
   );
 });
 

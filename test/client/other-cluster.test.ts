@@ -88,7 +88,7 @@ test("a client whose cluster was replaced by another one fails with WRONG_CLUSTE
     code: "WRONG_CLUSTER",
     outcome: "not-applied",
     message: expect.stringMatching(
-      /^[\d.:]+ belongs to another cluster than before[^;]*: restart this client$/,
+      /^[\d.:]+ now belongs to a different cluster[^;]*: restart this client$/,
     ),
   });
   await db.close();
@@ -126,7 +126,7 @@ test("a client that connected before its cluster was formed notices that another
   await first;
   one.stop();
   await start("other", 1, [one.node(0).port]);
-  const message = expect.stringContaining("than before");
+  const message = expect.stringContaining("now belongs to a different cluster");
   const refusal = { code: "WRONG_CLUSTER", message };
   await expect(db.prepare("SELECT 1").all()).rejects.toMatchObject(refusal);
   await db.close();

@@ -51,7 +51,7 @@ test("a long statement is classified in linear time", () => {
 const endpoints = ["127.0.0.1:4001"];
 const BAD: [string, unknown][] = [
   ["URL is undefined", undefined],
-  ["an object of options", endpoints],
+  ["options must be an object", endpoints],
   ['"endpoints"', {}],
   ['"endpoints"', { endpoints: [] }],
   ['"endpoints"', { endpoints: "127.0.0.1:4001," }],

@@ -409,5 +409,5 @@ test("an answer that cannot be read is a PROTOCOL error of that connection", asy
     stream.raw(Buffer.from([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]));
     return true;
   };
-  await expect(db.prepare("SELECT 1").all()).rejects.toThrow("an answer cannot be read");
+  await expect(db.prepare("SELECT 1").all()).rejects.toThrow("cannot decode a response");
 });

@@ -51,7 +51,7 @@ test("a change of the members reaches the node with its steps, and returns the n
 });
 
 test.each([
-  [{ kind: "demote", id: 4 }, /"demote" is no step/],
+  [{ kind: "demote", id: 4 }, /unknown step kind "demote"/],
   [{ kind: "remove", id: 0 }, /0 is no node's id/],
   [{ kind: "add", id: 4, address: "here" }, /not HOST:PORT/],
 ])("%j is no change", async (step, message) => {

@@ -51,7 +51,7 @@ test("a history of 500,000 operations is checked, and the message shows a few of
 
 test("a database that is not recorded is refused", async () => {
   const db = connect({ endpoints: ["127.0.0.1:1"] });
-  expect(() => assertNoStaleReads(db)).toThrow("databases that record() has returned");
+  expect(() => assertNoStaleReads(db)).toThrow("databases returned by record()");
   await db.close();
 });
 

@@ -15,9 +15,9 @@ export interface ArchivedCall {
 }
 
 /**
- * Asks one node after the other, because one may not reach the archive.
+ * Tries each node in turn, because some nodes may be unable to reach the archive.
  *
- * @throws BalsaError DEADLINE_EXCEEDED with the last reason, CANCELLED, or what no other node would answer differently
+ * @throws BalsaError DEADLINE_EXCEEDED with the last reason, CANCELLED, or any error that is not retryable
  */
 export async function awaitArchived(
   router: Pick<Router, Known | "connect" | "conflict" | "redial">,
@@ -30,7 +30,7 @@ export async function awaitArchived(
   while (leftMs() >= 1) {
     const addresses = inOrder(router);
     for (const [at, address] of addresses.entries()) {
-      // Time remains for the nodes after it.
+      // Leave time for the remaining nodes.
       const timeoutMs = leftMs() / (addresses.length - at);
       if (timeoutMs < 1) break;
       const silentAt = performance.now() + timeoutMs - 1;
@@ -42,7 +42,7 @@ export async function awaitArchived(
       if (router.conflict !== null) throw router.conflict;
       const isFinal = RETRY[error.code] === "never" && error.code !== "DEADLINE_EXCEEDED";
       if (isFinal) throw error;
-      // An answer has more detail than the timeout of a later node.
+      // An error from a node is more informative than a later node's timeout.
       if (last === null || performance.now() < silentAt) last = error;
       router.redial(address);
     }
@@ -55,10 +55,10 @@ export async function awaitArchived(
   throw new BalsaError("DEADLINE_EXCEEDED", message, { facts });
 }
 
-/** The same order for all clients, so that they share uploads. The leader comes last, because it has the most to do. */
+/** Orders the nodes identically for all clients, so that they share uploads. The leader is last because it is the busiest. */
 function inOrder({ members, leaderAddress, isIndirect }: Pick<Router, Known>): string[] {
   if (isIndirect) {
-    // A load balancer may choose another node each time.
+    // A load balancer may choose a different node each time.
     const ready = members.filter(({ connection }) => connection?.isReady === true);
     return [...ready, ...ready, ...ready].map(({ address }) => address);
   }
@@ -75,7 +75,7 @@ function answerOf(
   return new Promise((resolve, reject) => {
     const cancel = (): void => {
       const options = { cause: signal?.reason };
-      reject(new BalsaError("CANCELLED", "the caller gave up", options));
+      reject(new BalsaError("CANCELLED", "the call was cancelled", options));
     };
     if (signal?.aborted === true) return cancel();
     const forget = signal === undefined ? () => {} : onAbort(signal, cancel);

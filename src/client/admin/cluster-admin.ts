@@ -1,4 +1,4 @@
-/** Administers a cluster: status, members, leadership. Finds the leader automatically. */
+/** Administers a cluster's status, membership and leadership. Finds the leader automatically. */
 
 import { BalsaError } from "../../model/errors.ts";
 import type { Setting } from "../../model/settings.ts";
@@ -15,7 +15,7 @@ import type {
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
-import { HOPELESS } from "../connection/retry.ts";
+import { FATAL_CODES } from "../connection/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
 import { type ConnectTarget, toConnectOptions } from "../url.ts";
 import {
@@ -27,31 +27,31 @@ import {
 } from "./status.ts";
 import { NodeCalls, type NodeRoute, Pools, routeTo, survey, untilRelayed } from "./survey.ts";
 
-/** A change of the members; several steps take effect together. */
+/** A membership change. All of its steps take effect together. */
 export interface MemberChange {
   readonly steps: readonly {
     /**
-     * `add`: as a learner, which becomes a voter when it has caught up, unless `learner` is set. `promote`: makes a
-     * learner that has caught up a voter. `remove`: removes a voter or learner, also the leader.
+     * `add` adds a learner, which becomes a voter once it has caught up unless `learner` is set. `promote` turns a learner that
+     * has caught up into a voter. `remove` removes a voter or learner, even the leader.
      */
     readonly kind: "add" | "promote" | "remove";
     readonly id: number;
-    /** HOST:PORT at which peers and clients reach it; of `add`. */
+    /** For `add`, the HOST:PORT at which peers and clients reach the node. */
     readonly address?: string | undefined;
     readonly learner?: boolean | undefined;
   }[];
-  /** Refused unless `configurationIndex` of the status is still this. */
+  /** If set, the change is rejected unless the cluster's `configurationIndex` still has this value. */
   readonly expected?: number | undefined;
 }
 
 const STEP_KINDS = MEMBER_STEP_KIND_VALUES.filter((kind) => kind !== null);
 /** Added to a call's timeout, because the node's own error has more detail. */
 const ANSWER_MS = 500;
-/** Pause between two searches for the leader. */
+/** Delay between attempts to find the leader. */
 const PAUSE_MS = 100;
-/** Timeout of one node's status. */
+/** Timeout for a node's status request. */
 const STATUS_MS_MAX = 2_000;
-/** The same before a call that one certain node must answer. */
+/** Timeout for the status requests that precede a call to a specific node, which may be busy. */
 const BUSY_MS_MAX = 10_000;
 
 /** A user of the cluster. */
@@ -63,11 +63,11 @@ export interface UserStatus {
 
 /** The statements and transactions that the nodes are processing. */
 export interface ClusterActivity {
-  /** At most 200 of each node. Those that block others come first, then the oldest. */
+  /** At most 200 requests per node. Requests that block others come first, followed by the oldest. */
   readonly requests: readonly Activity[];
-  /** The number of further requests. */
+  /** The number of requests left out because of that limit. */
   readonly omitted: number;
-  /** Members that did not answer, so that their requests are not listed. */
+  /** Members that did not respond and whose requests are therefore not listed. */
   readonly missing: readonly { readonly node: number; readonly error: BalsaError }[];
 }
 
@@ -75,11 +75,15 @@ export class ClusterAdmin {
   readonly #endpoints: readonly string[];
   readonly #deadlineMs: number;
   readonly #calls: NodeCalls;
-  /** Members that some node named, because the given endpoints may leave the cluster. */
+  /** Addresses of discovered members. They are kept because the configured endpoints may leave the cluster. */
   readonly #learnt = new Set<string>();
   readonly #pools = new Pools();
 
-  /** Connects on the first call. Takes the arguments of `connect`. @throws BalsaError INVALID_ARGUMENT as `connect` */
+  /**
+   * Accepts the same arguments as `connect`, and connects on the first call.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if the URL or an option is invalid
+   */
   constructor(target: ConnectTarget, options?: ConnectOptions) {
     const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
     this.#endpoints = client.endpoints;
@@ -87,7 +91,7 @@ export class ClusterAdmin {
     this.#calls = new NodeCalls(client.tls);
   }
 
-  /** The status of every known node. Never fails: a node that does not respond is listed with the error. */
+  /** Returns the status of every known node. This never fails: an unresponsive node is listed with its error. */
   status(): Promise<ClusterStatus> {
     return this.#statusWithin(Math.min(this.#deadlineMs, STATUS_MS_MAX));
   }
@@ -102,7 +106,7 @@ export class ClusterAdmin {
     return summarize(answers, endpoints);
   }
 
-  /** The leader's own view of the cluster. @throws BalsaError NO_LEADER, UNAVAILABLE */
+  /** Returns the leader's view of the cluster. @throws BalsaError NO_LEADER, UNAVAILABLE */
   async leader(): Promise<NodeStatus> {
     return (await this.#findLeader()).status;
   }
@@ -118,7 +122,7 @@ export class ClusterAdmin {
       if (found?.status != null)
         return { status: found.status, route: routeTo(nodes, found.status) };
       const [first] = nodes;
-      const isHopeless = nodes.every(({ error }) => error !== null && HOPELESS.has(error.code));
+      const isHopeless = nodes.every(({ error }) => error !== null && FATAL_CODES.has(error.code));
       if (first?.error != null && isHopeless) {
         throw new BalsaError(first.error.code, `${first.endpoint}: ${first.error.message}`);
       }
@@ -128,13 +132,16 @@ export class ClusterAdmin {
   }
 
   /**
-   * Resolves with the new configuration's index when the change is complete. @throws BalsaError REFUSED with the
-   * reason, DEADLINE_EXCEEDED, LEADERSHIP_LOST; `outcome` says whether the change was applied
+   * Changes the membership, and resolves with the index of the new configuration when the change is complete.
+   *
+   * @throws BalsaError REFUSED with the reason, DEADLINE_EXCEEDED or LEADERSHIP_LOST. The error's `outcome` indicates whether
+   * the change was applied.
    */
   async changeMembers({ steps, expected }: MemberChange): Promise<number> {
     const wire: MemberStep[] = steps.map(({ kind, id, address = "", learner = false }) => {
       if (!STEP_KINDS.includes(kind)) {
-        throw new BalsaError("INVALID_ARGUMENT", `"${kind}" is no step: ${STEP_KINDS.join(", ")}`);
+        const message = `unknown step kind "${kind}": use one of ${STEP_KINDS.join(", ")}`;
+        throw new BalsaError("INVALID_ARGUMENT", message);
       }
       return { kind, id, address, learner };
     });
@@ -142,14 +149,20 @@ export class ClusterAdmin {
     return (await this.#ask(CLUSTER_METHODS.changeMembers, request)).configurationIndex;
   }
 
-  /** Resolves with the id of the node that leads now. `to` 0: the follower that is furthest. @throws BalsaError */
+  /**
+   * Transfers leadership to node `to`, or to the most up-to-date follower if `to` is 0. Resolves with the new leader's ID.
+   *
+   * @throws BalsaError
+   */
   async transferLeadership(to = 0): Promise<number> {
     return (await this.#ask(CLUSTER_METHODS.transferLeadership, { to })).leader;
   }
 
   /**
-   * Sets the cluster's engine version, from which on only nodes of that version lead. `version` empty: the one that voters run
-   * and the cluster does not. Refused, with a list, unless every voter runs it; with `majority`, a majority.
+   * Sets the cluster's engine version. From then on, only nodes with that version can become leader. `version` defaults to the
+   * new version that the voters run. The upgrade is rejected unless every voter runs that version, or a majority does if
+   * `majority` is set.
+   *
    * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
    */
   async upgrade(
@@ -163,14 +176,15 @@ export class ClusterAdmin {
   }
 
   /**
-   * Sets a switch of SQLite's, `foreign_keys` or `recursive_triggers`, for the whole cluster. Resolves when it is in force.
+   * Sets the SQLite option `foreign_keys` or `recursive_triggers` for the whole cluster, and resolves when it has taken effect.
+   *
    * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
    */
   async set(name: string, value: "on" | "off"): Promise<void> {
     await this.#set({ name, value });
   }
 
-  /** All users with their tokens, sorted by name. @throws BalsaError */
+  /** Returns all users and their tokens, sorted by name. @throws BalsaError */
   async users(): Promise<readonly UserStatus[]> {
     const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, {});
     const listed = [{ name: FIRST_ADMIN, role: "admin" }, ...users].map(({ name, role }) => ({
@@ -181,19 +195,25 @@ export class ClusterAdmin {
     return listed.sort((one, other) => (one.name < other.name ? -1 : 1));
   }
 
-  /** Adds a user, or changes the role of one. @throws BalsaError REFUSED with the reason */
+  /** Adds a user or changes an existing user's role. @throws BalsaError REFUSED with the reason */
   async addUser(name: string, role: Role): Promise<void> {
     await this.#set(userSetting(name, role));
   }
 
-  /** Removes a user and its tokens, and ends its connections. The user `admin` only loses its tokens. @throws BalsaError */
+  /**
+   * Removes a user and their tokens, and closes their connections. For `admin`, only the tokens are removed.
+   *
+   * @throws BalsaError
+   */
   async removeUser(name: string): Promise<void> {
     await this.#set(userSetting(name, null));
   }
 
   /**
-   * Creates an API token of a user. The cluster stores only its hash, so it cannot be shown again.
-   * @param expires default: never. @throws BalsaError REFUSED if there is no such user
+   * Creates an API token for a user. The cluster stores only its hash, so the token cannot be retrieved later.
+   *
+   * @param expires when the token expires; by default, it never does
+   * @throws BalsaError REFUSED if there is no such user
    */
   async addToken(user: string, expires?: Date): Promise<string> {
     const token = createToken();
@@ -201,7 +221,12 @@ export class ClusterAdmin {
     return token;
   }
 
-  /** @param sha256 as `users` lists it. @throws BalsaError */
+  /**
+   * Revokes an API token.
+   *
+   * @param sha256 the token's hash, as listed by `users`
+   * @throws BalsaError
+   */
   async removeToken(sha256: string): Promise<void> {
     await this.#set(tokenSetting(sha256, null));
   }
@@ -211,14 +236,15 @@ export class ClusterAdmin {
   }
 
   /**
-   * Has the node with this id return the free space of its database to the disk. Resolves when that is done; `deadlineMs`
-   * bounds all of it. @throws BalsaError REFUSED by a leader, and by a node that is alone
+   * Vacuums a node's database to return its free space to the file system. `deadlineMs` applies to the whole operation.
+   *
+   * @throws BalsaError REFUSED if the node is the leader or the cluster's only node
    */
   async vacuum(id: number): Promise<{ readonly before: number; readonly after: number }> {
     return this.#call(await this.#routeTo(id), CLUSTER_METHODS.vacuum, {}, this.#deadlineMs);
   }
 
-  /** The slowest statements of the node with this id since its start, without their values. @throws BalsaError */
+  /** Returns a node's slowest statements since it started, without their values. @throws BalsaError */
   async slowStatements(id: number): Promise<readonly SlowStatement[]> {
     const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
     const route = await this.#routeTo(id);
@@ -226,14 +252,14 @@ export class ClusterAdmin {
   }
 
   /**
-   * Lists the running statements and open transactions of all nodes, without their values. Needs no leader.
-   * Only administrators see user, client and SQL of other users' requests.
+   * Lists the running statements and open transactions on all nodes, without their values. This works without a leader. Only
+   * administrators can see the user, client and SQL of other users' requests.
    *
    * @example
    * const { requests } = await admin.activity();
    * const blocker = requests.find(({ kind, blocks }) => kind === "transaction" && blocks > 0);
    * if (blocker !== undefined) await admin.cancel(blocker.id);
-   * @throws BalsaError UNAVAILABLE if no node answers, WRONG_CLUSTER, UNAUTHENTICATED
+   * @throws BalsaError UNAVAILABLE if no node responds, WRONG_CLUSTER, UNAUTHENTICATED
    */
   async activity(): Promise<ClusterActivity> {
     const requests: Activity[] = [];
@@ -256,12 +282,12 @@ export class ClusterAdmin {
   }
 
   /**
-   * Ends a request that `activity` lists. Nothing of it takes effect; its client gets CANCELLED, and does not retry.
-   * Resolves with its kind and its client's HOST:PORT. Only administrators may cancel the requests of other users.
+   * Cancels a request listed by `activity`. The request has no effect, and its client receives CANCELLED and does not retry.
+   * Resolves with the request's kind and its client's HOST:PORT. Only administrators can cancel other users' requests.
    *
    * @example
    * await admin.cancel("1-mjn4x0c2-7");
-   * @throws BalsaError REFUSED if it has ended or is being committed, PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
+   * @throws BalsaError REFUSED if the request has finished or is committing, PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
    */
   async cancel(id: string): Promise<Pick<Activity, "kind" | "client">> {
     const node = Number(/^(\d+)-[0-9a-z]+-\d+$/.exec(id)?.[1]);
@@ -277,7 +303,7 @@ export class ClusterAdmin {
     return this.#call(route, CLUSTER_METHODS.cancelActivity, { id }, this.#deadlineMs);
   }
 
-  /** @throws BalsaError REFUSED if it is no member, UNAVAILABLE if it does not answer */
+  /** @throws BalsaError REFUSED if the node is not a member, UNAVAILABLE if it does not respond */
   async #routeTo(id: number): Promise<NodeRoute> {
     const route = (await this.#routesById(Math.min(this.#deadlineMs, BUSY_MS_MAX))).get(id);
     if (typeof route === "string") throw new BalsaError("UNAVAILABLE", route);
@@ -285,9 +311,9 @@ export class ClusterAdmin {
     return route;
   }
 
-  /** The route to each member, or why it does not answer. @throws BalsaError if none answers */
+  /** Returns the route to each member, or the reason why it is unreachable. @throws BalsaError if no member responds */
   async #routesById(timeoutMs = this.#deadlineMs): Promise<Map<number, NodeRoute | string>> {
-    // An overloaded node is slow to answer, and its requests are those of interest.
+    // Wait for slow responses, because an overloaded node's requests are the most interesting ones.
     const status = await this.#statusWithin(timeoutMs);
     const nodes = ofOneCluster(status.nodes, this.#endpoints);
     const answers = nodes.flatMap(({ status }) => status ?? []);
@@ -295,13 +321,13 @@ export class ClusterAdmin {
       (one, other) => other.configurationIndex - one.configurationIndex,
     );
     if (newest === undefined) {
-      const hopeless = nodes.find(({ error }) => error !== null && HOPELESS.has(error.code));
+      const hopeless = nodes.find(({ error }) => error !== null && FATAL_CODES.has(error.code));
       throw hopeless?.error ?? noLeader(nodes);
     }
     const routeOf = (member: MemberStatus) => {
       if (answers.some(({ id }) => id === member.id)) return routeTo(nodes, member);
       const silence = nodes.find(({ endpoint }) => endpoint === member.address);
-      return silence?.error?.message ?? `node ${member.id} does not answer`;
+      return silence?.error?.message ?? `node ${member.id} is not responding`;
     };
     return new Map(newest.members.map((member) => [member.id, routeOf(member)]));
   }
@@ -311,7 +337,7 @@ export class ClusterAdmin {
     this.#calls.close();
   }
 
-  /** Calls a method of the leader, and searches for it again if it has changed. */
+  /** Calls a method on the leader, and retries on the new leader if leadership has changed. */
   async #ask<R, T>(method: Method<R, T>, fields: Omit<R, "timeoutMs">): Promise<T> {
     const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
@@ -346,7 +372,7 @@ export class ClusterAdmin {
 }
 
 function silentNode(id: number): BalsaError {
-  return new BalsaError("UNAVAILABLE", `node ${id} does not answer; see balsa status`);
+  return new BalsaError("UNAVAILABLE", `node ${id} is not responding; see balsa status`);
 }
 
 function noLeader(nodes: readonly EndpointStatus[]): BalsaError {
@@ -356,5 +382,5 @@ function noLeader(nodes: readonly EndpointStatus[]): BalsaError {
     return new BalsaError("NO_LEADER", `no leader was found: ${roles.join(", ")}`);
   }
   const endpoints = nodes.map(({ endpoint }) => endpoint).join(", ");
-  return new BalsaError("UNAVAILABLE", `no node answers at ${endpoints}`);
+  return new BalsaError("UNAVAILABLE", `no node is responding at ${endpoints}`);
 }

@@ -14,31 +14,31 @@ import { routeTo, untilRelayed } from "./survey.ts";
 
 export interface ReadContentsOptions extends SecurityOptions {
   readonly endpoints: readonly string[];
-  /** Timeout for finding the leader, and for receiving data from a node, in milliseconds. */
+  /** Timeout for finding the leader and for receiving data from a node, in milliseconds. */
   readonly silenceMs: number;
-  /** Also check each database file for damage. Default false. */
+  /** Also check each database file for corruption. Default false. */
   readonly deep?: boolean;
   readonly signal?: AbortSignal;
-  /** Called after each table, and every second within one. */
+  /** Called after each table, and once per second while a table is being read. */
   readonly onProgress?: (progress: ReadProgress) => void;
 }
 
 export interface ReadProgress {
   readonly node: number;
-  /** The table that this node reads, and the rows read so far. */
+  /** The table that the node is reading, and the number of rows read so far. */
   readonly table: string;
   readonly rows: number;
-  /** Tables that all nodes together have read, and an estimate of all that they will read. */
+  /** Number of tables read so far across all nodes, and the estimated total. */
   readonly done: number;
   readonly total: number;
 }
 
-/** Longest time for which writes are blocked. */
+/** Maximum time for which writes are blocked. */
 const HOLD_MS_MAX = 2_000;
-/** Attempts to take all snapshots at one log index; an election or a change of members can prevent one. */
+/** Maximum attempts to take all snapshots at the same log index. An election or membership change can make an attempt fail. */
 const ATTEMPTS_MAX = 3;
 
-/** Reads digests of all members at one log index. @throws BalsaError that names the node if one cannot be read */
+/** Reads the digests of all members at the same log index. @throws BalsaError naming the node that could not be read */
 export async function readContents(options: ReadContentsOptions): Promise<NodeContent[]> {
   const { endpoints, signal, deep = false, silenceMs, onProgress, tls, token } = options;
   const security = { tls, token };
@@ -145,7 +145,7 @@ async function reportProgress(
   const count = db.prepare<{ n: number }>(
     "SELECT count(*) AS n FROM sqlite_schema WHERE type = 'table'",
   );
-  // The schema counts as a table. A damaged one is for the comparison to report.
+  // The schema counts as a table. If it is corrupt, the comparison reports that.
   const tables = 1 + ((await count.get().catch(() => undefined))?.n ?? 0);
   let done = 0;
   for (const { digest, id: node } of nodes) {
@@ -163,11 +163,11 @@ export interface ComparedTable {
   readonly name: string;
   readonly same: boolean;
   readonly nodes: readonly (TableDigest & { readonly id: number })[];
-  /** Nodes that differ from the majority; empty without a majority. */
+  /** IDs of the nodes that differ from the majority. Empty if there is no majority. */
   readonly odd: readonly number[];
 }
 
-/** Each table, and whether all nodes hold the same rows. */
+/** Reports for each table whether all nodes have the same rows. */
 export function compareContents(contents: readonly NodeContent[]): ComparedTable[] {
   const names = [...new Set(contents.flatMap(({ tables }) => tables.map(({ name }) => name)))];
   return names.map((name) => {
@@ -177,13 +177,13 @@ export function compareContents(contents: readonly NodeContent[]): ComparedTable
     });
     const counts = new Map<string, number>();
     for (const { hash } of nodes) counts.set(hash, (counts.get(hash) ?? 0) + 1);
-    const most = [...counts].find(([, count]) => count * 2 > nodes.length)?.[0];
-    const odd = most === undefined ? [] : nodes.filter(({ hash }) => hash !== most);
+    const majority = [...counts].find(([, count]) => count * 2 > nodes.length)?.[0];
+    const odd = majority === undefined ? [] : nodes.filter(({ hash }) => hash !== majority);
     return { name, same: counts.size <= 1, nodes, odd: odd.map(({ id }) => id) };
   });
 }
 
-/** One line that says how the nodes differ in a table. */
+/** Describes in one line how a table differs between the nodes. */
 export function differenceText({ name, nodes, odd }: ComparedTable): string {
   const where = odd.length === 0 ? "" : ` on node ${odd.join(", ")}`;
   const each = nodes.map(({ id, rows, hash }) => {

@@ -12,22 +12,22 @@ import { SilenceTimer } from "./silence-timer.ts";
 import type { NodeRoute } from "./survey.ts";
 
 export interface ContentDigestOptions extends SecurityOptions, NodeRoute {
-  /** Also run SQLite's check of the file. */
+  /** Also run SQLite's integrity check. */
   readonly deep: boolean;
-  /** Timeout without any message, in milliseconds; a node that reads sends progress every second. */
+  /** Maximum time between messages, in milliseconds. A node reports its progress every second. */
   readonly silenceMs: number;
 }
 
 export interface TableDigest {
   readonly name: string;
   readonly rows: number;
-  /** SHA-256 of all its rows in order, hex; or why it cannot be read. */
+  /** The hex SHA-256 of the table's rows in order, or the reason why the table cannot be read. */
   readonly hash: string;
 }
 
 export interface NodeContent {
   readonly node: number;
-  /** It holds the effects of all log entries up to this one, and of none after it. */
+  /** The content reflects exactly the log entries up to this index. */
   readonly index: number;
   readonly tables: readonly TableDigest[];
   /** Findings of SQLite's integrity check, if requested. */
@@ -35,18 +35,18 @@ export interface NodeContent {
 }
 
 /**
- * The promises resolve in this order; each rejects with a BalsaError if the node fails or sends nothing, or on
- * cancellation.
+ * A digest request to one node. Its promises resolve in the order in which they are declared. They reject with a BalsaError if
+ * the node fails or goes silent, or if the request is cancelled.
  */
 export class ContentDigest {
-  /** The node is ready to take its snapshot. */
+  /** Resolves when the node is ready to take its snapshot. */
   readonly ready: Promise<void>;
-  /** Its snapshot is taken, at this index. */
+  /** Resolves with the snapshot's log index once it has been taken. */
   readonly opened: Promise<number>;
   readonly content: Promise<NodeContent>;
-  /** Rows read so far of the current table. */
+  /** Called with the number of rows read so far from the current table. */
   onProgress: (table: string, rows: number) => void = () => {};
-  /** A table is complete. */
+  /** Called when a table has been read completely. */
   onTable: (table: string, rows: number) => void = () => {};
   readonly #client: Client;
   readonly #call: ClientDuplexStream<Buffer, Buffer>;
@@ -81,13 +81,13 @@ export class ContentDigest {
     this.#call.write(DigestRequestCodec.encode({ deep, open: false }));
   }
 
-  /** Takes the snapshot: it contains everything acknowledged before. */
+  /** Takes the snapshot, which contains all previously acknowledged writes. */
   open(): void {
     const { deep } = this.#options;
     this.#call.write(DigestRequestCodec.encode({ deep, open: true }));
   }
 
-  /** The node stops reading. */
+  /** Cancels the request so that the node stops reading. */
   cancel(): void {
     this.#isCancelled = true;
     this.#silence.stop();
@@ -122,7 +122,7 @@ export class ContentDigest {
       this.#silence.stop();
       this.#client.close();
     }
-    if (!isDone) throw new BalsaError("PROTOCOL", "the answer is incomplete");
+    if (!isDone) throw new BalsaError("PROTOCOL", "the response is incomplete");
     return { node, index: at, tables, damage };
   }
 }

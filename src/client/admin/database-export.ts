@@ -1,4 +1,4 @@
-/** Downloads the database file of one node as of one log entry while the cluster runs. */
+/** Downloads a consistent copy of a node's database file while the cluster is running. */
 
 import { createHash } from "node:crypto";
 import type { ClientReadableStream } from "@grpc/grpc-js";
@@ -15,21 +15,22 @@ import type { NodeRoute } from "./survey.ts";
 export interface ExportOptions extends SecurityOptions, NodeRoute {
   /** Exports the node's current file, even if it cannot confirm that it is up to date. */
   readonly stale: boolean;
-  /** Timeout without any data, including the time to copy the file. Milliseconds. */
+  /** Maximum time to wait for data, in milliseconds. It includes the time that the node needs to copy the file. */
   readonly silenceMs: number;
   readonly signal: AbortSignal;
 }
 
 export interface ExportFacts {
   readonly node: number;
-  /** The file holds the effects of all log entries up to this one, and of none after it. */
+  /** The file reflects exactly the log entries up to this index. */
   readonly index: number;
   readonly bytes: number;
 }
 
 /**
- * `take` receives the pieces in order; the next one is read when its promise has resolved. @throws BalsaError of the
- * node; CANCELLED, DEADLINE_EXCEEDED; PROTOCOL if the bytes do not match their checksum
+ * Passes the file's chunks to `take` in order, awaiting each call before reading the next chunk.
+ *
+ * @throws BalsaError from the node, CANCELLED, DEADLINE_EXCEEDED, or PROTOCOL if the data does not match its checksum
  */
 export async function exportDatabase(
   options: ExportOptions,

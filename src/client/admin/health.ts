@@ -1,6 +1,6 @@
 /**
- * The health of a cluster: the problems that its nodes report, and those that follow from comparing their answers.
- * `db.status()` and `balsa status` pass the answers of all nodes, and a node's metrics pass its own.
+ * Determines a cluster's health from the problems that its nodes report and from comparing their statuses. `db.status()` and
+ * `balsa status` pass in the statuses of all nodes, while a node's metrics use only its own.
  */
 
 import type { BalsaError } from "../../model/errors.ts";
@@ -9,9 +9,9 @@ import type { MemberStatus, StatusResponse } from "../../wire/generated/messages
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 
 export interface Health {
-  /** What is wrong now, critical problems first. Empty if the cluster is healthy. */
+  /** The current problems, with critical ones first. Empty if the cluster is healthy. */
   readonly problems: readonly Problem[];
-  /** Number of nodes, whichever they are, that can fail before writes stop. */
+  /** Number of arbitrary node failures that the cluster can tolerate and still accept writes. */
   readonly canLose: number;
 }
 
@@ -20,26 +20,26 @@ type Answer = Omit<StatusResponse, "version" | "pid" | "archiveProblem"> & {
   readonly pid?: number;
 };
 
-/** An endpoint that did not answer. */
+/** An endpoint that did not respond. */
 interface Silence {
   readonly endpoint: string;
   readonly error: BalsaError;
 }
 
-/** Missing log entries from which a member is behind. */
+/** A member counts as behind if it is missing more than this many log entries. */
 const BEHIND_ENTRIES = 10_000;
-/** Age of its data from which a member is behind. */
+/** A member counts as behind if its data is older than this. */
 const BEHIND_MS = 5_000;
-/** A voter that does not serve, or has one of these problems, does not count as a spare. */
+/** A voter does not count as healthy if it is not serving or has one of these problems. */
 const DISABLING: readonly string[] = [
   "DISK_FULL",
   "DISK_STALLED",
   "CERTIFICATE_INVALID",
 ] satisfies ProblemCode[];
-/** Errors of an endpoint at which a process runs. */
+/** Errors that show that a process is running at the endpoint. */
 const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
 
-/** A member that is in neither list was not asked: only what the others know about it counts. */
+/** Computes the cluster's health. A member in neither list was not queried, so only the other nodes' view of it counts. */
 export function healthOf(answers: readonly Answer[], silences: readonly Silence[]): Health {
   const mixed = mixedClusters(answers, silences);
   const cluster = mixed === null ? ofMembers(answers, silences) : { problems: [mixed], canLose: 0 };
@@ -48,7 +48,7 @@ export function healthOf(answers: readonly Answer[], silences: readonly Silence[
     ...silences.flatMap((silence) => ofSilence(silence, answers)),
     ...cluster.problems,
   ];
-  // One node may have answered at two addresses.
+  // The same node may have responded at two addresses.
   const problems = [...new Map(all.map((one) => [one.message, one])).values()];
   const rank = ({ severity }: Problem) => (severity === "critical" ? 0 : 1);
   return { problems: problems.sort((a, b) => rank(a) - rank(b)), canLose: cluster.canLose };
@@ -78,7 +78,7 @@ function duplicateNode(answers: readonly Answer[]): string | undefined {
       ({ id, pid, address }) => id === one.id && (pid !== one.pid || address !== one.address),
     );
     if (copy !== undefined)
-      return `two processes run as node ${one.id}, at ${one.address} and ${copy.address}`;
+      return `two processes are running as node ${one.id}, at ${one.address} and ${copy.address}`;
   }
   return undefined;
 }
@@ -95,9 +95,9 @@ function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Pr
   }
   const isStray = member === undefined && answers.length > 0;
   const fix = isStray
-    ? "start the node, or take the address out of the endpoints if it is no member's"
+    ? "start the node, or remove the address from the endpoints if it does not belong to a member"
     : "start the node, or check the network";
-  return [problem("NODE_UNREACHABLE", `${name} does not answer: ${why}`, fix)];
+  return [problem("NODE_UNREACHABLE", `${name} is not responding: ${why}`, fix)];
 }
 
 function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): Health {
@@ -110,10 +110,10 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
     const isSilent = own === undefined && isAmong(silences, member.address);
     const isOut = own !== undefined && isDisabled(own);
     const found = ofMember(member, own, view);
-    // A node that is silent or disabled is reported already.
+    // An unresponsive or disabled node has already been reported.
     if (found !== null && !isSilent && !isOut) problems.push(found);
     if (isOut && own.problems.length === 0) {
-      const message = `node ${own.id} does not serve: ${own.unavailableReason}`;
+      const message = `node ${own.id} is not serving: ${own.unavailableReason}`;
       problems.push(problem("NOT_SERVING", message, "see the node's log"));
     }
     if (member.role !== "voter") continue;
@@ -124,13 +124,13 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   }
   const needed = majorityOf(voters);
   const canLose = Math.max(0, working - needed);
-  // A single node is a choice, and has no problems but its own.
+  // A single-node cluster is deliberate, so the lack of a spare voter is not a problem.
   if (canLose > 0 || voters < 2) return { problems, canLose };
   const count = `${working} of ${voters} voters are healthy, ${needed} are needed`;
   const fix =
     working === voters
       ? "add a third node with balsa member add"
-      : "correct the other problems, and stop no healthy node until then";
+      : "fix the other problems, and do not stop any healthy node until then";
   const effect =
     working + unknown < needed ? "writes may fail" : "writes may stop if one more node fails";
   return {
@@ -139,7 +139,7 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   };
 }
 
-/** The status of the leader. If the leader was not asked, that of a node that follows it. */
+/** Returns the leader's status or, if the leader was not queried, the status of one of its followers. */
 function leaderView(answers: readonly Answer[], silences: readonly Silence[]): Answer | undefined {
   const newest = [...answers].sort((one, other) => other.term - one.term);
   const followsUnasked = ({ leader, leaderAddress }: Answer) =>
@@ -147,13 +147,14 @@ function leaderView(answers: readonly Answer[], silences: readonly Silence[]): A
   return newest.find(({ role }) => role === "leader") ?? newest.find(followsUnasked);
 }
 
-/** `own`: the member's answer. */
+/** Returns a member's problem, if any. `own` is the status that the member itself reported. */
 function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): Problem | null {
   const name = nameOf(member);
   const isLeader = view.role === "leader";
   if (!member.connected || (isLeader && own?.leader === 0)) {
     const message = `${name} is not connected to ${isLeader ? "the leader, " : ""}node ${view.id}`;
-    const fix = "start the node; if it runs, see its log and check the network between the nodes";
+    const fix =
+      "start the node; if it is running, see its log and check the network between the nodes";
     return problem("NODE_UNREACHABLE", message, fix);
   }
   const behind = (what: string) =>
@@ -162,12 +163,12 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
       `${name} ${what}`,
       "wait; if it stays behind, check its disk and its log",
     );
-  if (member.awaitsVote) return behind("gets its vote when it has caught up");
+  if (member.awaitsVote) return behind("becomes a voter once it has caught up");
   if (member.id === view.leader) return null;
   const unstored = isLeader ? view.lastIndex - member.matchIndex : 0;
   if (unstored > BEHIND_ENTRIES || member.stuck) return behind(`is ${unstored} log entries behind`);
   if (own === undefined) return null;
-  // One node of each such pair counts as lost: without the leader, they may not find a majority.
+  // One node of each disconnected pair counts as lost, because they may be unable to form a majority without the leader.
   const isReached = ({ id }: MemberStatus) =>
     view.members.some((one) => one.id === id && one.connected);
   const cut = own.members.find(
@@ -179,7 +180,7 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
   }
   if (own.lagMs === LAG_NEVER) {
     const isBehind = own.appliedIndex < view.commitIndex;
-    return isBehind ? behind("has not caught up since its start") : null;
+    return isBehind ? behind("has not caught up since it started") : null;
   }
   return own.lagMs > BEHIND_MS ? behind(`is ${Math.round(own.lagMs / 1_000)} s behind`) : null;
 }
@@ -189,29 +190,29 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   if (first === undefined) {
     const endpoints = silences.map(({ endpoint }) => endpoint).join(", ");
     const fix = "start the nodes, or correct the endpoints";
-    return problem("NO_LEADER", `no node answers at ${endpoints}`, fix);
+    return problem("NO_LEADER", `no node is responding at ${endpoints}`, fix);
   }
   const { members } = answers.find((one) => one.members.length > 0) ?? first;
   const voters = members.filter(({ role }) => role === "voter");
   const present = voters.filter((voter) => answers.some(({ id }) => id === voter.id)).length;
   if (answers.every(({ clusterId }) => clusterId === "")) {
     if (present === voters.length && answers.some(isDisabled)) {
-      const message = `the new cluster cannot form yet, although all ${present} nodes answer`;
-      return problem("NO_LEADER", message, "correct the other problems first");
+      const message = `the new cluster cannot form yet, although all ${present} nodes are responding`;
+      return problem("NO_LEADER", message, "fix the other problems first");
     }
-    const message = `the new cluster forms once all ${voters.length} nodes reach each other; ${present} answer`;
-    const fix = "start all nodes with the same --peers, and correct what they report";
+    const message = `the new cluster forms once all ${voters.length} nodes reach each other; ${present} responded`;
+    const fix = "start all nodes with the same --peers, and fix the problems that they report";
     return problem("NO_LEADER", message, fix);
   }
   const needed = majorityOf(voters.length);
-  const count = `${present} of ${voters.length} voters answer, ${needed} are needed`;
+  const count = `${present} of ${voters.length} voters responded, ${needed} are needed`;
   const fix =
     present < needed
       ? "start the missing nodes; if they are lost for good, see balsa recover --help"
       : answers.some(isDisabled)
-        ? "correct the other problems first"
-        : "an election takes a few seconds; then check the network between the nodes";
-  return problem("NO_LEADER", `no leader answers, so writes fail: ${count}`, fix);
+        ? "fix the other problems first"
+        : "an election takes a few seconds; if this persists, check the network between the nodes";
+  return problem("NO_LEADER", `no leader is responding, so writes fail: ${count}`, fix);
 }
 
 function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
@@ -220,7 +221,7 @@ function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
   if (without.length === members.length) return [];
   return without.map(({ id }) => {
     const message = `node ${id} runs without an archive, while other nodes have one`;
-    return problem("ARCHIVE_NOT_ON_ALL_NODES", message, "restart it with their --archive URL");
+    return problem("ARCHIVE_NOT_ON_ALL_NODES", message, "restart it with the same --archive URL");
   });
 }
 

@@ -1,4 +1,4 @@
-/** Status of single nodes and of a whole cluster. */
+/** The status of individual nodes and of the whole cluster. */
 
 import { BalsaError } from "../../model/errors.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
@@ -6,14 +6,14 @@ import { type Health, healthOf } from "./health.ts";
 
 /**
  * One node's view of itself and of the cluster. `role` is `leader`, `follower`, `candidate`, `forming`, `blank` or
- * `halted`; `leader` is 0 if unknown; `unavailableReason` is empty if the node serves.
+ * `halted`; `leader` is 0 if unknown; `unavailableReason` is empty if the node is serving.
  */
 export type NodeStatus = StatusResponse;
 
-/** An endpoint that answered, or one that did not and why. */
+/** An endpoint's status, or the error that explains why it did not respond. */
 export type EndpointStatus = {
   readonly endpoint: string;
-  /** The load balancer through which the node was asked; absent: it was asked at `endpoint`. */
+  /** The load balancer through which the node was queried. Absent if it was queried directly at `endpoint`. */
   readonly via?: string;
 } & (
   | { readonly status: NodeStatus; readonly error: null }
@@ -22,7 +22,7 @@ export type EndpointStatus = {
 
 /** `problems` and `canLose` cover all members, unless the client has `discover: false`. */
 export interface ClusterStatus extends Health {
-  /** The leader of the latest term that a node claims to be, if any. */
+  /** The node with the highest term among those that report being the leader, if any. */
   readonly leader: { readonly id: number; readonly address: string } | null;
   /** The endpoints in the order given to `connect`, then discovered nodes. Each node is listed once. */
   readonly nodes: readonly EndpointStatus[];
@@ -37,13 +37,14 @@ export interface SeenCluster {
 export function twoClusters(one: SeenCluster, other: SeenCluster): BalsaError {
   const message =
     `the endpoints belong to two clusters: ${one.address} to ${one.id}, and ${other.address} to ${other.id}; ` +
-    "use the endpoints of one";
+    "use the endpoints of one cluster only";
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint: other.address } });
 }
 
 /**
- * Leaves out discovered nodes of other clusters: the address of a member that is gone may have been given to one.
- * @throws BalsaError WRONG_CLUSTER if the endpoints belong to two
+ * Filters out discovered nodes of other clusters, because a former member's address may have been reassigned.
+ *
+ * @throws BalsaError WRONG_CLUSTER if the endpoints belong to two clusters
  */
 export function ofOneCluster(
   nodes: readonly EndpointStatus[],
@@ -64,20 +65,21 @@ export function ofOneCluster(
   return nodes.filter(({ status }) => status === null || ["", own.id].includes(status.clusterId));
 }
 
-/** The node at this address was one of the client's cluster, and is now another's. */
+/** The error for an address that used to belong to the client's cluster and now belongs to another. */
 export function replacedCluster(endpoint: string): BalsaError {
-  const message = `${endpoint} belongs to another cluster than before, perhaps after a restore: restart this client`;
+  const message = `${endpoint} now belongs to a different cluster, perhaps after a restore: restart this client`;
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
 }
 
-/** `balsa recover` has made the node at this address a new cluster, so the client's cluster is given up. */
+/** The error for a node that `balsa recover` has turned into a new cluster, which replaces the client's cluster. */
 export function recoveredCluster(endpoint: string): BalsaError {
-  const message = `balsa recover has replaced this client's cluster by the one at ${endpoint}: restart this client`;
+  const message = `balsa recover has replaced this client's cluster with the one at ${endpoint}: restart this client`;
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
 }
 
 /**
- * `endpoints`: those given to `connect`. The others were discovered, and may be the same nodes under other addresses.
+ * Combines the nodes' responses. `endpoints` are the addresses passed to `connect`; the other addresses were discovered and may
+ * be aliases of the same nodes.
  */
 export function summarize(
   answers: readonly EndpointStatus[],
@@ -118,13 +120,13 @@ function isSameProcess(
   return keys.every((key) => one?.[key] === other?.[key]);
 }
 
-/** Members at whose address another node has answered, so that their own state is unknown. */
+/** Returns the members whose state is unknown because a different node responded at their address. */
 function misdirected(answers: readonly EndpointStatus[]) {
   const members = answers.flatMap(({ status }) => status?.members ?? []);
   const unheard = members.filter(({ id }) => !answers.some(({ status }) => status?.id === id));
   return answers.flatMap(({ endpoint, status }) => {
     if (status === null || !unheard.some(({ address }) => address === endpoint)) return [];
-    const message = `node ${status.id} answers there; give each node its own --advertise`;
+    const message = `node ${status.id} responded at that address; give each node its own --advertise`;
     return { endpoint, error: new BalsaError("UNAVAILABLE", message) };
   });
 }

@@ -1,4 +1,4 @@
-/** Asks all nodes of a cluster for their status, also those that can be reached only through a load balancer. */
+/** Queries the status of all nodes in a cluster, including nodes that are reachable only through a load balancer. */
 
 import { type Client, connectivityState, type ServiceError } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../model/errors.ts";
@@ -15,31 +15,31 @@ import type { EndpointStatus } from "./status.ts";
 export interface NodeRoute {
   /** HOST:PORT to connect to. */
   readonly endpoint: string;
-  /** Id of the node that must answer: any other one relays the call. Absent or `any`: the node at the endpoint. */
+  /** ID of the node that must respond; any other node relays the call. If absent or `any`, the node at the endpoint responds. */
   readonly node?: number | "any" | undefined;
-  /** Id of the cluster that the call is meant for: a node of another one refuses it. Absent or empty: any. */
+  /** ID of the target cluster. Nodes of other clusters reject the call. If absent or empty, any cluster is accepted. */
   readonly cluster?: string | undefined;
 }
 
-/** When no node could relay a request, a node has this much longer to answer at its own address. */
+/** Extra time for a node to respond at its own address after no other node could relay the request. */
 const DIRECT_MS = 500;
 
-/** When the only endpoint is silent for this long, it is asked again: a load balancer may have chosen a node that hangs. */
-const AGAIN_MS = 500;
+/** If the only endpoint is silent for this long, it is queried again, because a load balancer may have chosen a hung node. */
+const HEDGE_AFTER_MS = 500;
 
-/** Attempts of a call that nodes could not relay: a load balancer may choose another node next time. */
+/** Maximum attempts for a call that could not be relayed. A load balancer may choose a different node next time. */
 const ATTEMPTS_MAX = 5;
 
-const NOTHING = { code: 13, details: "no answer" };
+const NOTHING = { code: 13, details: "no response" };
 
 /**
- * Unary calls, each on a new connection unless the endpoint is a node's own address: a load balancer then chooses a node
- * again.
+ * Makes unary calls. Unless the endpoint is a node's own address, each call uses a new connection so that a load balancer can
+ * choose a different node.
  */
 export class NodeCalls {
   readonly #tls: ChannelTls | null;
   readonly #open = new Set<{ cancel(): void }>();
-  /** Connections to nodes that have answered at their own address. */
+  /** Connections to nodes that have responded at their own address. */
   readonly #kept = new Map<string, Client>();
 
   constructor(tls: ChannelTls | null) {
@@ -106,7 +106,7 @@ export class NodeCalls {
   }
 }
 
-/** Repeats a call that the node which a load balancer chose has neither answered nor relayed. */
+/** Retries a call if the node that a load balancer chose could neither serve nor relay it. */
 export async function untilRelayed<T>(call: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt += 1) {
     try {
@@ -121,9 +121,9 @@ function isNotRelayed(error: unknown): boolean {
   return error instanceof BalsaError && error.facts["relay"] !== undefined;
 }
 
-/** Remembers the clusters behind each load balancer, because a single survey may meet the nodes of only one. */
+/** Remembers the clusters behind each load balancer, because a single survey may only reach one of them. */
 export class Pools {
-  /** By endpoint and cluster id, the address of a node. */
+  /** Node addresses, keyed by endpoint and cluster ID. */
   readonly #seen = new Map<string, Map<string, string>>();
 
   note({ endpoint, status, error }: EndpointStatus): void {
@@ -134,13 +134,13 @@ export class Pools {
     if (clusters.size < 2) this.#seen.set(endpoint, clusters.set(cluster, address));
   }
 
-  /** An error for each of these endpoints that has led to two clusters. */
+  /** Returns an error for each of the given endpoints that has routed to two clusters. */
   conflicts(endpoints: readonly string[]): EndpointStatus[] {
     return [...this.#seen].flatMap(([endpoint, clusters]) => {
       if (clusters.size < 2 || !endpoints.includes(endpoint)) return [];
       const both = [...clusters].map(([id, address]) => `${id} at ${address}`).join(" and ");
-      const fix = "keep the nodes of one in the load balancer, and restart this client";
-      const message = `${endpoint} has led to two clusters, ${both}: ${fix}`;
+      const fix = "keep only one cluster's nodes in the load balancer, and restart this client";
+      const message = `${endpoint} routes to two clusters, ${both}: ${fix}`;
       const error = new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
       return { endpoint, status: null, error };
     });
@@ -149,17 +149,17 @@ export class Pools {
 
 export interface Survey {
   readonly endpoints: readonly string[];
-  /** Further addresses at which nodes were seen before. */
+  /** Additional addresses at which nodes were seen before. */
   readonly known: Iterable<string>;
   /** What earlier surveys have seen. */
   readonly pools: Pools;
-  /** Whether to ask the members that the answers name. */
+  /** Whether to also query the members listed in the responses. */
   readonly discover: boolean;
   /** Never rejects. */
   ask(route: NodeRoute): Promise<EndpointStatus>;
 }
 
-/** Returns the answers of the endpoints in their order, then those of the other nodes, then the conflicts of `pools`. */
+/** Returns the endpoints' responses in order, followed by those of the other nodes and the conflicts found by `pools`. */
 export async function survey(options: Survey): Promise<EndpointStatus[]> {
   const { endpoints, pools } = options;
   const ask = async (route: NodeRoute) => {
@@ -184,7 +184,7 @@ async function askAll({ endpoints, known, discover, ask }: Survey): Promise<Endp
   for (const address of [...endpoints, ...known]) void askAt(address);
   const answers = await Promise.all([...new Set(endpoints)].map(askAt));
   if (!discover) return answers;
-  // The address of a load balancer is not that of the node that answers there.
+  // A load balancer's address differs from the address of the node that responds through it.
   const balancer = answers.find(({ endpoint, status }) => status && status.address !== endpoint);
   const isNew = (address: string) => !answers.some(({ endpoint }) => endpoint === address);
   for (;;) {
@@ -202,7 +202,7 @@ async function askAll({ endpoints, known, discover, ask }: Survey): Promise<Endp
   }
 }
 
-/** Whether a load balancer has chosen a node that cannot speak for the cluster, such as a blank or removed one. */
+/** Whether a load balancer chose a node that cannot report on the cluster, such as a blank or removed node. */
 function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: NodeRoute): boolean {
   if (status === null) return isNotRelayed(error) && error.facts["address"] !== endpoint;
   if (status.address === endpoint || status.id === node) return false;
@@ -227,14 +227,14 @@ async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointS
   let timer: NodeJS.Timeout | undefined;
   const second = new Promise<EndpointStatus>((resolve) => {
     const take = (answer: EndpointStatus) => answer.status !== null && resolve(answer);
-    timer = setTimeout(() => void ask({ endpoint, node: "any" }).then(take), AGAIN_MS);
+    timer = setTimeout(() => void ask({ endpoint, node: "any" }).then(take), HEDGE_AFTER_MS);
   });
   const answer = await Promise.race([ask({ endpoint }), second]);
   clearTimeout(timer);
   return answer;
 }
 
-/** Takes the member's first answer. Two requests go through the balancer, because one may reach a node that is cut off. */
+/** Returns the member's first response. Two requests go through the load balancer, because one may reach a partitioned node. */
 async function askBehind(
   balancer: EndpointStatus,
   { id, address }: MemberStatus,
@@ -246,7 +246,7 @@ async function askBehind(
   const relay = async (): Promise<EndpointStatus> => {
     const answer = { ...(await askPastOutsiders(ask(route), route, ask)), endpoint: address, via };
     if (answer.status === null || answer.status.id === id) return answer;
-    const message = `node ${answer.status.id} answers in its place at ${via}: the header ${NODE_KEY} must reach the nodes`;
+    const message = `node ${answer.status.id} responded instead at ${via}: the header ${NODE_KEY} must reach the nodes`;
     return { ...answer, status: null, error: new BalsaError("UNAVAILABLE", message) };
   };
   const relayed = [relay(), relay()] as const;
@@ -270,7 +270,7 @@ function isOf(id: number): (answer: EndpointStatus) => boolean {
   return ({ status }) => status?.id === id;
 }
 
-/** The route to a member, by the answers of a survey that `ofOneCluster` has checked. */
+/** Returns the route to a member, based on survey responses that `ofOneCluster` has checked. */
 export function routeTo(
   answers: readonly EndpointStatus[],
   { id, address }: Pick<MemberStatus, "id" | "address">,

@@ -1,4 +1,4 @@
-/** Options of `db.blob` and their validation. */
+/** Options for `db.blob` and their validation. */
 
 import { checkNames } from "../../model/option-names.ts";
 import {
@@ -15,25 +15,25 @@ export interface BlobWriteOptions extends CallOptions {
 }
 
 export interface BlobReadOptions extends CallOptions {
-  /** Bytes of the largest blob that is collected. Default `limits.resultBytes`, 64 MiB. From 0. */
+  /** Maximum size of the blob, in bytes. Defaults to `limits.resultBytes` (64 MiB). */
   readonly maxBytes?: number | undefined;
 }
 
 export interface BlobStreamOptions extends CallOptions {
-  /** The first byte, from 0. Default 0. */
+  /** Offset of the first byte to read. Default 0. */
   readonly start?: number | undefined;
-  /** The last byte, included. Default: the last one there is. */
+  /** Offset of the last byte to read, inclusive. Defaults to the end of the blob. */
   readonly end?: number | undefined;
 }
 
 export interface BlobListOptions extends CallOptions {
-  /** Only blobs whose name begins with it. Default: all. */
+  /** Lists only the blobs whose names start with this prefix. */
   readonly prefix?: string | undefined;
 }
 
 type BlobOptions = BlobWriteOptions & BlobReadOptions & BlobStreamOptions & BlobListOptions;
 
-/** @throws BalsaError INVALID_ARGUMENT that names the option */
+/** @throws BalsaError INVALID_ARGUMENT if an option is invalid */
 export function resolveBlobOptions(
   where: string,
   base: ResolvedCallOptions,

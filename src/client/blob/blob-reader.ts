@@ -1,6 +1,6 @@
 /**
- * Reads a blob in groups of chunks, one group ahead of the consumer. A content never changes, so that any node can
- * serve any group without a snapshot.
+ * Reads a blob in groups of chunks, one group ahead of the consumer. Stored content is immutable, so any node can serve any
+ * group without a snapshot.
  */
 
 import { createHash } from "node:crypto";
@@ -12,10 +12,10 @@ import type { ResolvedCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";
 import { CHUNKS, isWithoutTables } from "./blob-tables.ts";
 
-/** Requested bytes of one read. */
+/** Number of bytes requested per read. */
 const GROUP_BYTES = 2 * 1024 * 1024;
 
-/** A content and the size of its chunks. */
+/** A blob's stored content and its chunk size. */
 export interface StoredContent {
   readonly name: string;
   readonly content: number;
@@ -30,9 +30,10 @@ interface Chunk {
 }
 
 /**
- * The bytes from `start` up to but not including `end`, in pieces of at most one chunk. @throws BalsaError
- * NO_SUCH_BLOB if the content is removed meanwhile; PROTOCOL if the whole content does not match its checksum; and as
- * every read does
+ * Yields the bytes from `start` (inclusive) to `end` (exclusive), at most one chunk at a time.
+ *
+ * @throws BalsaError NO_SUCH_BLOB if the content is removed during the read, PROTOCOL if the complete content does not match
+ * its checksum, or any error of an ordinary read
  */
 export async function* readContent(
   client: Client,
@@ -52,7 +53,7 @@ export async function* readContent(
       { stored, from, to: Math.min(last, from + groupParts - 1) },
       options,
     );
-    // Its error is thrown where it is awaited.
+    // The error is thrown later, when the read is awaited.
     read.catch(ignore);
     return read;
   };
@@ -73,7 +74,7 @@ export async function* readContent(
   throw new BalsaError("PROTOCOL", `the bytes of "${stored.name}" do not match their SHA-256`);
 }
 
-/** Reads all chunks, from a node that has them. */
+/** Reads a range of chunks from a node that has all of them. */
 async function readParts(
   client: Client,
   { stored, from, to }: { readonly stored: StoredContent; from: number; to: number },
@@ -92,13 +93,13 @@ async function readParts(
       if (!isWithoutTables(error)) throw error;
       return [];
     });
-    if (isWhole(chunks, stored, from, to)) return chunks;
+    if (hasAllChunks(chunks, stored, from, to)) return chunks;
   }
-  const message = `"${stored.name}" was removed or replaced while it was read: read it again`;
+  const message = `"${stored.name}" was removed or replaced while it was being read: read it again`;
   throw new BalsaError("NO_SUCH_BLOB", message, { facts: { name: stored.name } });
 }
 
-function isWhole(
+function hasAllChunks(
   chunks: readonly Chunk[],
   { size, chunkBytes }: StoredContent,
   from: number,
@@ -112,5 +113,5 @@ function isWhole(
 }
 
 function ignore(): void {
-  // Reported where it is awaited.
+  // The error is reported when the read is awaited.
 }

@@ -1,6 +1,6 @@
 /**
- * Limits the chunks that all uploads of a client send at the same time, first come, first served. Further uploads wait
- * without reading their sources.
+ * A FIFO semaphore that limits the number of chunks in flight across all of a client's uploads. Waiting uploads do not read
+ * from their sources.
  */
 
 export class BlobRoom {
@@ -11,7 +11,7 @@ export class BlobRoom {
     this.#free = chunks;
   }
 
-  /** Resolves when there is room; `leave` must follow. */
+  /** Resolves when a slot is free. The caller must call `leave` afterwards. */
   async enter(): Promise<void> {
     if (this.#free > 0) {
       this.#free -= 1;
@@ -30,7 +30,7 @@ export class BlobRoom {
 const CHUNKS = 16;
 const rooms = new WeakMap<object, BlobRoom>();
 
-/** The room of this client. */
+/** Returns the client's semaphore. */
 export function roomOf(client: object): BlobRoom {
   const known = rooms.get(client);
   if (known !== undefined) return known;

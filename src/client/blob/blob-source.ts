@@ -1,11 +1,11 @@
-/** Cuts the source of a blob, in any of its forms, into pieces of equal length. */
+/** Splits any kind of blob source into chunks of equal length. */
 
 import { EventEmitter } from "node:events";
 import { Readable } from "node:stream";
 import { types } from "node:util";
 import { BalsaError } from "../../model/errors.ts";
 
-/** Bytes, or something that yields them: a Node stream, a web stream, a file, a generator, an array of pieces. */
+/** Bytes, or anything that yields bytes: a Node.js stream, a web stream, a file, a generator or an array of chunks. */
 export type BlobSource =
   | Uint8Array
   | ArrayBuffer
@@ -15,8 +15,9 @@ export type BlobSource =
   | Iterable<Uint8Array>;
 
 /**
- * Pieces of `bytes` bytes, the last one shorter. A piece is valid until the next is requested. @throws BalsaError
- * INVALID_ARGUMENT for anything but bytes; the source's own error; the reason of `stop`
+ * Yields chunks of `bytes` bytes; the last may be shorter. Each chunk is valid only until the next one is requested.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the source does not yield bytes, the source's own error, or the abort reason of `stop`
  */
 export async function* cut(
   source: BlobSource,
@@ -46,7 +47,7 @@ export async function* cut(
 
 type Pieces = AsyncIterator<unknown> | Iterator<unknown>;
 
-/** Streams are destroyed: an iterator's `return` would wait for the next piece first. */
+/** Wraps a source in an iterator. Closing it destroys a stream, whose own `return` would wait for the next chunk first. */
 function iteratorOf(source: unknown): Pieces {
   const given = source instanceof Blob ? source.stream() : source;
   if (given instanceof ReadableStream) {
@@ -74,7 +75,7 @@ function iteratorOf(source: unknown): Pieces {
   throw notBytes("the source", source);
 }
 
-/** Reads the source until it ends or `stop` aborts, also while the source is silent. */
+/** Reads the source until it ends or `stop` is aborted, even if the source is idle at that time. */
 async function* stoppable(pieces: Pieces, stop: AbortSignal): AsyncGenerator<Uint8Array, void> {
   let isOver = false;
   try {
@@ -107,8 +108,8 @@ function nextOrStopped(pieces: Pieces, stop: AbortSignal): Promise<IteratorResul
 }
 
 /**
- * Keeps a stream's failure for its reader. A stream may fail before it is read or after it is closed, and an "error" event
- * without a listener ends the process.
+ * Adds an error listener so that a stream's failure is reported only to its reader. A stream can fail before it is read or
+ * after it is closed, and an "error" event without a listener crashes the process.
  */
 export function keepErrors(source: unknown): void {
   if (source instanceof EventEmitter) source.on("error", ignore);
@@ -131,5 +132,5 @@ function notBytes(what: string, value: unknown): BalsaError {
 }
 
 function ignore(): void {
-  // The source has ended in any case.
+  // The source is no longer needed, so its error does not matter.
 }

@@ -1,4 +1,4 @@
-/** Garbage-collects the bytes of removed blobs in small steps. Several sweeps can run at once. */
+/** Garbage-collects removed blobs in small steps. Multiple sweeps can run concurrently. */
 
 import type { Client } from "../client.ts";
 import type { ResolvedCallOptions } from "../options.ts";
@@ -6,10 +6,10 @@ import { Statement } from "../statement.ts";
 import { ABANDON, DUE, isWithoutTables, REMOVE_CHUNKS, REMOVE_CONTENT } from "./blob-tables.ts";
 import { execute } from "./blob-upload.ts";
 
-/** Chunks deleted by one request: 8 MiB. */
+/** Number of chunks deleted per request (8 MiB). */
 const STEP_CHUNKS = 32;
 
-/** Returns how many contents it removed. @throws as every write does; completed steps stay. */
+/** Returns the number of content records removed. If a write fails, the steps completed before it remain in effect. */
 export async function sweep(client: Client, options: ResolvedCallOptions): Promise<number> {
   let removed = 0;
   for (;;) {
@@ -17,7 +17,7 @@ export async function sweep(client: Client, options: ResolvedCallOptions): Promi
     let progress = 0;
     for (const content of due) if (await remove(client, content, options)) progress += 1;
     removed += progress;
-    // By the log's time, which may be behind this node's, nothing more is due.
+    // Nothing else has expired according to log time, which may lag behind this node's clock.
     if (progress === 0) return removed;
   }
 }

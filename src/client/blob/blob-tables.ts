@@ -1,17 +1,17 @@
-/** The tables of blobs, and every statement that reads or writes them (docs/decisions/blobs.md). */
+/** The blob tables and the statements that read and write them (docs/decisions/blobs.md). */
 
 /** Time without progress after which an upload is abandoned. */
 const UPLOAD_SECONDS = 3_600;
-/** How long removed content stays, so that reads in progress can end. */
+/** How long removed content is retained so that reads in progress can finish. */
 const KEPT_SECONDS = 60;
 
 /**
- * Triggers maintain the state of a content, whatever statement changes the rows: `writing` until a row of db_blob
- * refers to it, `stored` while one does, then `removed`. `keep_until` is log time, NULL while stored. The view is
- * written so that older versions of SQLite can read the schema.
+ * Triggers maintain each content record's state, no matter which statement changes the rows: `writing` until a row of db_blob
+ * references it, `stored` while one does, and `removed` afterwards. `keep_until` is in log time, and is NULL while the content
+ * is stored. The view is written so that older versions of SQLite can read the schema.
  *
- * UPDATE OR REPLACE fires no delete trigger, so db_blob_renamed marks the content that a new name displaces. After
- * UPDATE OR IGNORE a row still refers to that content, and DUE leaves it out.
+ * UPDATE OR REPLACE does not fire delete triggers, so db_blob_renamed marks the content that a rename displaces. After UPDATE
+ * OR IGNORE, a row still references that content, so DUE excludes it.
  */
 export const BLOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_blob_content (
@@ -65,11 +65,11 @@ FROM db_blob AS b;
 export const BEGIN_CONTENT = `INSERT INTO db_blob_content(state, keep_until)
 VALUES ('writing', unixepoch() + ${UPLOAD_SECONDS}) RETURNING id`;
 
-/** Extends the time until an unfinished upload expires; changes nothing if the content was removed. Of :content. */
+/** Extends the expiry time of the unfinished upload :content. Does nothing if the content was removed. */
 export const TOUCH_CONTENT = `UPDATE db_blob_content SET keep_until = unixepoch() + ${UPLOAD_SECONDS}
 WHERE id = :content AND state = 'writing'`;
 
-/** Inserts :data as a :part of :content, once, however often it is sent. */
+/** Inserts :data as chunk :part of :content. The statement is idempotent. */
 export const PUT_CHUNK = `INSERT INTO db_blob_chunk(content, part, data)
 SELECT id, :part, :data FROM db_blob_content WHERE id = :content AND state = 'writing'
 ON CONFLICT DO NOTHING`;
@@ -82,13 +82,13 @@ ON CONFLICT(name) DO UPDATE SET type = excluded.type, size = excluded.size, sha2
   chunk_bytes = excluded.chunk_bytes, written_at = excluded.written_at, content = excluded.content
 RETURNING id`;
 
-/** Discards a content that no blob refers to. Of :content. */
+/** Discards :content unless it has been published. */
 export const DISCARD = `UPDATE db_blob_content SET state = 'removed', keep_until = 0
 WHERE id = :content AND state = 'writing'`;
 
 // --- removing --------------------------------------------------------------------------------------------------------
 
-/** Candidates by the node's clock. The statements below decide by log time. */
+/** Selects candidates for removal using the node's clock. The statements below make the final decision using log time. */
 export const DUE = `SELECT id FROM db_blob_content AS c
 WHERE state <> 'stored' AND keep_until <= unixepoch() AND NOT EXISTS (SELECT 1 FROM db_blob WHERE content = c.id)
 ORDER BY keep_until, id LIMIT 100`;
@@ -115,12 +115,12 @@ export const BLOB_COLUMNS =
 export const CHUNKS = `SELECT part, data FROM db_blob_chunk
 WHERE content = ? AND part BETWEEN ? AND ? ORDER BY part`;
 
-/** SQLite's error when a foreign key refers to blobs and their tables do not exist. */
+/** Whether SQLite failed because a foreign key references the blob tables before they exist. */
 export function isKeyWithoutTables(error: unknown): boolean {
   return error instanceof Error && error.message === "no such table: main.db_blob";
 }
 
-/** SQLite's error when the tables of blobs do not exist. */
+/** Whether SQLite failed because the blob tables do not exist. */
 export function isWithoutTables(error: unknown): boolean {
   return error instanceof Error && /^no such table: db_blob/.test(error.message);
 }

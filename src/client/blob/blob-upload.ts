@@ -1,6 +1,6 @@
 /**
- * Uploads a blob: creates its content and writes a few chunks at a time, to be published at the end. A failed upload
- * is discarded, at once or, if no leader can be reached, when it expires.
+ * Uploads a blob by creating a content record and writing a few chunks at a time, to be published at the end. A failed upload
+ * is discarded immediately or, if no leader can be reached, when it expires.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -27,9 +27,9 @@ import {
 } from "./blob-tables.ts";
 
 const CHUNK_BYTES = 256 * 1024;
-/** Most chunks that wait for their answer. */
-const UNDER_WAY_MAX = 4;
-/** Bytes of a request besides its chunk. */
+/** Maximum number of chunks in flight per upload. */
+const IN_FLIGHT_MAX = 4;
+/** Size of a request, excluding its chunk. */
 const REQUEST_BYTES = 4 * 1024;
 
 export interface BlobTerms {
@@ -37,16 +37,16 @@ export interface BlobTerms {
   readonly type: string | null;
 }
 
-/** A written blob, as `db.blob.write` and `StagedBlob.publish` return it. */
+/** A stored blob, as returned by `db.blob.write` and `StagedBlob.publish`. */
 export interface WrittenBlob {
-  /** Id of its row in `db_blob`; the same as before if it replaced one. */
+  /** ID of the blob's row in `db_blob`. Replacing a blob keeps its ID. */
   readonly id: number;
   readonly name: string;
-  /** Bytes. */
+  /** Size in bytes. */
   readonly size: number;
-  /** SHA-256 of its bytes, in hex. */
+  /** SHA-256 of the content, in hex. */
   readonly sha256: string;
-  /** Log index at which it became visible: a token for session reads. 0 inside a transaction. */
+  /** Log index at which the blob became visible, for use as `atLeast` in session reads. It is 0 inside a transaction. */
   readonly index: number;
 }
 
@@ -68,21 +68,21 @@ export async function execute(
 }
 
 /**
- * A blob that is stored and not visible yet. It expires after an hour: `publish` makes it visible, alone or with other
- * rows in a transaction; `discard` removes it.
+ * A blob that has been uploaded but is not visible yet. Call `publish` to make it visible, optionally as part of a transaction,
+ * or `discard` to remove it. Otherwise, it expires after an hour.
  */
 export class StagedBlob {
   readonly name: string;
-  /** Bytes. */
+  /** Size in bytes. */
   readonly size: number;
-  /** SHA-256 of its bytes, in hex. */
+  /** SHA-256 of the content, in hex. */
   readonly sha256: string;
   readonly #client: Client;
   readonly #terms: BlobTerms;
   readonly #content: Content;
   readonly #options: ResolvedCallOptions;
 
-  /** Made by `db.blob.stage`. */
+  /** Use `db.blob.stage` to create a `StagedBlob`. */
   constructor(
     client: Client,
     of: { readonly terms: BlobTerms; readonly content: Content },
@@ -91,7 +91,7 @@ export class StagedBlob {
     this.#client = client;
     this.#terms = of.terms;
     this.#content = of.content;
-    // After `stage` has ended, its methods are calls of their own.
+    // Once `stage` has returned, `publish` and `discard` are reported as separate calls.
     this.#options =
       options.observed?.method === "blob.stage" ? { ...options, observed: undefined } : options;
     this.name = of.terms.name;
@@ -100,10 +100,11 @@ export class StagedBlob {
   }
 
   /**
-   * Makes it visible under its name, in place of an older one: at once, or when the given transaction commits. After a
-   * rollback it can be published again.
-   * @throws BalsaError NO_SUCH_BLOB if it was discarded or published before, or has expired. Without a transaction
-   * `outcome` is exact, and `unknown` only if no leader can be reached.
+   * Makes the blob visible, replacing any existing blob with the same name. This happens immediately or, if a transaction is
+   * given, when it commits. After a rollback, the blob can be published again.
+   *
+   * @throws BalsaError NO_SUCH_BLOB if the blob has expired or was already discarded or published. Without a transaction, an
+   * error's `outcome` is `unknown` only if no leader can be reached.
    */
   async publish(tx?: Transaction): Promise<WrittenBlob> {
     const statement = { sql: PUBLISH, args: { ...this.#terms, ...this.#content } };
@@ -117,7 +118,7 @@ export class StagedBlob {
     return this.#written(await tx.batch([statement]), 0);
   }
 
-  /** Removes it, unless it was published. Its bytes are deleted later. */
+  /** Removes the blob unless it has been published. Its data is garbage-collected later. */
   async discard(): Promise<void> {
     await observe(this.#options, "blob.discard", [], (options) =>
       discard(this.#client, this.#content.content, options),
@@ -129,12 +130,12 @@ export class StagedBlob {
       return await execute(this.#client, [statement], options);
     } catch (error) {
       if (!(error instanceof BalsaError) || error.outcome !== "unknown") throw error;
-      return this.#settle(error);
+      return this.#resolveOutcome(error);
     }
   }
 
-  /** The response was lost: a discard that succeeds proves that it was not published. */
-  async #settle(cause: BalsaError): Promise<{ results: StatementResult[]; index: number }> {
+  /** Determines the outcome after a lost response. A successful discard proves that the blob was not published. */
+  async #resolveOutcome(cause: BalsaError): Promise<{ results: StatementResult[]; index: number }> {
     const { content } = this.#content;
     const find = { sql: "SELECT id FROM db_blob WHERE content = ?", args: [content] };
     const discarding = { sql: DISCARD, args: { content } };
@@ -149,7 +150,7 @@ export class StagedBlob {
       return { results: [found], index };
     }
     const { code, message, facts } = cause;
-    const text = `${message}; it was not published and is discarded`;
+    const text = `${message}; it was not published and has been discarded`;
     throw new BalsaError(code, text, { outcome: "not-applied", facts, cause });
   }
 
@@ -161,7 +162,7 @@ export class StagedBlob {
   }
 }
 
-/** Writes a content. @throws what the source throws; BalsaError and SqlError as every write does. */
+/** Uploads a blob's content without publishing it. @throws any error from the source or from a write */
 export async function stage(
   client: Client,
   { terms, source }: { readonly terms: BlobTerms; readonly source: BlobSource },
@@ -179,9 +180,9 @@ class Upload {
   readonly #options: ResolvedCallOptions;
   readonly #chunkBytes: number;
   readonly #hash: Hash = createHash("sha256");
-  /** Stops reading the source, if the caller cancels or a chunk fails. */
+  /** Stops reading the source when the caller cancels or a chunk fails. */
   readonly #stop = new AbortController();
-  readonly #underWay = new Set<Promise<void>>();
+  readonly #inFlight = new Set<Promise<void>>();
   #content = 0;
   #size = 0;
 
@@ -213,7 +214,7 @@ class Upload {
       if (signal?.aborted === true) abort();
       await this.#send(source);
     } catch (error) {
-      // Not awaited: if no leader can be reached, it expires.
+      // This is not awaited, because the upload expires anyway if no leader can be reached.
       discard(this.#client, this.#content, this.#options).catch(ignore);
       throw error;
     } finally {
@@ -231,9 +232,9 @@ class Upload {
       this.#size += data.length;
       this.#put(part, data);
       part += 1;
-      if (this.#underWay.size >= UNDER_WAY_MAX) await Promise.race(this.#underWay);
+      if (this.#inFlight.size >= IN_FLIGHT_MAX) await Promise.race(this.#inFlight);
     }
-    await Promise.all(this.#underWay);
+    await Promise.all(this.#inFlight);
     this.#stop.signal.throwIfAborted();
   }
 
@@ -241,10 +242,10 @@ class Upload {
     const written = this.#write(part, data)
       .catch((error: unknown) => this.#stop.abort(error))
       .finally(() => {
-        this.#underWay.delete(written);
+        this.#inFlight.delete(written);
         roomOf(this.#client).leave();
       });
-    this.#underWay.add(written);
+    this.#inFlight.add(written);
   }
 
   async #write(part: number, data: Uint8Array): Promise<void> {
@@ -255,7 +256,7 @@ class Upload {
     const batch = encodeBatch([touch, put], this.#client.requestLimits);
     const terms = { ...this.#options, signal: this.#stop.signal };
     const response = await this.#client.write(batch, terms).catch((error: unknown) => {
-      // A chunk can be written twice: its statement is idempotent.
+      // It is safe to write a chunk twice because the statement is idempotent.
       if (!(error instanceof BalsaError) || error.code !== "SESSION_EXPIRED") throw error;
       return this.#client.write(batch, terms);
     });
@@ -275,13 +276,13 @@ async function discard(
 
 function gone(name: string): BalsaError {
   const message =
-    `the content of "${name}" is not there to be published: it was discarded or published already, ` +
-    "or nothing was added to it for an hour; write it again";
+    `the content of "${name}" cannot be published: it was already discarded or published, ` +
+    "or it expired after an hour without activity; write it again";
   return new BalsaError("NO_SUCH_BLOB", message, { facts: { name } });
 }
 
 export function cancelled(cause: unknown): BalsaError {
-  return new BalsaError("CANCELLED", "the caller gave up", { cause });
+  return new BalsaError("CANCELLED", "the call was cancelled", { cause });
 }
 
 function ignore(): void {

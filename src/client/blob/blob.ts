@@ -1,4 +1,4 @@
-/** `db.blob`: streams values that are too large for one request. */
+/** Implements `db.blob`, which streams values that are too large for one request. */
 
 import { Readable } from "node:stream";
 import { BalsaError } from "../../model/errors.ts";
@@ -22,47 +22,48 @@ import { sweep } from "./blob-sweep.ts";
 import { BLOB_COLUMNS, isWithoutTables } from "./blob-tables.ts";
 import { cancelled, execute, type StagedBlob, stage, type WrittenBlob } from "./blob-upload.ts";
 
-/** A blob by its name, or by the `id` of its row, as in a foreign key. */
+/** Identifies a blob by its name or by the `id` of its row, which is what a foreign key stores. */
 export type BlobRef = string | { readonly id: number | bigint };
 
-/** Metadata of a blob: its row in `db_blob`. */
+/** A blob's metadata, from its row in `db_blob`. */
 export interface BlobInfo {
   readonly id: number;
   readonly name: string;
-  /** Media type such as `image/png`; null if none was given. */
+  /** Media type such as `image/png`, or null if none was given. */
   readonly type: string | null;
-  /** Bytes. */
+  /** Size in bytes. */
   readonly size: number;
-  /** SHA-256 of its bytes, in hex. */
+  /** SHA-256 of the content, in hex. */
   readonly sha256: string;
-  /** Log time, in whole seconds. */
+  /** When the blob was written, in log time with a resolution of one second. */
   readonly writtenAt: Date;
 }
 
 const NAME_BYTES_MAX = 1024;
 const TYPE_BYTES_MAX = 255;
-/** Sorts after every name that begins with the same letters. */
+/** Appended to a prefix to form an upper bound for all names that start with it. */
 const LAST = "\u{10ffff}";
 
 const sweeping = new WeakSet<Client>();
 
-/** Large values; see `Database.blob`. */
+/** Stores large values; see `Database.blob`. */
 export class BlobStore {
   readonly #client: Client;
   readonly #options: ResolvedCallOptions;
 
-  /** Made by `Database`. */
+  /** Use `db.blob` to get a `BlobStore`. */
   constructor(client: Client, options: ResolvedCallOptions) {
     this.#client = client;
     this.#options = { ...options, integers: "auto", raw: false };
   }
 
   /**
-   * Writes a blob of any size, and makes it visible when all of it is stored, in place of an older one with the same
-   * name. About 2 MiB of the source are in memory. `deadlineMs` applies to each step, not to the whole.
-   * @throws BalsaError INVALID_ARGUMENT for a bad name, or for a source that yields anything but bytes; CANCELLED by
-   * `signal`; NESTED_CALL inside `db.transaction` (see `stage`); and any error of the source. Nothing is visible then,
-   * unless `outcome` says otherwise.
+   * Writes a blob of any size. Once it is fully stored, it becomes visible and replaces any existing blob with the same name.
+   * About 2 MiB of the source is held in memory at a time. `deadlineMs` applies to each step rather than to the whole upload.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if the name is invalid or the source yields anything but bytes, CANCELLED if `signal`
+   * is aborted, NESTED_CALL inside `db.transaction` (see `stage`), or any error from the source. The blob is then not visible,
+   * unless the error's `outcome` indicates otherwise.
    */
   async write(
     name: string,
@@ -77,7 +78,7 @@ export class BlobStore {
     return written;
   }
 
-  /** Like `write`, but the blob becomes visible only by `publish`. */
+  /** Like `write`, but the blob does not become visible until you call `publish`. */
   async stage(
     name: string,
     source: BlobSource,
@@ -110,7 +111,7 @@ export class BlobStore {
     }
   }
 
-  /** Metadata of a blob; undefined if there is none. */
+  /** Returns a blob's metadata, or undefined if the blob does not exist. */
   async stat(blob: BlobRef, options: CallOptions = {}): Promise<BlobInfo | undefined> {
     const call = resolveCallOptions(this.#options, options);
     const found = await observe(call, "blob.stat", [], (observed) => this.#find(blob, observed));
@@ -118,8 +119,8 @@ export class BlobStore {
   }
 
   /**
-   * All of a blob at once; undefined if there is none. Fails with LIMIT_EXCEEDED beyond `maxBytes`: one of any size can be had
-   * from `createReadStream`.
+   * Reads a whole blob into memory, or returns undefined if it does not exist. Fails with LIMIT_EXCEEDED if the blob is larger
+   * than `maxBytes`; use `createReadStream` for blobs of any size.
    */
   async read(blob: BlobRef, options: BlobReadOptions = {}): Promise<Buffer | undefined> {
     if (shouldObserve(this.#options))
@@ -142,11 +143,11 @@ export class BlobStore {
   }
 
   /**
-   * The bytes of a blob as a Node.js stream, read up to 4 MiB ahead. `start` and `end` count from 0 and are both
-   * included, as in `fs.createReadStream`. The stream reads the blob as it is at the beginning. If that content is
-   * removed meanwhile, it remains for a minute; then the stream fails with NO_SUCH_BLOB.
+   * Returns a blob's content as a Node.js stream that reads up to 4 MiB ahead. `start` and `end` are zero-based and inclusive,
+   * as in `fs.createReadStream`. The stream reads the version of the blob that exists when it starts. If that version is
+   * removed, it stays readable for a minute, after which the stream fails with NO_SUCH_BLOB.
    *
-   * Fails with NO_SUCH_BLOB if there is none. `deadlineMs` applies to each step.
+   * The stream also fails with NO_SUCH_BLOB if the blob does not exist. `deadlineMs` applies to each step.
    */
   createReadStream(blob: BlobRef, options: BlobStreamOptions = {}): Readable {
     const {
@@ -174,8 +175,8 @@ export class BlobStore {
   }
 
   /**
-   * Removes a blob; false if there is none. Its bytes remain for a minute for current readers, and are then garbage-
-   * collected.
+   * Removes a blob, and returns false if it did not exist. Its data is retained for a minute for current readers, and is then
+   * garbage-collected.
    */
   async delete(blob: BlobRef, options: CallOptions = {}): Promise<boolean> {
     if (shouldObserve(this.#options))
@@ -193,7 +194,7 @@ export class BlobStore {
     }
   }
 
-  /** Streams the metadata of all blobs in the order of their names, or of those whose name begins with `prefix`. */
+  /** Streams the metadata of all blobs, or of those whose names start with `prefix`, sorted by name. */
   list(options: BlobListOptions = {}): AsyncIterableIterator<BlobInfo> {
     return observeIterator(this.#options, "blob.list", [], (base) => this.#list(base, options));
   }
@@ -214,8 +215,8 @@ export class BlobStore {
   }
 
   /**
-   * Garbage-collects blobs that were removed more than a minute ago and uploads that stopped more than an hour ago;
-   * returns how many contents it removed. Every `write` and `delete` also does so in the background.
+   * Garbage-collects blobs that were removed more than a minute ago and uploads that stalled more than an hour ago. Returns how
+   * many it removed. Every `write` and `delete` also starts a sweep in the background.
    */
   async sweep(options: CallOptions = {}): Promise<number> {
     const call = resolveCallOptions(this.#options, options);
@@ -224,14 +225,14 @@ export class BlobStore {
     );
   }
 
-  /** Publishes one call for all statements of the store that the function receives. */
+  /** Publishes everything that `run` does through its store as a single call. */
   #observe<T>(method: CallMethod, run: (store: BlobStore) => Promise<T>): Promise<T> {
     return observe(this.#options, method, [], (options) =>
       run(new BlobStore(this.#client, options)),
     );
   }
 
-  /** One at a time, in the background. The next one continues its work. */
+  /** Starts a background sweep unless one is running. If it fails, the next sweep picks up its work. */
   #sweepSoon(): void {
     const client = this.#client;
     if (sweeping.has(client)) return;
@@ -248,7 +249,7 @@ export class BlobStore {
   ): AsyncGenerator<Buffer, void> {
     const stored = await this.#find(blob, call);
     if (stored === undefined) {
-      const name = typeof blob === "string" ? `"${blob}"` : `of id ${blob.id}`;
+      const name = typeof blob === "string" ? `"${blob}"` : `with id ${blob.id}`;
       throw new BalsaError("NO_SUCH_BLOB", `there is no blob ${name}`);
     }
     const end = range.end === undefined ? stored.size : Math.min(stored.size, range.end + 1);
@@ -282,14 +283,17 @@ function checkRef(blob: BlobRef): { readonly where: string; readonly arg: Value 
   const id: unknown = typeof blob === "object" && blob !== null ? blob.id : undefined;
   if (typeof id === "bigint" || Number.isSafeInteger(id))
     return { where: "id = ?", arg: id as number };
-  throw new BalsaError("INVALID_ARGUMENT", "a blob is named by a string, or by { id } of its row");
+  throw new BalsaError(
+    "INVALID_ARGUMENT",
+    "a blob must be identified by its name (a string) or by { id }",
+  );
 }
 
 function checkText(option: string, text: unknown, min: number, max: number): void {
   const bytes = typeof text === "string" ? Buffer.byteLength(text) : -1;
   if (bytes >= min && bytes <= max) return;
-  const is = bytes < 0 ? typeof text : `of ${bytes} bytes`;
-  const message = `a blob's ${option} must be text of ${min} to ${max} bytes, not ${is}`;
+  const actual = bytes < 0 ? typeof text : `${bytes} bytes`;
+  const message = `a blob's ${option} must be a string of ${min} to ${max} bytes, not ${actual}`;
   throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option } });
 }
 

@@ -1,6 +1,6 @@
 /**
- * A promise whose errors show the code that awaits it. Errors are created when a response arrives, and would show only how the
- * connection read it. Only V8 can tell, and only callers that use `await`.
+ * Creates a promise whose errors have the stack trace of the awaiting code. Errors are created when a response arrives, so
+ * their own stack would show only the connection's internals. This relies on V8's async stack traces, which require `await`.
  */
 export async function answerOf<T>(
   executor: ConstructorParameters<typeof Promise<T>>[0],

@@ -1,6 +1,6 @@
 /**
- * A pending request of the client: what it sends, and what its responses mean. The client decides where it goes and
- * how often it is retried.
+ * A pending client request. A call defines what to send and how to interpret the responses, while the client decides where to
+ * send it and how often to retry.
  */
 
 import { BalsaError, type Failure, type SqlError } from "../../model/errors.ts";
@@ -9,27 +9,27 @@ import type { WriteOptions } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { ObservedCall } from "../diagnostics.ts";
 
-/** The client, as its calls and connections need it. */
+/** The interface that calls and connections need from the client. */
 export interface CallOwner {
-  /** It has its last response. */
+  /** The call has received its last response. */
   answered(call: Call): void;
-  /** A node refused it. */
+  /** A node rejected the call. */
   refused(call: Call, failure: Failure, from: string): void;
-  /** The connection ended without a response. `sent`: the node may have the request. */
+  /** The connection closed without a response. If the call was `sent`, the node may have received it. */
   lost(call: Call, error: BalsaError, sent: "sent" | "unsent"): void;
-  /** The caller gave up. */
+  /** The caller no longer needs the result. */
   abandon(call: Call): void;
   /** The call's deadline was moved. */
   rescheduled(call: Call): void;
-  /** The caller learns of the state at this log index; its session reads must not see an older one. */
+  /** The caller has observed this log index, so its session reads must not see an older state. */
   saw(index: number): void;
 }
 
-/** `more` answers follow, this was the `last`, or it is `enough` and the node is to send no more. */
+/** Whether `more` responses follow, this was the `last` one, or the call has `enough` and the node should stop sending. */
 export type Receipt = "more" | "last" | "enough";
 
 export interface CallTerms {
-  /** On the clock of `performance.now()`. */
+  /** The current value of `performance.now()`. */
   readonly now: number;
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
@@ -37,25 +37,25 @@ export interface CallTerms {
   /** See `Carried`. */
   readonly clientAddress?: string | undefined;
   readonly observed?: ObservedCall | undefined;
-  /** Estimated memory while it is pending. */
+  /** Estimated memory use while the call is pending. */
   readonly bytes: number;
 }
 
-/** The terms that a caller chooses. */
+/** The call parameters that the caller chooses. */
 export type CallerTerms = Omit<CallTerms, "now" | "bytes">;
 
-/** Time between the deadline of the node and that of the client, for the node's answer. */
+/** Maximum time by which the node's deadline precedes the client's, to leave time for the response. */
 export const ANSWER_MS_MAX = 100;
 
-/** A request as a connection needs it. */
+/** A request as seen by a connection. */
 export interface Carried {
   /** Id of the request on its connection. */
   id: number;
-  /** Null before it is sent, and when it has ended. */
+  /** Null before the request is sent and after it has finished. */
   connection: Carrier | null;
-  /** The node may have it. */
+  /** Whether the node may have received the request. */
   isSent: boolean;
-  /** HOST:PORT of the client for which a node sends it. */
+  /** HOST:PORT of the client on whose behalf a node sends the request. */
   readonly clientAddress?: string | undefined;
   readonly owner: {
     answered(request: Carried): void;
@@ -63,7 +63,7 @@ export interface Carried {
     lost(request: Carried, error: BalsaError, sent: "sent" | "unsent"): void;
   };
   body(now: number): RequestBody;
-  /** @throws BalsaError PROTOCOL if the response is of another kind or malformed. */
+  /** @throws BalsaError PROTOCOL if the response is malformed or of the wrong kind */
   receive(response: ResponseBody): Receipt;
 }
 
@@ -72,12 +72,15 @@ export interface Carrier {
   send(request: Carried): void;
   /** Requests more chunks of a read. */
   fetch(request: Carried, chunks: number): void;
-  /** Drops a request, and cancels it at the node if it was sent. Returns whether it was. */
+  /** Drops a request, cancelling it on the node if necessary. Returns whether it had been sent. */
   drop(request: Carried): boolean;
 }
 
 export abstract class Call implements Carried {
-  /** Most go to the leader, reads where their consistency allows; a `step` goes where its transaction is. */
+  /**
+   * Determines the routing. Most calls go to the leader, reads go wherever their consistency allows, and steps follow their
+   * transaction.
+   */
   abstract readonly kind: "write" | "open-session" | "read" | "transaction" | "step";
   readonly owner: CallOwner;
   readonly startedAt: number;
@@ -89,15 +92,15 @@ export abstract class Call implements Carried {
   readonly bytes: number;
   deadline: number;
 
-  /** Identifies it on its connection. */
+  /** ID of the call on its connection. */
   id = 0;
   connection: Carrier | null = null;
-  /** The node may have it. */
+  /** Whether the node may have received the call. */
   isSent = false;
-  /** Its neighbours among the pending calls. */
+  /** Links in the list of pending calls. */
   earlier: Call | null = null;
   later: Call | null = null;
-  /** The router's epoch when it was sent. */
+  /** The router's epoch when the call was sent. */
   epoch = 0;
   attempts = 0;
   settled = false;
@@ -105,9 +108,9 @@ export abstract class Call implements Carried {
   uncertain = false;
   /** Why the last attempt failed. */
   lastFailure: Failure | null = null;
-  /** When it was first refused with NO_SPACE. */
+  /** When the call was first rejected with NO_SPACE. */
   noSpaceAt: number | null = null;
-  /** Nodes that answered that they cannot serve it. */
+  /** Nodes that reported that they cannot serve the call. */
   avoided: Set<string> | null = null;
 
   constructor(owner: CallOwner, terms: CallTerms) {
@@ -122,38 +125,38 @@ export abstract class Call implements Carried {
     this.bytes = terms.bytes;
   }
 
-  /** The request as it is sent now. */
+  /** Builds the request for the current attempt. */
   abstract body(now: number): RequestBody;
 
-  /** Processes a response. @throws BalsaError PROTOCOL if it is of another kind or malformed */
+  /** Processes a response. @throws BalsaError PROTOCOL if it is malformed or of the wrong kind */
   abstract receive(response: ResponseBody): Receipt;
 
-  /** Ends it without an answer. */
+  /** Fails the call with an error. */
   abstract fail(error: BalsaError | SqlError): void;
 
-  /** The text of one of its statements, for an error. */
+  /** Returns the SQL of one of the call's statements, for an error message. */
   sqlAt(_index: number): string | undefined {
     return undefined;
   }
 
-  /** Consistency of a read; null for a write. */
+  /** The consistency of a read, or null for a write. */
   get readConsistency(): Consistency | null {
     return null;
   }
 
-  /** Error message for a lost connection when it cannot be retried. */
+  /** Error message for a lost connection when the call cannot be retried. */
   get interrupted(): string {
-    return "the connection broke while rows were read";
+    return "the connection broke while rows were being read";
   }
 
-  /** Discards the responses of a lost attempt. False if some were delivered already. */
+  /** Discards the responses of a lost attempt. Returns false if some have already been delivered. */
   restart(): boolean {
     return true;
   }
 
   /**
-   * Timeout for the node: a little less than the remaining time, so that its response, which knows the outcome,
-   * arrives before the deadline here.
+   * Returns the timeout for the node. It is slightly shorter than the remaining time, so that the node's response, which
+   * includes the outcome, arrives before the client's deadline.
    */
   timeoutMs(now: number): number {
     const left = Math.min(this.deadline - now, this.deadlineMs);
@@ -162,5 +165,5 @@ export abstract class Call implements Carried {
 }
 
 export function unexpected(kind: string): BalsaError {
-  return new BalsaError("PROTOCOL", `an answer of another kind: ${kind}`);
+  return new BalsaError("PROTOCOL", `unexpected kind of response: ${kind}`);
 }

@@ -39,7 +39,7 @@ export const KEEPALIVE_OPTIONS = {
 
 /**
  * @param address HOST:PORT
- * @param tls null: without TLS. Its files are read again for each channel, so that renewed certificates are used.
+ * @param tls null for an unencrypted channel. The files are reloaded for each channel to pick up renewed certificates.
  */
 export function openChannel(
   address: string,
@@ -52,7 +52,7 @@ export function openChannel(
   try {
     tls.reload();
   } catch {
-    // While files are replaced they may not fit together: the former ones stay in use.
+    // The files may not match while they are being replaced, so keep using the previous ones.
   }
   const host = address.slice(0, address.lastIndexOf(":")).replace(/^\[|\]$/g, "");
   const secure = ChannelCredentials.createFromSecureContext(tls.context, {
@@ -62,7 +62,7 @@ export function openChannel(
     tls.token === null
       ? secure
       : secure.compose(CallCredentials.createFromMetadataGenerator(bearer(tls.token)));
-  // TLS has no field for an address as the server's name, and Node warns of one.
+  // TLS does not allow an IP address as the server name, and Node warns if one is used.
   const name = isIP(host) === 0 ? {} : { "grpc.ssl_target_name_override": "localhost" };
   return abortable(new Client(address, credentials, { ...own, ...name }));
 }
@@ -72,8 +72,9 @@ interface SubchannelPool {
 }
 
 /**
- * Makes `close` end a connection attempt. grpc-js would leave it open, so that an address that drops packets keeps the process
- * alive for minutes. There is no option for that, but it passes each address of its pool to `net.connect`, which takes a signal.
+ * Makes `close` abort a connection attempt. grpc-js would leave it open, so an address that drops packets would keep the
+ * process alive for minutes. grpc-js has no option for this, but it passes each address object to `net.connect`, which accepts
+ * a signal.
  */
 function abortable(client: Client): Client {
   const channel = client.getChannel();
@@ -97,7 +98,9 @@ function bearer(token: string) {
   return (_call: unknown, done: (error: null, result: Metadata) => void) => done(null, metadata);
 }
 
-/** Calls a unary method, and answers once. gRPC's own deadline would depend on the global timers and `Date`. */
+/**
+ * Calls a unary method and invokes the callback once. It avoids gRPC's deadline, which depends on the global timers and `Date`.
+ */
 export function callUnary<T>(
   client: Client,
   call: {
@@ -115,7 +118,7 @@ export function callUnary<T>(
   const timer = setTimeout(() => {
     isOverdue = true;
     pending.cancel();
-    const details = `no answer within ${Math.ceil(timeoutMs)} ms`;
+    const details = `no response within ${Math.ceil(timeoutMs)} ms`;
     const facts = { code: status.DEADLINE_EXCEEDED, details, metadata: new Metadata() };
     answer(Object.assign(new Error(details), facts));
   }, timeoutMs);

@@ -1,6 +1,6 @@
 /**
- * One connection to one node: a gRPC channel with a stream (Sql.Connect) that carries many requests. Used once: when it ends,
- * its pending requests are handed back, and another one is opened for the next. It never retries.
+ * A connection to one node: a gRPC channel with a single stream (Sql.Connect) that multiplexes requests. A connection never
+ * retries or reconnects. When it closes, it hands its pending requests back to their owner.
  */
 
 import type { ServiceError } from "@grpc/grpc-js";
@@ -39,17 +39,18 @@ import {
 } from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "./call.ts";
 import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
-import { HOPELESS } from "./retry.ts";
+import { FATAL_CODES } from "./retry.ts";
 
-/** A frame is closed when it has grown this large; a single larger request travels alone. */
+/** Maximum frame size. A request that is larger than this gets a frame of its own. */
 const FRAME_BYTES = 900 * 1024;
 
-/** Frames handed to the stream and not yet accepted by the socket; beyond that, requests are batched into a fuller frame. */
-const FRAMES_UNDER_WAY_MAX = 2;
+/** Maximum frames written to the stream but not yet accepted by the socket. Further requests are batched into a larger frame. */
+const FRAMES_IN_FLIGHT_MAX = 2;
 
 /**
- * Responses that are delivered in one turn: these, or half of the pending requests. What their callers request next is sent
- * before the rest is delivered, so that node and client work in parallel. Smaller groups cost more than that gains.
+ * Minimum number of responses delivered per event loop turn; a turn delivers this many or half of the pending requests,
+ * whichever is more. Follow-up requests are sent before the remaining responses are delivered, so the node and the client work
+ * in parallel. Smaller groups cost more than they gain.
  */
 const READS_MIN = 32;
 const WRITES_MIN = 128;
@@ -58,13 +59,13 @@ const CHANNEL_OPTIONS = { ...STREAM_OPTIONS, "grpc-node.flow_control_window": 10
 
 export interface ConnectionOwner {
   connectionReady(connection: Connection): void;
-  /** Before each of its pending requests is reported as lost. */
+  /** Called before the connection's pending requests are reported as lost. */
   connectionLost(connection: Connection, error: BalsaError): void;
 }
 
 type Answer<T> = (error: BalsaError | null, response: T | null) => void;
 
-/** A message about a request that was sent before. */
+/** A message about a previously sent request. */
 type Control = {
   readonly id: number;
   readonly body: RequestBody;
@@ -76,17 +77,17 @@ const ID_MAX = 0xffff_ffff;
 
 export class Connection {
   readonly address: string;
-  /** Null until the node has answered, or if its cluster is not formed yet. */
+  /** Null until the node has responded, or if its cluster has not formed yet. */
   clusterId: string | null = null;
-  /** Id of the node that serves the stream; 0 until it has answered. */
+  /** ID of the node that serves the stream, or 0 until it has responded. */
   node = 0;
-  /** The node advertises another address than this one, which may be that of a load balancer. */
+  /** Whether the node advertises a different address, which suggests that this address is a load balancer. */
   isIndirect = false;
-  /** When the node first answered. */
+  /** When the node first responded. */
   readyAt = 0;
-  /** The nodes that the stream passes; see `NODE_KEY`. */
+  /** The nodes that the stream passes through; see `NODE_KEY`. */
   #route: string | undefined;
-  /** It ends for this reason when no request is pending. */
+  /** If set, the connection closes with this error once no requests are pending. */
   #retiredBecause: BalsaError | null = null;
   readonly #owner: ConnectionOwner;
   readonly #connectTimeoutMs: number;
@@ -98,22 +99,22 @@ export class Connection {
   #lostBecause: BalsaError | null = null;
   #connectTimer: NodeJS.Timeout | null = null;
 
-  /** Sent or to be sent. */
+  /** Requests that have been sent or are waiting to be sent. */
   readonly #pending = new IdTable<Carried>();
   #lastId = 0;
   readonly #outbox = new CancellableQueue<Carried | Control>(
     ({ connection }) => connection === null,
   );
   #flushScheduled = false;
-  #framesUnderWay = 0;
-  /** Responses that are not delivered yet. */
+  #framesInFlight = 0;
+  /** Responses that have not been delivered yet. */
   #inbox: ServerResponse[] = [];
-  /** How many of them each turn delivers; 0: no turn is scheduled. */
+  /** Number of responses to deliver per turn, or 0 if no turn is scheduled. */
   #groupSize = 0;
 
   /** When the node last sent anything, or received a request while none was pending. */
   lastHeardAt = 0;
-  /** The same without answers to `status`, which a leader without a majority gives too. */
+  /** Like `lastHeardAt`, but ignores status responses, which even a leader without a majority can send. */
   lastServedAt = 0;
 
   constructor(
@@ -138,28 +139,28 @@ export class Connection {
     return this.#state === "lost";
   }
 
-  /** Requests that are not sent yet. */
+  /** Number of requests that have not been sent yet. */
   get gathered(): number {
     return this.#outbox.size;
   }
 
-  /** Requests without a response. */
+  /** Number of requests awaiting a response. */
   get outstanding(): number {
     return this.#pending.size;
   }
 
-  /** Those without a response, in no order. */
+  /** Returns the requests awaiting a response, in no particular order. */
   requests(): Carried[] {
     return this.#pending.values();
   }
 
-  /** @param node `leader`: the node at the address relays the stream to its leader */
+  /** @param node `leader` asks the node at the address to relay the stream to its leader */
   open(node: "leader" | "any" = "any"): void {
     this.#state = "connecting";
     const client = openChannel(this.address, this.#tls, this.#channelOptions);
     this.#client = client;
     this.#connectTimer = setTimeout(() => {
-      const text = `no Balsa node answered within ${this.#connectTimeoutMs} ms`;
+      const text = `no Balsa node responded within ${this.#connectTimeoutMs} ms`;
       this.#end(new BalsaError("UNAVAILABLE", `${this.address}: ${text}`));
     }, this.#connectTimeoutMs);
     const stream: ClientDuplexStream<Buffer, Buffer> = client.makeBidiStreamRequest(
@@ -174,13 +175,15 @@ export class Connection {
     stream.on("data", (frame: Buffer) => this.#onFrame(frame));
     stream.on("error", (error: ServiceError) => this.#end(toBalsaError(this.address, error)));
     stream.on("end", () => {
-      this.#end(new BalsaError("UNAVAILABLE", `${this.address}: the node ended the stream`));
+      this.#end(new BalsaError("UNAVAILABLE", `${this.address}: the node closed the stream`));
     });
   }
 
-  /** A node sends its headers at once. No request is sent before, so that one that fails to connect was not applied. */
+  /**
+   * Handles the node's headers. No request is sent before they arrive, so a failure to connect means that nothing was applied.
+   */
   #onGreeting(metadata: Metadata): void {
-    // Other headers are those of a load balancer's error page.
+    // Any other headers come from a load balancer's error page.
     if (this.#state !== "connecting" || !isGreeting(metadata)) return;
     this.#route = metadata.get(NODE_KEY).join("");
     this.node = Number(this.#route.split(",").at(-1));
@@ -196,7 +199,7 @@ export class Connection {
 
   send(call: Carried): void {
     if (this.#pending.size === 0) this.#served();
-    // Ids run through 32 bits, so that a late response finds no other request.
+    // IDs cycle through all 32 bits so that a late response cannot match a newer request.
     do this.#lastId = this.#lastId === ID_MAX ? 1 : this.#lastId + 1;
     while (this.#pending.has(this.#lastId));
     call.id = this.#lastId;
@@ -212,7 +215,7 @@ export class Connection {
     if (call.connection === this) this.#control(call.id, { kind: "fetch", chunks });
   }
 
-  /** Drops a call, and cancels it at the node if it was sent. Returns whether it was. */
+  /** Drops a call, cancelling it on the node if necessary. Returns whether it had been sent. */
   drop(call: Carried): boolean {
     if (call.connection !== this) return false;
     this.#release(call);
@@ -227,7 +230,7 @@ export class Connection {
     this.#schedule();
   }
 
-  /** Requests the node's status, outside the stream. Answers once, never inside this call. */
+  /** Requests the node's status outside the stream. The callback is invoked once, and never synchronously. */
   status(timeoutMs: number, answer: Answer<StatusResponse>): void {
     this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer);
   }
@@ -241,7 +244,7 @@ export class Connection {
     let pending = this.isIndirect ? 2 + Math.round(Math.random()) : 1;
     const answered: Answer<StatusResponse> = (error, status) => {
       pending -= 1;
-      if (pending < 0 || (pending > 0 && error !== null && !HOPELESS.has(error.code))) return;
+      if (pending < 0 || (pending > 0 && error !== null && !FATAL_CODES.has(error.code))) return;
       pending = 0;
       for (const copy of copies) copy?.cancel();
       answer(error, status);
@@ -251,9 +254,9 @@ export class Connection {
     );
   }
 
-  /** Waits until the archive contains all log entries up to `index`. Answers like `status`. */
+  /** Waits until the archive contains all log entries up to `index`. The callback is invoked as for `status`. */
   archive(index: number, timeoutMs: number, answer: Answer<object>): void {
-    // The node's own error has more detail than an expired deadline here.
+    // The node's own error is more informative than a client-side timeout.
     const nodeMs = Math.ceil(timeoutMs - Math.min(ANSWER_MS_MAX, timeoutMs / 10));
     this.#callCluster(CLUSTER_METHODS.archive, { index, timeoutMs: nodeMs }, timeoutMs, answer);
   }
@@ -287,12 +290,12 @@ export class Connection {
     );
   }
 
-  /** Ends it; pending requests are lost for this reason. */
+  /** Closes the connection and reports its pending requests as lost. */
   close(reason: BalsaError): void {
     this.#end(reason);
   }
 
-  /** Ends it once its pending requests are answered. */
+  /** Closes the connection once its pending requests have completed. */
   retire(reason: BalsaError): void {
     this.#retiredBecause = reason;
     if (this.#pending.size === 0) this.#end(reason);
@@ -301,7 +304,7 @@ export class Connection {
   #schedule(): void {
     if (this.#flushScheduled || this.#state !== "ready") return;
     this.#flushScheduled = true;
-    // All requests of this turn travel in one frame, before more responses are delivered.
+    // Send all requests from this turn in one frame, before more responses are delivered.
     if (this.#inbox.length > 0) nextTick(flushConnection, this);
     else setImmediate(flushConnection, this);
   }
@@ -316,14 +319,14 @@ export class Connection {
     const stream = this.#stream;
     if (stream === null || this.#state !== "ready") return;
     const now = performance.now();
-    while (this.#framesUnderWay < FRAMES_UNDER_WAY_MAX && this.#outbox.first() !== undefined) {
-      this.#framesUnderWay += 1;
+    while (this.#framesInFlight < FRAMES_IN_FLIGHT_MAX && this.#outbox.first() !== undefined) {
+      this.#framesInFlight += 1;
       stream.write(this.#nextFrame(now), this.#onWritten);
     }
   }
 
   #onWritten = (): void => {
-    this.#framesUnderWay -= 1;
+    this.#framesInFlight -= 1;
     if (this.#outbox.length > 0) this.#schedule();
   };
 
@@ -360,12 +363,12 @@ export class Connection {
 
   #unreadable(error: unknown): void {
     const text = messageOf(error);
-    const message = `${this.address}: an answer cannot be read: ${text}`;
+    const message = `${this.address}: cannot decode a response: ${text}`;
     this.#inbox = [];
     this.#end(new BalsaError("PROTOCOL", message, { cause: error }));
   }
 
-  /** Delivers a group of responses; the next group follows when what their callers request now is sent. */
+  /** Delivers a group of responses. The next group is delivered after their callers' follow-up requests have been sent. */
   #takeGroup(): void {
     const inbox = this.#inbox;
     if (this.#groupSize === 0) {
@@ -412,7 +415,7 @@ export class Connection {
     try {
       for (const response of rest) this.#onResponse(response);
     } catch {
-      // This one is malformed: its call and the remaining ones are lost with the connection.
+      // The response is malformed, so its call and the remaining calls are lost with the connection.
     }
   }
 
@@ -464,8 +467,7 @@ function takeGroup(connection: Connection): void {
 }
 
 /**
- * Maps a gRPC error: PROTOCOL if something other than a Balsa node answers, or one with which TLS fails; UNAVAILABLE if
- * nothing answers.
+ * Maps a gRPC error to PROTOCOL if TLS fails or the server is not a Balsa node, and to UNAVAILABLE if nothing responds.
  */
 function toBalsaError(address: string, error: ServiceError | null): BalsaError {
   const atAddress = (code: BalsaCode, message: string, facts: Facts = {}) =>
@@ -475,15 +477,15 @@ function toBalsaError(address: string, error: ServiceError | null): BalsaError {
     const { code, message, facts } = failure;
     return atAddress(isBalsaCode(code) ? code : "PROTOCOL", message, facts);
   }
-  const details = connectionError(error?.details ?? "no answer");
+  const details = connectionError(error?.details ?? "no response");
   const tls = error === null ? null : tlsError(error);
   if (tls !== null) return atAddress("PROTOCOL", tls);
   if (/status code 50[234]/.test(details)) {
-    return atAddress("UNAVAILABLE", `the load balancer reaches no node (${details})`);
+    return atAddress("UNAVAILABLE", `the load balancer cannot reach any node (${details})`);
   }
   const isOther =
     error?.code === status.UNIMPLEMENTED ||
     /protocol error|HTTP\/?1|http status|content-type/i.test(details);
   if (!isOther) return atAddress("UNAVAILABLE", details);
-  return atAddress("PROTOCOL", `something other than a Balsa node answers there (${details})`);
+  return atAddress("PROTOCOL", `something other than a Balsa node is listening there (${details})`);
 }

@@ -1,6 +1,6 @@
 /**
- * Deadlines and abort signals of pending calls, with one timer for all calls and one listener for each signal. The
- * timer stops within a tick after the last call and keeps no idle process alive.
+ * Enforces the deadlines and abort signals of pending calls, using one timer for all calls and one listener per signal. The
+ * timer stops within a tick of the last call, so it does not keep an idle process alive.
  */
 
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
@@ -12,7 +12,7 @@ const TICK_MS = 250;
 export interface DeadlinesOwner {
   expired(call: Call): void;
   aborted(call: Call): void;
-  /** Called about every `TICK_MS` while calls are pending, or sooner: after the milliseconds that it returned. */
+  /** Called about every `TICK_MS` while calls are pending. Returns the maximum delay until the next tick, in milliseconds. */
   tick(now: number): number;
 }
 
@@ -24,7 +24,7 @@ interface Watched {
 export class Deadlines {
   readonly #owner: DeadlinesOwner;
   readonly #tickMs: number;
-  /** Pending calls as a linked list: cheaper than a Set when many are added and removed. */
+  /** The pending calls form a linked list, which is cheaper than a Set when many are added and removed. */
   #first: Call | null = null;
   #last: Call | null = null;
   readonly #signals = new Map<AbortSignal, Watched>();
@@ -36,7 +36,7 @@ export class Deadlines {
     this.#tickMs = Math.min(TICK_MS, Math.max(10, silenceMs / 4));
   }
 
-  /** Those pending now, the oldest first. */
+  /** Returns the pending calls, oldest first. */
   calls(): readonly Call[] {
     const calls: Call[] = [];
     for (let call = this.#first; call !== null; call = call.later) calls.push(call);

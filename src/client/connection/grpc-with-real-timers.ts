@@ -1,10 +1,10 @@
 /**
- * grpc-js for a process with fake timers. It calls the global timers, so that it could neither connect nor notice a failure.
- * A second copy of it gets the real ones. See docs/decisions/fake-timers.md.
+ * Loads a second copy of grpc-js that uses the real timers. grpc-js calls the global timers, so with fake timers it could
+ * neither connect nor detect failures. See docs/decisions/fake-timers.md.
  */
 
 import { readFileSync } from "node:fs";
-// Not by its name, which the banner of a bundle declares too.
+// A named import would collide with the declaration in a bundle's banner.
 import modules from "node:module";
 import { compileFunction } from "node:vm";
 import { CallCredentials, ChannelCredentials, Client, Metadata } from "@grpc/grpc-js";
@@ -21,14 +21,14 @@ const TIMERS = { setTimeout, setInterval, setImmediate, clearTimeout, clearInter
 
 let copy: typeof STANDARD | undefined;
 
-/** The classes for a new channel. */
+/** Returns the gRPC classes to use for a new channel. */
 export function grpcClasses(): typeof STANDARD {
   if (!mayBeFaked()) return STANDARD;
   try {
     const index = modules.createRequire(import.meta.url).resolve("@grpc/grpc-js");
     copy ??= load(index, new Map()) as typeof STANDARD;
   } catch {
-    // A bundle does not have its files.
+    // In a bundle, the files of grpc-js are not available.
     copy = STANDARD;
   }
   return copy;

@@ -1,4 +1,4 @@
-/** Errors of calls that end without a response, with the outcome of a write. */
+/** Creates the errors for failed calls, including whether a write may have been applied. */
 
 import {
   BalsaError,
@@ -9,11 +9,11 @@ import {
   withSql,
 } from "../../model/errors.ts";
 import type { Call } from "./call.ts";
-import { HOPELESS } from "./retry.ts";
+import { FATAL_CODES } from "./retry.ts";
 
-/** A node's final refusal. An earlier attempt may still have been applied. */
+/** Creates the error for a node's final rejection. An earlier attempt may still have been applied. */
 export function refusalError(call: Call, failure: Failure): BalsaError | SqlError {
-  // SQLite's errors come after deduplication, and the client has excluded that an earlier attempt is still applied.
+  // SQLite errors occur after deduplication, and the client has ruled out that an earlier attempt can still be applied.
   if (!isBalsaCode(failure.code))
     return withSql(toError(failure), call.sqlAt(failure.statementIndex));
   if (failure.outcome === "applied") return toError(failure);
@@ -21,19 +21,19 @@ export function refusalError(call: Call, failure: Failure): BalsaError | SqlErro
 }
 
 /**
- * The deadline has passed. One code for all calls that the cluster could not serve in time, whatever the reason was, unless only
- * another configuration of the client would help. `unavailable`: why no node could be reached, if none could.
+ * Creates the error for an expired deadline. The code is DEADLINE_EXCEEDED regardless of the cause, unless the client is
+ * misconfigured. `unavailable` is the reason why no node could be reached, if that was the case.
  */
 export function deadlineError(call: Call, unavailable: BalsaError | null): BalsaError {
   const last = (call.attempts === 0 ? unavailable : null) ?? call.lastFailure;
   const waited = `after ${Math.round(call.deadlineMs)} ms`;
   const outcome = isOpen(call) ? "unknown" : "not-applied";
   if (last === null) {
-    const message = `no answer ${waited}${consequence(call)}`;
+    const message = `no response ${waited}${consequence(call)}`;
     return new BalsaError("DEADLINE_EXCEEDED", message, { outcome });
   }
   const { code, message, facts } = last;
-  const isMisconfigured = isBalsaCode(code) && HOPELESS.has(code);
+  const isMisconfigured = isBalsaCode(code) && FATAL_CODES.has(code);
   const text = `gave up ${waited}; the last attempt failed with ${code}: ${message}`;
   return new BalsaError(isMisconfigured ? code : "DEADLINE_EXCEEDED", text + consequence(call), {
     outcome,
@@ -42,7 +42,7 @@ export function deadlineError(call: Call, unavailable: BalsaError | null): Balsa
 }
 
 export function cancelledError(call: Call): BalsaError {
-  return new BalsaError("CANCELLED", `the caller gave up${consequence(call)}`, {
+  return new BalsaError("CANCELLED", `the call was cancelled${consequence(call)}`, {
     outcome: isOpen(call) ? "unknown" : "not-applied",
     cause: call.signal?.reason,
   });
@@ -60,7 +60,7 @@ function isOpen(call: Call): boolean {
 }
 
 function consequence(call: Call): string {
-  if (isOpen(call)) return "; the write may have been applied, or be applied yet";
+  if (isOpen(call)) return "; the write may have been applied or may still be applied";
   const isRead = call.readConsistency !== null || call.kind === "step";
   return isRead ? "" : "; nothing took effect";
 }

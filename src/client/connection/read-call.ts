@@ -1,6 +1,6 @@
 /**
- * Pending reads: the first row for `get`, all rows for `all`, a stream for `iterate`. Nodes send only a few chunks
- * ahead of the consumer.
+ * Pending reads, which return the first row for `get`, all rows for `all`, or a stream for `iterate`. Nodes send only a few
+ * chunks ahead of the consumer.
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
@@ -16,15 +16,15 @@ import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
 import { type Served, servedOf } from "./served.ts";
 
-/** Chunks that a node may send ahead, and the number of consumed ones after which as many more are requested. */
+/** How many chunks a node may send ahead, and how many are consumed before the client requests more. */
 const WINDOW_CHUNKS = 8;
 const REFILL_CHUNKS = 4;
 
 export interface ReadTerms extends CallTerms {
-  /** Its `timeoutMs` and `window` are set for each attempt. */
+  /** The request's `timeoutMs` and `window` are set for each attempt. */
   readonly request: Extract<RequestBody, { kind: "query" }>;
   readonly integers: IntegerMode;
-  /** Rows are lists of values. */
+  /** Whether rows are arrays of values. */
   readonly raw: boolean;
 }
 
@@ -45,7 +45,7 @@ export abstract class ReadCall extends Call {
     this.consistency = terms.request.consistency;
   }
 
-  /** Chunks that may arrive before any is consumed. */
+  /** Number of chunks that may arrive before any is consumed. */
   protected get window(): number {
     return WINDOW_CHUNKS;
   }
@@ -81,7 +81,7 @@ export abstract class ReadCall extends Call {
     return this.#types;
   }
 
-  /** The rows of the next chunk. Throws INVALID_ARGUMENT for an integer that `integers` does not allow. */
+  /** Decodes the rows of the next chunk. Throws INVALID_ARGUMENT for an integer that `integers` does not allow. */
   protected decode(bytes: Uint8Array): { columns: readonly string[]; rows: Cells } {
     const { columns, rows } = decodeRowChunk(bytes, this.terms.integers);
     this.#columns ??= columns;
@@ -93,7 +93,7 @@ export abstract class ReadCall extends Call {
     return toRows(columns, rows, this.terms.raw);
   }
 
-  /** Counts a consumed chunk, and requests more after some. */
+  /** Counts a consumed chunk, and requests more after every `REFILL_CHUNKS` chunks. */
   protected consumed(): void {
     this.#consumed += 1;
     if (this.#consumed < REFILL_CHUNKS) return;
@@ -113,7 +113,7 @@ export abstract class ReadCall extends Call {
 
 type Cells = readonly (readonly Value[])[];
 
-/** A read that resolves once: its first row or all rows. */
+/** A read that resolves once, with either its first row or all rows. */
 abstract class ValueRead<T> extends ReadCall {
   readonly promise: Promise<T>;
   readonly #resultBytesMax: number;
@@ -130,7 +130,7 @@ abstract class ValueRead<T> extends ReadCall {
     });
   }
 
-  /** Returns whether it is complete; if not, it has requested more. */
+  /** Collects a chunk's rows, and returns whether the result is complete. If it is not, more chunks have been requested. */
   protected abstract gather(columns: readonly string[], rows: Cells, done: boolean): boolean;
 
   protected answer(value: T): void {
@@ -163,7 +163,7 @@ abstract class ValueRead<T> extends ReadCall {
   }
 }
 
-/** The first row, or undefined. */
+/** Returns the first row, or undefined if there is none. */
 export class FirstRowCall extends ValueRead<Row | undefined> {
   protected override get window(): number {
     return 1;
@@ -205,8 +205,8 @@ interface Waiter {
 }
 
 /**
- * A stream of rows, fetched as they are consumed. Starts at the first `next`. Its deadline applies only while a row is
- * awaited, so that a slow consumer does not exceed it.
+ * A stream of rows that are fetched as they are consumed, starting with the first `next`. The deadline applies only while a row
+ * is awaited, so a slow consumer cannot exceed it.
  */
 export class RowStream extends ReadCall implements AsyncIterableIterator<Row, undefined> {
   readonly #start: (call: RowStream) => void;
@@ -214,7 +214,7 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
   #chunks: Uint8Array[] = [];
   #rows: readonly Row[] = [];
   #at = 0;
-  #handedOn = false;
+  #hasDelivered = false;
   #error: BalsaError | SqlError | null = null;
   #waiters: Waiter[] = [];
 
@@ -247,7 +247,7 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
     return promise;
   }
 
-  /** Ends it early: the node stops reading. */
+  /** Ends the stream early, so that the node stops reading. */
   return(): Promise<IteratorResult<Row, undefined>> {
     const wasRunning = this.#state === "running";
     this.#finish();
@@ -277,13 +277,13 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
     }
   }
 
-  /** The next row at hand; undefined if there is none (now, or any more: then the state is `over`). */
+  /** Returns the next buffered row, or undefined if there is none. Sets the state to `over` after the last row. */
   #nextRow(): Row | undefined {
     for (;;) {
       const row = this.#rows[this.#at];
       if (row !== undefined) {
         this.#at += 1;
-        this.#handedOn = true;
+        this.#hasDelivered = true;
         return row;
       }
       const chunk = this.#chunks.shift();
@@ -311,7 +311,7 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
   }
 
   override restart(): boolean {
-    if (this.#handedOn) return false;
+    if (this.#hasDelivered) return false;
     this.#chunks = [];
     this.#rows = [];
     this.#at = 0;
@@ -341,7 +341,7 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
   }
 }
 
-/** An error of a value's type fails the call; a malformed response fails the connection. */
+/** A value conversion error fails only the call, whereas a malformed response fails the connection. */
 function toCallError(error: unknown): BalsaError {
   if (error instanceof BalsaError && error.code !== "PROTOCOL") return error;
   throw error;

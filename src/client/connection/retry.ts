@@ -43,26 +43,26 @@ export const RETRY: Readonly<Record<BalsaCode, RetryRule>> = {
   INTERNAL: "never",
 };
 
-/** Errors of a connection for which a retry is useless: if all nodes return one, calls fail at once. */
-export const HOPELESS: ReadonlySet<BalsaCode> = new Set<BalsaCode>([
+/** Connection errors that a retry cannot fix. If all nodes return one, calls fail immediately. */
+export const FATAL_CODES: ReadonlySet<BalsaCode> = new Set<BalsaCode>([
   "PROTOCOL",
   "WRONG_CLUSTER",
   "UNAUTHENTICATED",
   "PERMISSION_DENIED",
 ]);
 
-/** NO_SPACE is retried only this long: enough for a node with space to take over, or for the WAL to be truncated. */
+/** How long NO_SPACE is retried. This is enough for a node with free space to take over or for the WAL to be truncated. */
 export const NO_SPACE_RETRY_MS = 3_000;
 
-/** Shortest and longest pause between two attempts. */
+/** Minimum and maximum backoff between attempts. */
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
 
 /**
- * The pause before the next attempt: a sixth of the time already spent, so that a short outage is noticed to be
- * over within a fraction of its length and a long one costs two attempts a second; ±25 % so that clients spread.
+ * Returns the backoff before the next attempt: a sixth of the time already spent, with ±25% jitter. The end of a short outage
+ * is therefore detected quickly, while a long outage costs only two attempts per second.
  */
-export function pauseMs(spentMs: number, dice: number = Math.random()): number {
+export function pauseMs(spentMs: number, random: number = Math.random()): number {
   const pause = Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, spentMs / 6));
-  return pause * (0.75 + dice / 2);
+  return pause * (0.75 + random / 2);
 }

@@ -1,9 +1,9 @@
 /**
  * Finds the cluster's nodes and its leader, and chooses the connection for each call.
  *
- * Without a known leader it probes all nodes in parallel, with a short backoff, while calls wait. It uses a leader
- * until that one resigns or fails, or another node reports a later term.
- * If it cannot reach the leader, as behind a load balancer, another node relays a connection (docs/decisions/load-balancers.md).
+ * While no leader is known and calls are waiting, the router probes all nodes in parallel with a short backoff. It keeps using
+ * a leader until the leader steps down or fails, or another node reports a later term. If the leader is not directly reachable,
+ * for example behind a load balancer, another node relays the connection (docs/decisions/load-balancers.md).
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";
@@ -19,49 +19,48 @@ import {
 import { LeaderChanges } from "../diagnostics.ts";
 import { type ClientOptions, isAddress } from "../options.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
-import { HOPELESS, pauseMs } from "./retry.ts";
+import { FATAL_CODES, pauseMs } from "./retry.ts";
 
-/** Timeout for a node's status before the others are probed again without it. */
+/** How long to wait for a node's status before probing the other nodes again. */
 const PROBE_TIMEOUT_MS = 500;
 
 /**
- * Most stale reads of one turn that share a frame to one node: a frame costs as much as 30 reads. More would leave
- * other nodes idle.
+ * Maximum stale reads per turn that share a frame to one node. A frame costs as much as 30 reads, but larger groups would leave
+ * the other nodes idle.
  */
-const TOGETHER_MAX = 32;
+const BATCHED_READS_MAX = 32;
 
-/** Leader hints followed in a row before all nodes are probed: outdated hints may point at each other. */
+/** Maximum consecutive leader hints to follow before probing all nodes, because outdated hints can form a cycle. */
 const HINTS_IN_A_ROW_MAX = 3;
 
 /** How long a connection to a discovered leader may take before another node is asked to relay one. */
 const RELAY_AFTER_MS = 250;
 
 /**
- * How often the other nodes are probed for a new leader while the leader is silent: the longest delay after an
- * election.
+ * How often the other nodes are probed while the leader is silent. This bounds the time to notice an election.
  */
 const DOUBT_MS = 50;
 
 /** Backoff before reconnecting to a node. */
 const RECONNECT_MS_MIN = 50;
 const RECONNECT_MS_MAX = 500;
-/** The same behind a load balancer, for an advertised address that has never answered. */
+/** Maximum backoff, behind a load balancer, for an advertised address that has never responded. */
 const RECONNECT_MS_HIDDEN = 30_000;
 
-/** How long the first calls wait for greetings of the other endpoints, after the first one: they may be another cluster's. */
+/** After the first endpoint responds, how long calls wait for the others, in case they belong to a different cluster. */
 const GREETINGS_MS_MAX = 100;
 
-/** Nodes known at once; a cluster has far fewer, so a longer list is a bug. */
+/** Maximum number of known nodes. A cluster has far fewer, so a longer list indicates a bug. */
 const MEMBERS_MAX = 100;
 
 export interface RouterOwner {
-  /** Calls that wait for a leader can be sent. */
+  /** Calls that are waiting for a leader can now be sent. */
   leaderFound(): void;
-  /** Reads that wait for any node can be sent. */
+  /** Reads that are waiting for any node can now be sent. */
   nodeReady(): void;
-  /** Whether calls are pending, even at a node: one that is cut off from the leader holds reads for a while. */
+  /** Whether any calls are pending. Sent calls count too, because a node cut off from the leader holds reads for a while. */
   isWaiting(): boolean;
-  /** At every endpoint something else answers, not a node of this cluster. */
+  /** None of the endpoints is a usable node of this cluster, so waiting calls must fail. */
   hopeless(error: BalsaError): void;
 }
 
@@ -69,14 +68,14 @@ export interface Member {
   readonly address: string;
   connection: Connection | null;
   probing: boolean;
-  /** Since when it cannot be reached; 0: it can, or was never tried. */
+  /** When the node became unreachable, or 0 if it is reachable or has never been tried. */
   failingSince: number;
   retryAt: number;
   lastError: BalsaError | null;
   lastFailedAt: number;
-  /** The other node that it has named as the leader in this search. */
+  /** The other node that this member reported as the leader during the current search. */
   namedLeader: Pick<StatusResponse, "leader" | "leaderAddress"> | null;
-  /** It has answered as a node of this client's cluster. */
+  /** Whether the member has responded as a node of this client's cluster. */
   isOwn: boolean;
 }
 
@@ -88,25 +87,25 @@ export class Router implements ConnectionOwner {
   /** Members with an open connection. */
   #ready: Member[] = [];
   #leader: Member | null = null;
-  /** Term of the leader, from its last status; 0: unknown. */
+  /** The leader's term according to its last status, or 0 if unknown. */
   #leaderTerm = 0;
-  /** The latest relayed connection to a leader. It is not among the members, and is never opened again. */
+  /** The latest relayed connection to a leader. It is not in `#members` and is never reopened. */
   #relay: Member | null = null;
-  /** Counts them, so that the members take turns. */
+  /** Number of relays opened so far, used to rotate through the members. */
   #relays = 0;
-  /** Connections that only finish their pending requests. */
+  /** Connections that are draining their pending requests. */
   readonly #retired = new Map<Connection, Member>();
   #epoch = 1;
   #hintsInARow = 0;
   #searchStartedAt = 0;
-  /** Where the last stale read went. */
+  /** The connection used for the last stale read. */
   #lastRead: Connection | null = null;
   #searchTimer: NodeJS.Timeout | null = null;
   #reopenAt = 0;
-  /** Cluster of the first node that answered; null: none has, or its cluster is not formed yet. */
+  /** The cluster of the first node that responded. Null if no node has responded or its cluster has not formed yet. */
   #cluster: SeenCluster | null = null;
   #conflict: BalsaError | null = null;
-  /** Endpoints that have neither answered nor failed. */
+  /** Endpoints that have neither responded nor failed. */
   readonly #silent: Set<string>;
   #greetingsTimer: NodeJS.Timeout | null = null;
   #closed = false;
@@ -120,19 +119,18 @@ export class Router implements ConnectionOwner {
   }
 
   /**
-   * Incremented whenever the known leader changes: a response to a call of an earlier epoch says nothing about the
-   * current one.
+   * Incremented whenever the known leader changes, so that responses from an earlier epoch do not affect the current leader.
    */
   get epoch(): number {
     return this.#epoch;
   }
 
-  /** The endpoints belong to two clusters, so that the client cannot know which one is meant; null: they do not. */
+  /** The error to report if the endpoints belong to two different clusters, otherwise null. */
   get conflict(): BalsaError | null {
     return this.#conflict;
   }
 
-  /** Whether all endpoints have had time to show their cluster. */
+  /** Whether all endpoints have had time to report their cluster. */
   get isGreeted(): boolean {
     return this.#silent.size === 0;
   }
@@ -154,7 +152,7 @@ export class Router implements ConnectionOwner {
     return [...this.#members.values()];
   }
 
-  /** HOST:PORT of the leader; null while it is unknown. */
+  /** HOST:PORT of the leader, or null while it is unknown. */
   get leaderAddress(): string | null {
     return this.#leader?.address ?? null;
   }
@@ -168,7 +166,7 @@ export class Router implements ConnectionOwner {
     return this.#leader.connection ?? this.#open(this.#leader, performance.now());
   }
 
-  /** Linearizable and session reads: the leader, which answers in one round; without it any node. */
+  /** Routes linearizable and session reads to the leader, which needs only one round trip, or else to any node. */
   forRead(avoided: ReadonlySet<string> | null): Connection | null {
     const leader = this.#leader;
     if (leader?.connection?.isReady === true && avoided?.has(leader.address) !== true) {
@@ -179,7 +177,7 @@ export class Router implements ConnectionOwner {
     return this.forStaleRead(avoided);
   }
 
-  /** The less busy of two random nodes. Reads of one turn go together, because a frame costs more than a read. */
+  /** Picks the less busy of two random nodes. Reads from the same turn are batched, because a frame costs more than a read. */
   forStaleRead(avoided: ReadonlySet<string> | null): Connection | null {
     if (this.#ready.length < this.#members.size) this.#reopen();
     let ready = this.#ready;
@@ -189,7 +187,7 @@ export class Router implements ConnectionOwner {
       return null;
     }
     const last = this.#lastRead;
-    if (last !== null && last.gathered > 0 && last.gathered < TOGETHER_MAX) {
+    if (last !== null && last.gathered > 0 && last.gathered < BATCHED_READS_MAX) {
       if (last.isReady && avoided === null) return last;
     }
     const connection = leastBusyOfTwo(ready);
@@ -205,7 +203,7 @@ export class Router implements ConnectionOwner {
     for (const member of this.#members.values()) this.#open(member, now);
   }
 
-  /** A node refused a call that was sent in this epoch. If it was the leader, it may have been replaced. */
+  /** Handles a node's rejection of a call sent in the given epoch. If the node was the leader, it may have been replaced. */
   refuted(from: string, epoch: number, hint: string | undefined): void {
     const wasLeader = epoch === this.#epoch && this.#leader?.address === from;
     const { isIndirect } = this;
@@ -223,18 +221,18 @@ export class Router implements ConnectionOwner {
     this.#adopt(member, 0);
   }
 
-  /** The node at this address is of no use now. If the address may be a load balancer's, a new connection can reach another. */
+  /** Reconnects to an unusable node's address if it may be a load balancer, since a new connection can reach another node. */
   redial(address: string): void {
     const member = this.#members.get(address);
     const connection = member?.connection;
     if (member === undefined || member === this.#leader || connection?.isIndirect !== true) return;
     if (performance.now() - connection.readyAt < RECONNECT_MS_MAX) return;
-    const text = `${address}: node ${connection.node} knows no leader, or does not serve`;
+    const text = `${address}: node ${connection.node} has no leader or is not serving`;
     this.#retire(connection, new BalsaError("NO_LEADER", text));
     this.#openNow(member);
   }
 
-  /** Sends no more calls on it. Open reads and transactions continue. */
+  /** Stops sending calls on a connection. Open reads and transactions continue. */
   #retire(connection: Connection, reason: BalsaError): void {
     this.connectionLost(connection, reason);
     if (!connection.isLost)
@@ -257,12 +255,12 @@ export class Router implements ConnectionOwner {
     this.#hintsInARow = 0;
   }
 
-  /** Starts to search for the leader, unless a search is running. */
+  /** Starts searching for the leader, unless a search is already running. */
   search(): void {
     if (this.#searchTimer !== null || this.#closed) return;
     this.#searchStartedAt = performance.now();
     for (const member of this.#members.values()) member.namedLeader = null;
-    // Deferred, so that no search ends inside the call that started it.
+    // Defer the first round so that a search never finishes inside the call that started it.
     this.#searchTimer = setTimeout(this.#searchRound, 0);
   }
 
@@ -286,7 +284,7 @@ export class Router implements ConnectionOwner {
   #probe(member: Member, now: number): void {
     if (member.probing) return;
     const connection = this.#open(member, now);
-    // Only its greeting shows which node is there.
+    // The node behind the address is unknown until its greeting arrives.
     if (connection?.isReady !== true) return;
     member.probing = true;
     const heardAt = connection.lastHeardAt;
@@ -300,11 +298,11 @@ export class Router implements ConnectionOwner {
         return;
       }
       // A timer that fires this late means that this process was suspended, not the node.
-      const weSlept = performance.now() - now > 2 * timeoutMs;
-      if (weSlept || connection.lastHeardAt !== heardAt) return;
+      const wasSuspended = performance.now() - now > 2 * timeoutMs;
+      if (wasSuspended || connection.lastHeardAt !== heardAt) return;
       // The node has sent nothing since the probe: treat it as failed.
       connection.close(
-        error !== null && HOPELESS.has(error.code) ? error : silentError(member.address),
+        error !== null && FATAL_CODES.has(error.code) ? error : silentError(member.address),
       );
     });
   }
@@ -315,7 +313,7 @@ export class Router implements ConnectionOwner {
       else this.#retireRelay();
       return;
     }
-    // The connection may be older than the node's cluster.
+    // The connection may have been opened before the node joined a cluster.
     if (!this.#admit(member, connection, status.clusterId || null)) return;
     this.learn(status);
     if (status.role === "leader") {
@@ -332,7 +330,7 @@ export class Router implements ConnectionOwner {
     if (this.#mayUse(leaderAddress)) this.#open(this.#memberAt(leaderAddress), now);
   }
 
-  /** Opens a relayed connection, if a node names a leader that this client cannot reach. */
+  /** Opens a relayed connection if a node reports a leader that this client cannot reach. */
   #seekRelay(now: number): void {
     if (this.#leader !== null || !this.isGreeted) return;
     const able = this.#ready.filter((member) => this.#namesHiddenLeader(member, now));
@@ -359,12 +357,12 @@ export class Router implements ConnectionOwner {
     return now - this.#searchStartedAt > RELAY_AFTER_MS;
   }
 
-  /** The member whose connection ends at this node. */
+  /** Returns the member that is connected to the given node. */
   #readyAt(node: number | undefined): Member | undefined {
     return this.#ready.find(({ connection }) => connection?.node === node);
   }
 
-  /** Adds the members that a node's status names. */
+  /** Adds the members listed in a node's status. */
   learn(status: StatusResponse): void {
     if (this.#isForeign({ id: status.clusterId, address: status.address })) return;
     this.#leaderChanges.note(status.leaderAddress, status.term);
@@ -388,7 +386,7 @@ export class Router implements ConnectionOwner {
     this.#owner.leaderFound();
   }
 
-  /** Closes the connection to a former leader that does not answer its pending requests. */
+  /** Closes the connection to a former leader that is not responding to its pending requests. */
   #leave(connection: Connection): void {
     const silentMs = performance.now() - connection.lastServedAt;
     if (connection.outstanding === 0 || silentMs < this.#doubtAfterMs) return;
@@ -407,8 +405,8 @@ export class Router implements ConnectionOwner {
   }
 
   /**
-   * Probes silent nodes with pending requests; if the leader is silent, all nodes, to find a new one. Returns the
-   * milliseconds until the next check.
+   * Probes silent nodes that have pending requests. If the leader is silent, probes all nodes to find a new one. Returns the
+   * number of milliseconds until the next check.
    */
   checkSilence(now: number): number {
     let nextMs = Number.POSITIVE_INFINITY;
@@ -426,7 +424,10 @@ export class Router implements ConnectionOwner {
     return nextMs;
   }
 
-  /** Why no leader can be reached, with the error of each node that failed; null: it can, or no node has answered yet. */
+  /**
+   * Explains why no leader is reachable, including each failed node's error. Null if one is reachable or nothing has failed
+   * yet.
+   */
   unavailableError(): BalsaError | null {
     const errors: BalsaError[] = [];
     for (const { lastError } of this.#members.values())
@@ -435,11 +436,11 @@ export class Router implements ConnectionOwner {
       if (this.#leader !== null) return null;
       if (this.#relay?.lastError != null) errors.push(this.#relay.lastError);
       const text =
-        "the nodes that can be reached know no leader, and only a majority can elect one; balsa status shows why";
+        "the reachable nodes have no leader, and only a majority can elect one; balsa status shows why";
       const details = errors.length === 0 ? "" : ` (${join(errors)})`;
       return new BalsaError("NO_LEADER", text + details);
     }
-    // All nodes that can be reached belong to another cluster: the errors of the others would hide the advice.
+    // If all reachable nodes belong to another cluster, report only that. The other errors would bury the advice.
     const foreign = errors.find(({ code }) => code === "WRONG_CLUSTER");
     if (foreign !== undefined) return foreign;
     const [first] = errors;
@@ -451,25 +452,25 @@ export class Router implements ConnectionOwner {
     for (const member of this.#members.values()) {
       const { lastError, lastFailedAt } = member;
       if (lastError !== null && this.#isHidden(member)) continue;
-      if (lastError === null || !HOPELESS.has(lastError.code)) return null;
+      if (lastError === null || !FATAL_CODES.has(lastError.code)) return null;
       if (lastFailedAt < this.#searchStartedAt) return null;
     }
     return this.unavailableError();
   }
 
-  /** Whether it was discovered and has never answered: this client may be unable to reach its address. */
+  /** Whether the member was discovered but has never responded, so its address may be unreachable from this client. */
   #isHidden({ address, isOwn }: Member): boolean {
     return !isOwn && !this.#options.endpoints.includes(address);
   }
 
-  /** The member's connection; opens one if there is none, unless its backoff is running. */
+  /** Returns the member's connection, opening one if necessary unless the member is backing off. */
   #open(member: Member, now: number): Connection | null {
     if (member.connection !== null) return member.connection;
     if (this.#closed || now < member.retryAt) return null;
     return this.#openNow(member);
   }
 
-  /** A connection to the address, opening one if there is none. */
+  /** Returns a connection to the address, opening one if necessary. */
   connect(address: string): Connection {
     return this.#openNow(this.#memberAt(address));
   }
@@ -493,8 +494,8 @@ export class Router implements ConnectionOwner {
     const member = this.#memberOf(connection);
     if (member === undefined) return;
     if (connection.clusterId === null && this.#cluster !== null) {
-      // It may join any cluster, and would then serve calls on this connection.
-      const text = `${member.address}: the node belongs to no cluster yet`;
+      // The node could join any cluster, and would then serve calls on this connection.
+      const text = `${member.address}: the node has not joined a cluster yet`;
       connection.close(new BalsaError("UNAVAILABLE", text));
       return;
     }
@@ -526,14 +527,15 @@ export class Router implements ConnectionOwner {
     member.lastFailedAt = now;
     if (member.failingSince === 0) member.failingSince = now;
     const pause = (now - member.failingSince) / 3;
-    const most = this.#isHidden(member) && this.isIndirect ? RECONNECT_MS_HIDDEN : RECONNECT_MS_MAX;
-    member.retryAt = now + Math.min(most, Math.max(RECONNECT_MS_MIN, pause));
+    const maxMs =
+      this.#isHidden(member) && this.isIndirect ? RECONNECT_MS_HIDDEN : RECONNECT_MS_MAX;
+    member.retryAt = now + Math.min(maxMs, Math.max(RECONNECT_MS_MIN, pause));
     this.#ready = this.#ready.filter((each) => each !== member);
     if (this.#leader === member) this.#forgetLeader();
     this.#greeted([member.address]);
   }
 
-  /** The first node that answers decides which cluster this client uses, so that it never mixes the data of two. */
+  /** Whether a node belongs to another cluster. The first node to respond pins the cluster, so data from two is never mixed. */
   #isForeign(cluster: SeenCluster): boolean {
     if (cluster.id === "") return false;
     this.#cluster ??= cluster;
@@ -549,7 +551,7 @@ export class Router implements ConnectionOwner {
       member.isOwn = true;
       return true;
     }
-    // If the node was replaced by another cluster's, or was only discovered, the client goes on with the others.
+    // If the node was only discovered, or was replaced by another cluster's node, the client continues with the other nodes.
     const own = this.#cluster ?? cluster;
     let conflict: BalsaError | null = null;
     if (!member.isOwn && this.#options.endpoints.includes(address)) {
@@ -590,7 +592,7 @@ export class Router implements ConnectionOwner {
     return this.#ready.every(({ address }) => avoided.has(address));
   }
 
-  /** Ends all connections. */
+  /** Closes all connections. */
   async close(reason: BalsaError): Promise<void> {
     this.#closed = true;
     if (this.#searchTimer !== null) clearTimeout(this.#searchTimer);
@@ -598,7 +600,7 @@ export class Router implements ConnectionOwner {
     for (const member of this.#members.values()) member.connection?.close(reason);
     this.#relay?.connection?.close(reason);
     for (const connection of this.#retired.keys()) connection.close(reason);
-    // gRPC closes its sockets after the call.
+    // gRPC closes its sockets asynchronously.
     await nextTurn();
   }
 }
@@ -625,7 +627,7 @@ function leastBusyOfTwo(ready: readonly Member[]): Connection | null {
 }
 
 function silentError(address: string): BalsaError {
-  return new BalsaError("UNAVAILABLE", `${address}: the node does not answer`, {
+  return new BalsaError("UNAVAILABLE", `${address}: the node is not responding`, {
     facts: { endpoint: address },
   });
 }

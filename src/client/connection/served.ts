@@ -1,15 +1,15 @@
-/** The node that served a read, and how fresh it is. */
+/** Describes which node served a read and how fresh its data was. */
 
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 
 export interface Served {
-  /** Id of the node. */
+  /** ID of the node that served the read. */
   readonly node: number;
-  /** The read sees the effects of all log entries up to this one, at least: a token for session reads. */
+  /** The read saw at least all log entries up to this index. It can be passed as `atLeast` to session reads. */
   readonly index: number;
   /**
-   * Upper bound of the node's delay behind acknowledged writes, in milliseconds; null if unknown. A linearizable read
-   * sees everything that was acknowledged before it began, whatever this is.
+   * Upper bound on how far the node lagged behind acknowledged writes, in milliseconds, or null if unknown. Regardless of this
+   * value, a linearizable read sees every write that was acknowledged before it began.
    */
   readonly lagMs: number | null;
 }

@@ -17,21 +17,21 @@ import {
 
 /** A call with a sequence number in a session, which makes it idempotent. */
 export abstract class NumberedCall extends Call {
-  /** Its session; null until it has a sequence number. */
+  /** Null until the call has a sequence number. */
   session: Session | null = null;
   sequence = 0;
-  /** Its sequence number is released separately, after it has ended. */
+  /** Whether the sequence number is released explicitly rather than when the call finishes. */
   readonly keepsNumber: boolean = false;
 }
 
-/** Executes a failed batch in another way; null if the error is final. */
+/** Tries to recover from a batch's failure. Returns null if the error is final. */
 export type Remedy = (
   error: BalsaError | SqlError,
   batch: Uint8Array,
   terms: CallerTerms,
 ) => Promise<ExecuteResponse> | null;
 
-/** Encoded statements, executed atomically on the leader, once. Its result stays encoded. */
+/** Executes encoded statements on the leader, atomically and exactly once. The result is not decoded. */
 export class WriteCall extends NumberedCall {
   readonly kind: "write" = "write";
   readonly promise: Promise<ExecuteResponse>;

@@ -1,15 +1,15 @@
 /**
- * Assigns sequence numbers to writes, in order. Opens a session before the first write, and another one if it has
- * expired.
+ * Assigns sequence numbers to writes in order. Opens a session before the first write, and a new one whenever the session
+ * expires.
  */
 
 import { Session } from "../session.ts";
 import type { NumberedCall } from "./write-call.ts";
 
 export interface WriteQueueOwner {
-  /** Asks for a session until `deadline`, to end by `opened` or `openFailed`. */
+  /** Tries to open a session until `deadline`, and reports the result through `opened` or `openFailed`. */
   openSession(deadline: number, clientAddress: string | undefined): void;
-  /** The write has its number. */
+  /** Called when the write has been assigned its sequence number. */
   numbered(call: NumberedCall): void;
 }
 
@@ -23,7 +23,7 @@ export class WriteQueue {
     this.#owner = owner;
   }
 
-  /** Numbers the write, now or when there is a session and room in its window. */
+  /** Assigns a sequence number to the write as soon as there is a session with room in its window. */
   add(call: NumberedCall): void {
     if (this.#waiting.size === 0 && this.#number(call)) return;
     this.#waiting.add(call);
@@ -39,7 +39,7 @@ export class WriteQueue {
     return true;
   }
 
-  /** The write has ended. Has no effect the second time. */
+  /** Marks a write as finished. This method is idempotent. */
   settled(call: NumberedCall): void {
     const { session } = call;
     if (session === null) this.#waiting.delete(call);
@@ -50,11 +50,11 @@ export class WriteQueue {
     }
   }
 
-  /** The nodes do not know the write's session. False if it may have been applied in it, and so must not move. */
+  /** Moves a write from an expired session to a new one. Returns false if it cannot move because it may have been applied. */
   sessionExpired(call: NumberedCall): boolean {
     const expired = call.session;
     if (expired === this.#session) this.#session = null;
-    // A transaction's beginning does nothing.
+    // Beginning a transaction has no effect, so it is always safe to retry.
     if ((call.uncertain && call.kind === "write") || expired === null) return false;
     call.session = null;
     call.sequence = 0;
@@ -68,13 +68,13 @@ export class WriteQueue {
     this.#pump();
   }
 
-  /** The session was not opened in time: writes with time left retry. */
+  /** Handles a timeout while opening the session by retrying for the writes that still have time. */
   openOverdue(): void {
     this.#isOpening = false;
     this.#ensureSession();
   }
 
-  /** No session can be opened. Returns the writes that waited for one. */
+  /** Handles a failure to open a session, and returns the writes that were waiting for it. */
   openFailed(): readonly NumberedCall[] {
     this.#isOpening = false;
     return [...this.#waiting];
@@ -92,7 +92,7 @@ export class WriteQueue {
   #pump(): void {
     for (const call of this.#waiting) {
       if (this.#session?.hasRoom !== true) break;
-      // Removed first: a write may end as soon as it has its number.
+      // Remove the write first, because it may finish as soon as it has its number.
       this.#waiting.delete(call);
       this.#number(call);
     }

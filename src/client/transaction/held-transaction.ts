@@ -1,4 +1,4 @@
-/** A transaction that is ended from outside: `db.transaction` for clients that send BEGIN and COMMIT. */
+/** Adapts `db.transaction` for clients that control a transaction with explicit BEGIN and COMMIT statements. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../model/errors.ts";
@@ -16,13 +16,13 @@ interface Started {
 }
 
 export class HeldTransaction {
-  /** Calls a function as if `db.transaction` did: a write through `db` in it is refused, because it would wait forever. */
+  /** Calls a function in the transaction's scope, where writes through `db` are rejected because they would deadlock. */
   readonly enter: Started["enter"];
   readonly #tx: Transaction;
   readonly #finish: (end: End) => void;
   /** Rejects with `ROLLED_BACK` after a rollback. */
   readonly #outcome: Promise<void>;
-  /** Why it is over; null while it is open. */
+  /** Why the transaction ended, or null while it is open. */
   #failure: unknown = null;
 
   private constructor({ tx, enter }: Started, finish: (end: End) => void, outcome: Promise<void>) {
@@ -41,18 +41,18 @@ export class HeldTransaction {
     }, options);
     const started = await Promise.race([opened, outcome]);
     if (started === undefined) {
-      throw new BalsaError("INTERNAL", "a transaction ended before its end");
+      throw new BalsaError("INTERNAL", "the transaction ended without a commit or rollback");
     }
     return new HeldTransaction(started, finish, outcome);
   }
 
-  /** Executes statements in it. @throws their errors; BalsaError TRANSACTION_ABORTED if it is over */
+  /** Executes statements in the transaction. @throws their errors, or BalsaError TRANSACTION_ABORTED if it has ended */
   async run<T>(use: (tx: Transaction) => Promise<T>): Promise<T> {
     if (this.#failure !== null) throw this.#over();
     try {
       return await use(this.#tx);
     } catch (error) {
-      // Any other error is the statement's: it left nothing, and the transaction goes on.
+      // Any other error affects only the statement, and the transaction continues.
       if (error instanceof BalsaError && error.code.startsWith("TRANSACTION_")) {
         this.#failure = error;
       }
@@ -60,7 +60,7 @@ export class HeldTransaction {
     }
   }
 
-  /** If it fails, the transaction is rolled back, but its client must still send ROLLBACK. */
+  /** Commits. If that fails, the transaction is rolled back, but its client must still send ROLLBACK. */
   async commit(): Promise<void> {
     if (this.#failure !== null) {
       await this.rollback();
@@ -75,18 +75,18 @@ export class HeldTransaction {
     }
   }
 
-  /** @throws BalsaError if what the transaction has read may never have been committed */
+  /** @throws BalsaError if the transaction read data that may never have been committed */
   async rollback(): Promise<void> {
     this.#finish("rollback");
     try {
       await this.#outcome;
     } catch (error) {
-      // A failure that the client has seen already needs no second report.
+      // Do not report a failure that the client has already seen.
       if (error !== ROLLED_BACK && this.#failure === null) throw error;
     }
   }
 
-  /** Without it, what follows a failed statement would take effect outside of a transaction. */
+  /** The error for statements after the transaction has failed, which would otherwise take effect outside it. */
   #over(): BalsaError {
     const message = "the transaction was rolled back after an earlier error: send ROLLBACK";
     return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#failure });

@@ -12,8 +12,8 @@ export class OpenCalls {
   }
 
   /**
-   * The transaction has ended, and all its calls fail. The function may have stopped at the first of them: the others must not
-   * count as unhandled rejections, which end the process.
+   * Called when the transaction has ended and all of its calls fail. The function may have stopped at the first failure, so
+   * this keeps the others from crashing the process as unhandled rejections.
    */
   end(): void {
     this.#isOver = true;

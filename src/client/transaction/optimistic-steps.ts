@@ -1,6 +1,7 @@
 /**
- * The steps of an optimistic transaction. No node has it open: each request repeats all steps from the beginning, with a checksum
- * of every result that the function has seen. The leader executes them, compares, and rolls back until the commit.
+ * The steps of an optimistic transaction. No node keeps it open. Instead, each request replays all steps from the beginning,
+ * with a checksum of every result that the function has seen. The leader executes the steps, compares the checksums and, except
+ * for the commit, rolls back.
  */
 
 import { BalsaError, type SqlError, toError } from "../../model/errors.ts";
@@ -12,7 +13,7 @@ import { StepRowids } from "./rowids.ts";
 import { NO_NODE, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
 
-/** Beyond these the transaction holds the writer instead: the cost of repeating it is quadratic. */
+/** Beyond these limits, the transaction needs pessimistic locking because the cost of replaying it is quadratic. */
 const STEPS_MAX = 50;
 const BYTES_MAX = 256 * 1024;
 const NOTHING = new Uint8Array(0);
@@ -46,7 +47,7 @@ export interface OptimisticParts {
   readonly turns: Turns;
   /** Sends a replay that has no effect, and returns its result. */
   send(batch: Uint8Array): Promise<{ readonly result: Uint8Array }>;
-  /** The transaction is over: it must be run again, or has failed. */
+  /** Called when the transaction has failed or must be rerun. */
   onEnd(error: BalsaError | SqlError): void;
 }
 
@@ -59,7 +60,7 @@ export class OptimisticSteps implements TransactionSteps {
   #context: ReplayContext = { timeMs: 0, seed: new Uint8Array(0) };
   #sending: Promise<void> | null = null;
   #end: BalsaError | SqlError | null = null;
-  /** The function has ended. */
+  /** Whether the transaction's function has finished. */
   #isFinished = false;
   #endTurn: (() => void) | null = null;
 
@@ -77,13 +78,13 @@ export class OptimisticSteps implements TransactionSteps {
       if (this.#isFinished) return reject(isOver());
       this.#steps.push(new Step(kind, batch, resolve, reject));
       this.#bytes += batch.length;
-      // A savepoint has no result: it is sent with the next statement.
+      // A savepoint has no result, so it is sent with the next statement.
       if (kind !== "run") resolve({ result: NOTHING, rowids: null });
       else this.#sending ??= this.#sendAll();
     });
   }
 
-  /** The whole transaction as an encoded balsa.v1.Batch, once all steps have their results. */
+  /** Returns the whole transaction as an encoded balsa.v1.Batch once all steps have their results. */
   async finish(end: "commit" | "rollback"): Promise<Uint8Array> {
     await this.#sending;
     this.#isFinished = true;
@@ -95,7 +96,7 @@ export class OptimisticSteps implements TransactionSteps {
     if (!this.isEmpty) await this.#parts.send(await this.finish("rollback"));
   }
 
-  /** The transaction has committed, with this result. */
+  /** Records the final rowids from the commit's result. */
   committed(result: Uint8Array): void {
     const { rowids } = decodeReplayResult(result);
     for (const [at, values] of rowids.entries()) this.#steps[at]?.allRowids.commit(values);
@@ -113,7 +114,7 @@ export class OptimisticSteps implements TransactionSteps {
         this.#take(decodeReplayResult(result));
       }
     } catch (error) {
-      // The limits are for one request, and this one repeats the earlier steps.
+      // The limits apply per request, and this request also contains the earlier steps.
       const isLong = error instanceof BalsaError && error.code === "LIMIT_EXCEEDED";
       const isRepeated = isLong && this.#steps.length > 1;
       this.#fail(isRepeated ? tooLong() : (error as BalsaError | SqlError));
@@ -122,7 +123,7 @@ export class OptimisticSteps implements TransactionSteps {
     }
   }
 
-  /** Null: no new step is contended. */
+  /** Waits for a turn at the first contended new step. Returns null if there is none. */
   #nextTurn(): ReturnType<Turns["take"]> {
     for (const { batch } of this.#steps.slice(this.#answered)) {
       const turn = this.#parts.turns.take(batch);
@@ -131,14 +132,14 @@ export class OptimisticSteps implements TransactionSteps {
     return null;
   }
 
-  /** The transaction has failed with this error. */
+  /** Marks the step that caused a conflict, if any, as contended. */
   failed(error: unknown): void {
     const at = error instanceof BalsaError ? error.facts["step"] : undefined;
     const step = at === undefined ? undefined : this.#steps[Number(at)];
     if (step !== undefined) this.#parts.turns.conflicted(step.batch);
   }
 
-  /** Lets other transactions continue that wait for this one. */
+  /** Releases the transactions that are waiting for this one. */
   close(): void {
     this.#endTurn?.();
     this.#endTurn = null;
@@ -155,7 +156,7 @@ export class OptimisticSteps implements TransactionSteps {
     this.#update(result);
     for (const { result: bytes, checksum, failure } of answers) {
       const step = this.#steps[this.#answered];
-      if (step === undefined) throw new BalsaError("PROTOCOL", "a result without its step");
+      if (step === undefined) throw new BalsaError("PROTOCOL", "received more results than steps");
       this.#answered += 1;
       step.checksum = checksum;
       if (failure === null) step.resolve({ result: bytes, rowids: step.allRowids });
@@ -176,7 +177,9 @@ export class OptimisticSteps implements TransactionSteps {
     void this.#rejectInTurn(this.#steps.slice(this.#answered), error);
   }
 
-  /** One at a time: the function usually stops at the first, and then nothing handles the rejection of the others. */
+  /**
+   * Rejects the steps one at a time. The function usually stops at the first, which would leave the other rejections unhandled.
+   */
   async #rejectInTurn(steps: readonly Step[], error: BalsaError | SqlError): Promise<void> {
     for (const step of steps) {
       if (this.#isFinished) return;
@@ -194,12 +197,12 @@ function isOver(): BalsaError {
 }
 
 function changedRowid(step: number): BalsaError {
-  const message = "another client has inserted a row before this one; it may be run again";
+  const message = "another client inserted a row first; the transaction can be retried";
   const facts = { reason: "conflict", step: String(step) };
   return new BalsaError("TRANSACTION_ABORTED", message, { facts });
 }
 
 function tooLong(): BalsaError {
-  const message = "the transaction is too long to be repeated for each step; it may be run again";
+  const message = "the transaction is too long to be replayed for each step; it can be retried";
   return new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "needsWriter" } });
 }

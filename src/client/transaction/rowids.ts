@@ -11,12 +11,12 @@ export class StepRowids {
   #values: readonly Rowid[] = [];
   #isRead = false;
 
-  /** For the next replay: those that must stay the same. */
+  /** The values that must not change in the next replay. */
   get fixed(): readonly Rowid[] {
     return this.#isRead ? this.#values : [];
   }
 
-  /** After the step's last statement. Reading it here does not fix it. */
+  /** The value after the step's last statement. Reading it here does not pin it. */
   get last(): Rowid {
     return this.#values.at(-1) ?? 0;
   }
@@ -28,15 +28,15 @@ export class StepRowids {
     return true;
   }
 
-  /** These values are final. */
+  /** Records the final values. */
   commit(values: readonly Rowid[]): void {
     this.#values = values;
   }
 
-  /** Replaces `lastInsertRowid` of each result by a getter that notes when it is read. Call it before the caller has them. */
+  /** Replaces each result's `lastInsertRowid` with a getter that records reads. Call it before the caller sees the results. */
   watch(results: readonly StatementResult[], integers: IntegerMode): void {
     for (const [at, result] of results.entries()) {
-      // Before the transaction's first insert the value is 0, and the result has the rowid of the connection.
+      // Before the transaction's first insert, the value is 0 and the result carries the connection's rowid.
       const unset = this.#values[at] === 0 ? result.lastInsertRowid : 0;
       const get = (): number | bigint => {
         this.#isRead = true;
@@ -50,7 +50,7 @@ export class StepRowids {
   }
 }
 
-/** So that `console.log` prints the rowid instead of `[Getter]`. */
+/** Makes `console.log` print the rowid instead of `[Getter]`. */
 function withValues(this: object): object {
   return { ...this };
 }

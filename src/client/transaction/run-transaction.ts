@@ -1,8 +1,8 @@
 /**
- * `db.transaction`: runs the function, commits, and reports the outcome once: committed, not applied, or unknown.
+ * Implements `db.transaction`: runs the function, commits, and reports the outcome as committed, not applied or unknown.
  *
- * A pessimistic transaction holds the leader's writer. No node has an optimistic one open, so other writes do not wait
- * (optimistic-steps.ts). See docs/decisions/transactions.md.
+ * A pessimistic transaction holds the leader's writer. An optimistic transaction is not open on any node, so other writes do
+ * not wait for it (optimistic-steps.ts). See docs/decisions/transactions.md.
  */
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
@@ -22,10 +22,10 @@ import { type HeldParts, HeldSteps, type TransactionSteps } from "./transaction-
 type Run<T> = (tx: Transaction) => Promise<T>;
 
 const NO_BATCH = new Uint8Array(0);
-/** After so many conflicts the transaction holds the writer, where nothing can conflict. */
+/** After this many conflicts, the transaction falls back to pessimistic locking, which cannot conflict. */
 const CONFLICTS_MAX = 5;
 
-/** Runs the function in a transaction, and again as often as `retries` allows where nothing of it was applied. */
+/** Runs the function in a transaction, and reruns it up to `retries` times if it was aborted without effect. */
 export async function runTransaction<T>(
   client: Client,
   run: Run<T>,
@@ -67,7 +67,7 @@ async function runAttempts<T>(
       const { reason = "" } = error.facts;
       if (left === 0 || FINAL_REASONS.has(reason)) throw error;
       if (options.call.signal?.aborted === true) {
-        throw new BalsaError("CANCELLED", "the caller gave up", { cause: error });
+        throw new BalsaError("CANCELLED", "the call was cancelled", { cause: error });
       }
       if (reason === "conflict") conflicts += 1;
       else if (reason === "needsWriter") conflicts = CONFLICTS_MAX;
@@ -81,7 +81,7 @@ async function runAttempts<T>(
   }
 }
 
-/** The same function, but it fails if the client is interrupted from now on. */
+/** Wraps the function so that it fails if the client is interrupted after this point. */
 function unlessInterrupted<T>(client: Client, run: Run<T>): Run<T> {
   const before = client.interruption;
   return async (tx) => {
@@ -91,10 +91,12 @@ function unlessInterrupted<T>(client: Client, run: Run<T>): Run<T> {
   };
 }
 
-/** A statement that ended the transaction would do so again; the others do not pass by themselves. */
+/**
+ * Abort reasons that are not retried. A failing statement would fail again, and the other conditions do not clear on their own.
+ */
 const FINAL_REASONS: ReadonlySet<string> = new Set(["statement", "CLOSED", "OVERLOADED"]);
 
-/** Not TRANSACTION_ABORTED, after which callers would repeat it without end. */
+/** The code is REFUSED because callers would retry TRANSACTION_ABORTED forever. */
 function needsPessimistic(cause: BalsaError): BalsaError {
   const message =
     "this transaction cannot be optimistic, because it is too long or too slow, or changes the schema: " +
@@ -115,7 +117,7 @@ async function runHeld<T>(
   const shared = share(client, options, ({ onRefusal, onEnd }) => {
     const end: typeof onEnd = (error) => {
       onEnd(error);
-      // Its number would stop later writes if the function never returned.
+      // If the function never returned, the transaction's sequence number would block later writes.
       if (!isCommitting) release();
     };
     const onOpen = () => takePlace?.(true);
@@ -138,7 +140,7 @@ async function runHeld<T>(
     isCommitting = true;
     const commit = client.step(begin, { kind: "commit", batch: NO_BATCH }, call);
     await outcomeOf(client, commit, begin, call).catch((error: unknown) => {
-      // The commit crossed the node's cancellation, which must not be retried.
+      // The commit raced with a cancellation on the node, and a cancelled transaction must not be retried.
       throw shared.ended?.facts["activity"] === undefined ? error : shared.ended;
     });
     return result;
@@ -149,10 +151,10 @@ async function runHeld<T>(
 }
 
 /**
- * Runs the function. Its error may rest on data that is out of date, or on a write that is never committed: it is passed on only
- * after a rollback has confirmed what the function has seen.
+ * Runs the function. Its error may be based on outdated data or on a write that never commits, so the error is rethrown only
+ * after a rollback has validated what the function read.
  *
- * @throws the function's error, or a BalsaError of which it is the cause
+ * @throws the function's error, or a BalsaError with that error as its cause
  */
 async function runIn<T>(shared: Shared, run: Run<T>): Promise<T> {
   const { steps, options, calls } = shared;
@@ -219,7 +221,7 @@ function share<S extends TransactionSteps>(
 ): Shared<S> {
   const end = (error: BalsaError): void => {
     const isHopeless = options.call.retries === 0 && error.facts["reason"] === "needsWriter";
-    // The first reason counts.
+    // Keep the first reason.
     shared.ended ??= isHopeless ? needsPessimistic(error) : error;
     shared.calls.end();
   };
@@ -239,7 +241,7 @@ function share<S extends TransactionSteps>(
   return shared;
 }
 
-/** Waits for the commit, whose number is that of `numbered`. */
+/** Waits for the outcome of the commit, which uses the sequence number of `numbered`. */
 async function outcomeOf(
   client: Client,
   commit: TransactionStepCall | WriteCall,
@@ -251,13 +253,13 @@ async function outcomeOf(
   } catch (error) {
     const isOpen = commit.uncertain || (error instanceof BalsaError && error.outcome === "unknown");
     if (isOpen) return resolveTransaction(client, numbered, options, error);
-    // SQLite's error of a deferred foreign key is reported unchanged.
+    // SQLite's error for a deferred foreign key is reported unchanged.
     if (error instanceof SqlError) throw error;
     throw error instanceof BalsaError ? abortedBy(error) : error;
   }
 }
 
-/** The answer to the commit is lost: the nodes know whether it was applied, and see to it that it stays so. */
+/** Asks the nodes whether a commit with a lost response was applied. If it was not, they ensure that it never will be. */
 async function resolveTransaction(
   client: Client,
   numbered: NumberedCall,
@@ -269,12 +271,12 @@ async function resolveTransaction(
     response = await client.resolveTransaction(numbered, options);
   } catch (error) {
     if (!(error instanceof BalsaError)) throw error;
-    const message = `the commit of the transaction was not answered, so its outcome is unknown: ${error.message}`;
+    const message = `there was no response to the transaction's commit, so its outcome is unknown: ${error.message}`;
     const { code, facts } = error;
     throw new BalsaError(code, message, { outcome: "unknown", facts, cause: error });
   }
   if (!isNotApplied(response.result)) return response;
   const failed = cause instanceof Error ? cause.message : String(cause);
-  const message = `the transaction was rolled back: ${failed}; it may be run again`;
+  const message = `the transaction was rolled back: ${failed}; it can be retried`;
   throw new BalsaError("TRANSACTION_ABORTED", message, { cause });
 }

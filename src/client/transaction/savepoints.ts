@@ -1,4 +1,4 @@
-/** Savepoint statements inside `db.transaction`, as query builders send them. Each becomes a nested transaction. */
+/** Handles the savepoint statements that query builders send inside `db.transaction`. Each savepoint is a nested transaction. */
 
 import { SqlError, withSql } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
@@ -15,7 +15,7 @@ export function opensSavepoint(sql: string): boolean {
 
 export class Savepoints {
   readonly #step: (kind: Nested) => Promise<unknown>;
-  /** Of those that are open, outermost first. */
+  /** Names of the open savepoints, outermost first. */
   readonly #names: string[] = [];
 
   constructor(step: (kind: Nested) => Promise<unknown>) {
@@ -26,7 +26,7 @@ export class Savepoints {
     return this.#names.length === 0;
   }
 
-  /** Executes SAVEPOINT, RELEASE or ROLLBACK TO. Null for any other text: nothing is done. */
+  /** Executes SAVEPOINT, RELEASE or ROLLBACK TO. For any other statement, does nothing and returns null. */
   run(sql: string): Promise<void> | null {
     const found = STATEMENT.exec(sql);
     if (found === null) return null;
@@ -37,7 +37,7 @@ export class Savepoints {
       : this.#close(sql, name, /^release/i.test(verb));
   }
 
-  /** Ends those that are still open, as COMMIT does. */
+  /** Ends all savepoints that are still open, as COMMIT does. */
   async end(kind: "release" | "rollbackTo"): Promise<void> {
     await this.#end(0, kind);
   }
@@ -60,7 +60,7 @@ export class Savepoints {
     await Promise.all(isRelease ? [ended] : [ended, this.#open(name)]);
   }
 
-  /** Steps are sent at once, and take effect in their order. */
+  /** Ends the savepoints starting at `from`. The steps are sent together and take effect in order. */
   async #end(from: number, kind: Nested): Promise<void> {
     const ended = this.#names.splice(from);
     await Promise.all(ended.map(() => this.#step(kind)));

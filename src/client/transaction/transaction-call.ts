@@ -1,6 +1,6 @@
 /**
- * Calls of an interactive transaction: its start, which stays pending on its connection while it is open; its steps,
- * sent once and only on that connection; and the query for the outcome of its commit.
+ * The calls of an interactive transaction. The begin call stays pending while the transaction is open, and each step is sent
+ * once on the same connection. A separate call queries the outcome of a commit.
  */
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
@@ -27,18 +27,18 @@ export interface BeginTerms extends CallTerms {
 }
 
 /**
- * Repeated elsewhere until it is open: nothing has happened before. Then it is pending until it ends, and whatever loses
- * its connection ends it. It keeps its number until its outcome is known.
+ * Begins a transaction. It can be retried on another node until the transaction is open. It then stays pending until the
+ * transaction ends, and losing the connection ends the transaction. It keeps its sequence number until the outcome is known.
  */
 export class TransactionBeginCall extends NumberedCall {
   readonly kind = "transaction";
   override readonly keepsNumber = true;
-  /** Result of the first step, an encoded balsa.v1.BatchResult; empty: it must be sent as a step of its own. */
+  /** The first step's result as an encoded balsa.v1.BatchResult. If it is empty, the step must be sent separately. */
   readonly opened: Promise<Uint8Array>;
-  /** The node has ended it. */
+  /** Called when the node ends the transaction. */
   onEnd: (error: BalsaError | SqlError) => void = () => {};
   readonly #terms: BeginTerms;
-  /** Once it is open. */
+  /** Set once the transaction is open. */
   served: Served = { node: 0, index: 0, lagMs: null };
   isOpen = false;
   #resolve: (result: Uint8Array) => void = () => {};
@@ -73,7 +73,7 @@ export class TransactionBeginCall extends NumberedCall {
     if (response.kind !== "begin") throw unexpected(response.kind);
     this.isOpen = true;
     this.served = servedOf(response);
-    // From here on the node counts its time, and each step has a deadline.
+    // From now on, the node enforces the transaction's timeouts and each step has its own deadline.
     this.deadline = Number.POSITIVE_INFINITY;
     this.owner.saw(response.index);
     this.#resolve(response.result);
@@ -94,7 +94,7 @@ export class TransactionBeginCall extends NumberedCall {
   }
 }
 
-/** A request with statements of a transaction. It needs no sequence number. */
+/** A request that executes statements of a transaction. It does not need a sequence number. */
 abstract class StepCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;
@@ -123,7 +123,7 @@ abstract class StepCall extends Call {
   }
 }
 
-/** Never retried: the outcome of a lost step follows from that of its transaction. */
+/** A step is never retried, because the outcome of a lost step follows from the outcome of its transaction. */
 export class TransactionStepCall extends StepCall {
   readonly begin: TransactionBeginCall;
   readonly #step: StepKind;
@@ -158,12 +158,12 @@ export class TransactionStepCall extends StepCall {
   }
 }
 
-/** The commit of an optimistic transaction. It keeps its number until its fate is known. */
+/** The commit of an optimistic transaction. It keeps its sequence number until its outcome is known. */
 export class CommitCall extends WriteCall {
   override readonly keepsNumber = true;
 }
 
-/** Repeats an optimistic transaction without an effect, so it needs no number to be sent again. */
+/** Replays an optimistic transaction. A replay has no effect, so it can be retried without a sequence number. */
 export class ReplayCall extends StepCall {
   body(now: number): RequestBody {
     return {
@@ -195,7 +195,7 @@ export class ResolveTransactionCall extends WriteCall {
   }
 }
 
-/** Reported unchanged: a retry of the transaction would fail the same way. */
+/** Errors that are reported unchanged, because retrying the transaction would fail the same way. */
 const FINAL: ReadonlySet<string> = new Set([
   "CANCELLED",
   "SNAPSHOT_TOO_OLD",
@@ -204,14 +204,14 @@ const FINAL: ReadonlySet<string> = new Set([
   "NO_SPACE",
 ]);
 
-/** Maps the error of a transaction that the node has ended: nothing was applied. */
+/** Maps the error of a transaction that the node ended without applying anything. */
 export function abortedBy(error: BalsaError | SqlError): BalsaError {
   if (error instanceof BalsaError) {
     const { code, facts } = error;
     if (code.startsWith("TRANSACTION_") || FINAL.has(code)) return error;
-    // No node could serve it until the deadline, as for any other call.
+    // No node could serve the transaction before the deadline, which is reported as for any other call.
     if (facts["last"] !== undefined) return error;
-    const message = `the transaction was rolled back: ${error.message}; it may be run again`;
+    const message = `the transaction was rolled back: ${error.message}; it can be retried`;
     const why = { reason: code, ...facts };
     return new BalsaError("TRANSACTION_ABORTED", message, { facts: why, cause: error });
   }
@@ -220,7 +220,7 @@ export function abortedBy(error: BalsaError | SqlError): BalsaError {
   return new BalsaError("TRANSACTION_ABORTED", message, { facts, cause: error });
 }
 
-/** SQLite's error, if a statement such as INSERT OR ROLLBACK has ended the transaction; else null. */
+/** Returns SQLite's error if a statement such as INSERT OR ROLLBACK ended the transaction, otherwise null. */
 export function endingError(ended: BalsaError | null): SqlError | null {
   if (ended?.facts["reason"] !== "statement") return null;
   if (ended.cause instanceof SqlError) return ended.cause;

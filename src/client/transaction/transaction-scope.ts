@@ -1,6 +1,6 @@
 /**
- * Detects calls of `db` inside `db.transaction`, at any depth: such a write would wait for the transaction, and the
- * transaction for it. Such a read misses the transaction's writes.
+ * Detects calls on `db` inside `db.transaction`, at any depth. Such a write would deadlock with the transaction, and such a
+ * read would miss the transaction's writes.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -8,7 +8,7 @@ import { BalsaError } from "../../model/errors.ts";
 import type { Consistency } from "../../model/statement.ts";
 
 interface Scope {
-  /** The client that has it open; null: the scope only refers to `outer`. */
+  /** The client that owns the transaction, or null if the scope only points to `outer`. */
   readonly client: object | null;
   isOpen: boolean;
   outer: Scope | undefined;
@@ -26,15 +26,19 @@ export async function runInScope<T>(client: object, run: () => Promise<T>): Prom
   }
 }
 
-/** Call it well before `reserveScope`. Before Node 24, all promises that are older than the first scope share one context. */
+/**
+ * Enables async context tracking. Call it well before `reserveScope`: before Node 24, all promises created before the first
+ * scope share one context.
+ */
 export function enableScopes(): void {
   scopes.run({ client: null, isOpen: false, outer: undefined }, () => {});
 }
 
 /**
- * Reserves a scope for the calling code and all that it awaits or starts from now on, for a transaction that is still beginning.
+ * Reserves a scope for a transaction that is still beginning. It covers the calling code and everything that this code awaits
+ * or starts from now on.
  *
- * @returns a function to call inside that transaction: the code is then inside it too
+ * @returns a function to call inside the transaction, which places the reserved scope inside it too
  */
 export function reserveScope(): () => void {
   const scope: Scope = { client: null, isOpen: false, outer: scopes.getStore() };
@@ -45,7 +49,7 @@ export function reserveScope(): () => void {
   };
 }
 
-/** Whether this is called by the function of a transaction that writes and is still open. */
+/** Whether the caller is inside the function of an open read-write transaction of this client. */
 function isInside(client: object): boolean {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
     if (scope.client === client && scope.isOpen) return true;
@@ -53,7 +57,7 @@ function isInside(client: object): boolean {
   return false;
 }
 
-/** Whether this is called by the function of an open transaction of any client. */
+/** Whether the caller is inside the function of any client's open transaction. */
 export function isInTransaction(): boolean {
   const scope = scopes.getStore();
   return (scope?.client === null ? scope.outer : scope)?.isOpen === true;
@@ -70,7 +74,7 @@ export function refuseInside(client: object, what: string): void {
 
 const warned = new WeakSet<object>();
 
-/** Emits a warning of the process at the first read inside a transaction of this client. A stale read may miss its writes. */
+/** Emits a process warning on the first read through `db` inside a transaction. Stale reads are exempt. */
 export function warnInside(client: object, consistency: Consistency): void {
   if (consistency === "stale" || warned.has(client) || !isInside(client)) return;
   warned.add(client);

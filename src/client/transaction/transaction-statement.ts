@@ -16,7 +16,7 @@ type Execute = (
   raw: boolean,
 ) => Promise<StatementResult>;
 
-/** Made by `tx.prepare`. Results are whole: an open cursor would keep the transaction from writing. */
+/** A statement in a transaction. Results are read in full, because an open cursor would keep the transaction from writing. */
 export class TransactionStatement<R extends object = Row> {
   /** The text of the statement. */
   readonly source: string;
@@ -24,10 +24,13 @@ export class TransactionStatement<R extends object = Row> {
   readonly #execute: Execute;
   readonly #calls: OpenCalls;
 
-  /** Made by `Transaction.prepare`. */
+  /** Use `tx.prepare` to create a `TransactionStatement`. */
   constructor(source: string, raw: boolean, execute: Execute, calls: OpenCalls) {
     if (typeof source !== "string") {
-      throw new BalsaError("INVALID_ARGUMENT", `a statement is a string, not ${typeof source}`);
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        `a statement must be a string, not ${typeof source}`,
+      );
     }
     this.source = source;
     this.#raw = raw;
@@ -35,12 +38,12 @@ export class TransactionStatement<R extends object = Row> {
     this.#calls = calls;
   }
 
-  /** The same statement with rows as lists of values, in the order of the columns, as in better-sqlite3. */
+  /** Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3. */
   raw(): TransactionStatement<Value[]> {
     return new TransactionStatement<Value[]>(this.source, true, this.#execute, this.#calls);
   }
 
-  /** Executes any statement, a read or a write, and gives its columns, rows and changes. */
+  /** Executes a read or a write, and returns columns, rows and changes. */
   query<N>(...args: Given<N>): Promise<StatementResult<R>> {
     const result: Promise<StatementResult<object>> = this.#calls.track(() =>
       this.#result("query", args),
@@ -48,11 +51,11 @@ export class TransactionStatement<R extends object = Row> {
     return result as Promise<StatementResult<R>>;
   }
 
-  /** Executes it and returns its changes. `index` is 0, because nothing is in the log before the commit. */
+  /** Executes the statement and returns the number of changed rows. `index` is 0 because nothing is logged before the commit. */
   run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result("run", args);
-      // Copied without reading, because an optimistic transaction notes whether the function reads its rowid.
+      // Copy the properties without reading them, because an optimistic transaction records whether its rowid is read.
       const {
         columns: _columns,
         types: _types,
@@ -64,12 +67,12 @@ export class TransactionStatement<R extends object = Row> {
     });
   }
 
-  /** The first row, or undefined if there is none. A write must have a RETURNING clause. */
+  /** Returns the first row, or undefined if there is none. A write must have a RETURNING clause. */
   get<N>(...args: Given<N>): Promise<R | undefined> {
     return this.#calls.track(async () => (await this.#withRows("get", args)).rows[0]);
   }
 
-  /** All rows, up to the node's limit resultBytes. A write must have a RETURNING clause. */
+  /** Returns all rows, up to the node's `resultBytes` limit. A write must have a RETURNING clause. */
   all<N>(...args: Given<N>): Promise<R[]> {
     return this.#calls.track(async () => (await this.#withRows("all", args)).rows as R[]);
   }
@@ -83,12 +86,12 @@ export class TransactionStatement<R extends object = Row> {
     return (await this.#result(method, args)) as StatementResult<object> as StatementResult<R>;
   }
 
-  /** The rows one by one; they are read as a whole before the first. */
+  /** Iterates over the rows. The whole result is read before the first row is returned. */
   iterate<N>(...args: Given<N>): RowIterator<R> {
     return iterateResult(() => this.#calls.track(() => this.#withRows("iterate", args)));
   }
 
-  /** The columns of its result, as `Statement.columns`, with the schema that the transaction sees. Does not execute it. */
+  /** Returns the result columns without executing the statement, like `Statement.columns` but using the transaction's schema. */
   columns(): Promise<ColumnDefinition[]> {
     const sql = `DESCRIBE ${this.source}`;
     return new TransactionStatement<ColumnDefinition>(sql, false, this.#execute, this.#calls).all();

@@ -1,4 +1,4 @@
-/** Execution of a transaction's steps. While a node holds the transaction open, each is sent once, on its connection. */
+/** Executes a transaction's steps. While a node holds the transaction open, each step is sent once on its connection. */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
@@ -11,15 +11,15 @@ import type { TransactionBeginCall } from "./transaction-call.ts";
 export interface StepResponse {
   /** Encoded balsa.v1.BatchResult. */
   readonly result: Uint8Array;
-  /** Values of last_insert_rowid() that may still change; null: those of the result are final. */
+  /** Values of last_insert_rowid() that may still change, or null if the values in the result are final. */
   readonly rowids: StepRowids | null;
 }
 
 export interface TransactionSteps {
   readonly served: Served;
-  /** Steps take effect in the order of these calls. `batch`: encoded balsa.v1.Batch of "run"; empty otherwise. */
+  /** Executes a step; steps take effect in call order. `batch` is an encoded balsa.v1.Batch for "run" and empty otherwise. */
   step(kind: InnerStepKind, batch: Uint8Array): Promise<StepResponse>;
-  /** Resolves when everything that the steps have read is known to be committed. @throws if it is not */
+  /** Rolls back. Resolves if everything that the steps have read is confirmed to be committed, and rejects otherwise. */
   rollback(): Promise<void>;
 }
 
@@ -31,20 +31,20 @@ type OnEnd = (error: BalsaError | SqlError) => void;
 export interface HeldParts {
   readonly client: Client;
   readonly options: ResolvedTransactionOptions;
-  /** Called before the begin is sent. */
+  /** Called before the begin request is sent. */
   readonly onOpen: () => void;
-  /** No node could begin the transaction. */
+  /** Called if no node could begin the transaction. */
   readonly onRefusal: OnEnd;
-  /** It has ended before its commit. */
+  /** Called if the transaction ends before its commit. */
   readonly onEnd: OnEnd;
 }
 
-/** The first step begins the transaction. */
+/** The steps of a transaction that a node holds open. The first step begins the transaction. */
 export class HeldSteps implements TransactionSteps {
   readonly #parts: HeldParts;
   /** Null before the first step. */
   begin: TransactionBeginCall | null = null;
-  /** Why it has ended. */
+  /** Why the transaction ended. */
   #ended: BalsaError | SqlError | null = null;
 
   constructor(parts: HeldParts) {
@@ -60,7 +60,7 @@ export class HeldSteps implements TransactionSteps {
     return this.begin?.served ?? NO_NODE;
   }
 
-  /** `batch`: its first step, or empty. */
+  /** Begins the transaction. `batch` is its first step and may be empty. */
   open(batch: Uint8Array): TransactionBeginCall {
     const { client, options, onOpen, onRefusal } = this.#parts;
     onOpen();
@@ -92,7 +92,7 @@ export class HeldSteps implements TransactionSteps {
 
   async rollback(): Promise<void> {
     const { client, options } = this.#parts;
-    // A snapshot has only committed data.
+    // A snapshot contains only committed data.
     if (this.begin === null || options.readOnly) return;
     if (this.#ended !== null) throw this.#ended;
     await this.begin.opened;
@@ -100,7 +100,7 @@ export class HeldSteps implements TransactionSteps {
   }
 }
 
-/** The node reports this for a step before it reports the end of the transaction. */
+/** Whether a step's error means that the transaction has ended. The node fails the step before it reports the end. */
 function isEnd(error: unknown): boolean {
   return error instanceof BalsaError && error.code.startsWith("TRANSACTION_");
 }

@@ -1,4 +1,4 @@
-/** An interactive transaction, as the function given to `db.transaction` uses it. Each call is a step, in order. */
+/** The interactive transaction that `db.transaction` passes to its function. Each call is a step, and steps run in order. */
 
 import { BalsaError, SqlError, withSql } from "../../model/errors.ts";
 import { type ExecResult, emptyResult, type StatementResult } from "../../model/result.ts";
@@ -25,43 +25,43 @@ import type { StepResponse, TransactionSteps } from "./transaction-steps.ts";
 
 const NO_BATCH = new Uint8Array(0);
 
-/** What all transactions nested in one share. */
+/** State shared by a transaction and its nested transactions. */
 export interface Shared<S extends TransactionSteps = TransactionSteps> {
-  /** That of the client when the transaction began. */
+  /** The client's `interruption` when the transaction began. */
   readonly interruption: Client["interruption"];
   readonly client: Client;
   readonly options: ResolvedTransactionOptions;
   readonly steps: S;
   readonly calls: OpenCalls;
-  /** Why it is over before its commit; null while it is open. */
+  /** Why the transaction ended before its commit, or null while it is open. */
   ended: BalsaError | null;
 }
 
 /**
- * Given to the function of `db.transaction`. It is used as the database is, but what it does takes effect when the
- * function has returned, all together or not at all. A statement that fails leaves nothing; the transaction goes on,
- * unless its error is thrown out of the function.
+ * The transaction passed to the function of `db.transaction`. It is used like the database, but its writes take effect
+ * atomically when the function returns. A failed statement has no effect, and the transaction continues unless the error
+ * propagates out of the function.
  */
 export class Transaction {
   readonly #shared: Shared;
   readonly #observed: ObservedCall | undefined;
   #state: "open" | "over" = "open";
-  /** A nested transaction is open, and the only one to be used. */
+  /** Whether a nested transaction is open. If so, only the nested transaction may be used. */
   #isNesting = false;
   readonly #savepoints = new Savepoints((kind) => this.#step(kind, NO_BATCH));
 
-  /** Made by `Database.transaction`. */
+  /** Use `db.transaction` to create a `Transaction`. */
   constructor(shared: Shared, observed = shared.options.call.observed) {
     this.#shared = shared;
     this.#observed = observed;
   }
 
-  /** Which node it runs on, and how fresh what it reads is. Node 0: none has it open, or not before its first statement. */
+  /** Which node runs the transaction and how fresh its reads are. `node` is 0 while no node has the transaction open. */
   get served(): Served {
     return this.#shared.steps.served;
   }
 
-  /** A statement that can be executed many times in this transaction. */
+  /** Creates a statement that can be executed repeatedly in this transaction. */
   prepare<R extends object = Row>(sql: string): TransactionStatement<R> {
     const { options, calls } = this.#shared;
     const execute = (method: CallMethod, statement: StatementInput, raw: boolean) => {
@@ -70,21 +70,21 @@ export class Transaction {
     return new TransactionStatement<R>(sql, options.call.raw, execute, calls);
   }
 
-  /** The tag for statements with their values, as `db.sql`. */
+  /** A template tag for statements in this transaction; see `db.sql`. */
   get sql(): SqlTag {
     return tagOf(this);
   }
 
-  /** Executes a script. It takes effect as a whole or fails as a whole; the transaction goes on in either case. `index` is 0. */
-  exec(sql: string, ...beside: readonly never[]): Promise<ExecResult> {
+  /** Executes a script atomically. The transaction continues even if the script fails. The result's `index` is 0. */
+  exec(sql: string, ...extra: readonly never[]): Promise<ExecResult> {
     return this.#shared.calls.track(() =>
-      this.#observe("exec", [{ sql }], () => this.#exec(sql, beside)),
+      this.#observe("exec", [{ sql }], () => this.#exec(sql, extra)),
     );
   }
 
-  async #exec(sql: string, beside: readonly unknown[]): Promise<ExecResult> {
-    refuseParameters(sql, beside[0]);
-    refuseOptions("exec", beside);
+  async #exec(sql: string, extra: readonly unknown[]): Promise<ExecResult> {
+    refuseParameters(sql, extra[0]);
+    refuseOptions("exec", extra);
     this.#check();
     const savepoint = this.#savepoints.run(sql);
     const { client, options } = this.#shared;
@@ -95,42 +95,42 @@ export class Transaction {
     return toExecResult(await this.#run(encodeScript(sql, client.requestLimits)), 0, options.call);
   }
 
-  /** Executes statements in one round trip, and returns a result each. If one fails, none of them leaves anything. */
+  /** Executes statements in one round trip, and returns a result for each. If one fails, none of them takes effect. */
   batch(
     statements: readonly StatementInput[],
-    ...beside: readonly never[]
+    ...extra: readonly never[]
   ): Promise<StatementResult[]> {
     return this.#shared.calls.track(() =>
-      this.#observe("batch", statements, () => this.#batch(statements, beside)),
+      this.#observe("batch", statements, () => this.#batch(statements, extra)),
     );
   }
 
   async #batch(
     statements: readonly StatementInput[],
-    beside: readonly unknown[],
+    extra: readonly unknown[],
   ): Promise<StatementResult[]> {
-    refuseOptions("batch", beside);
+    refuseOptions("batch", extra);
     if (!Array.isArray(statements)) {
-      throw new BalsaError("INVALID_ARGUMENT", "batch() takes a list of { sql, args }");
+      throw new BalsaError("INVALID_ARGUMENT", "batch() expects an array of { sql, args }");
     }
     if (statements.length === 0) return [];
     return this.#run(encodeBatch(statements, this.#shared.client.requestLimits));
   }
 
-  /** A transaction inside this one: if the function throws, what it did is undone, and this one goes on. */
-  transaction<T>(run: (tx: Transaction) => Promise<T>, ...beside: readonly never[]): Promise<T> {
+  /** Runs a nested transaction. If the function throws, its changes are rolled back and the outer transaction continues. */
+  transaction<T>(run: (tx: Transaction) => Promise<T>, ...extra: readonly never[]): Promise<T> {
     return this.#shared.calls.track(() =>
-      this.#observe("transaction", [], (observed) => this.#nest(run, beside, observed)),
+      this.#observe("transaction", [], (observed) => this.#nest(run, extra, observed)),
     );
   }
 
   async #nest<T>(
     run: (tx: Transaction) => Promise<T>,
-    beside: readonly unknown[],
+    extra: readonly unknown[],
     observed: ObservedCall | undefined,
   ): Promise<T> {
     checkFunction(run);
-    refuseOptions("transaction", beside);
+    refuseOptions("transaction", extra);
     this.#check();
     this.#isNesting = true;
     const inner = new Transaction(this.#shared, observed);
@@ -153,7 +153,7 @@ export class Transaction {
     }
   }
 
-  /** For run-transaction.ts alone: runs the function, after which nothing more can be done here. */
+  /** Runs the function and then closes this object to further calls. Only run-transaction.ts should call this method. */
   async enter<T>(run: (tx: Transaction) => Promise<T>): Promise<T> {
     const { client, options } = this.#shared;
     const call = async (): Promise<T> => run(this);
@@ -188,7 +188,7 @@ export class Transaction {
     }
     const batch = encodeBatch([statement], this.#shared.client.requestLimits);
     const [result] = await this.#run(batch, raw);
-    if (result === undefined) throw new BalsaError("PROTOCOL", "an answer without a result");
+    if (result === undefined) throw new BalsaError("PROTOCOL", "the response contains no result");
     return result;
   }
 
@@ -239,16 +239,19 @@ export class Transaction {
   }
 }
 
-/** Options that have no effect here are refused, not ignored. */
-function refuseOptions(method: string, beside: readonly unknown[]): void {
-  if (beside.every((one) => one === undefined)) return;
+/** Rejects options, which would have no effect inside a transaction. */
+function refuseOptions(method: string, extra: readonly unknown[]): void {
+  if (extra.every((one) => one === undefined)) return;
   const message =
-    `tx.${method}() takes no options: those of db.transaction hold for all of it. ` +
-    "A statement that fails leaves nothing: catch its error to go on, or let it out to roll back";
+    `tx.${method}() does not accept options: the options of db.transaction apply to the whole transaction. ` +
+    "A failed statement has no effect: catch its error to continue, or let it propagate to roll back";
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 
 export function checkFunction(run: unknown): void {
   if (typeof run === "function") return;
-  throw new BalsaError("INVALID_ARGUMENT", "transaction() takes a function of one argument, tx");
+  throw new BalsaError(
+    "INVALID_ARGUMENT",
+    "transaction() expects a function with one argument, tx",
+  );
 }

@@ -1,6 +1,7 @@
 /**
- * Optimistic transactions take turns at a step where one of them had a conflict, such as a read of the same row. Otherwise many
- * of them would run again and again while one commits. Only for the transactions of one client: others may still conflict.
+ * Makes optimistic transactions take turns at a step that recently caused a conflict, such as a read of a hot row. Otherwise,
+ * many of them would be retried for each one that commits. This only coordinates the transactions of one client, so other
+ * clients can still conflict.
  */
 
 import { asBuffer } from "../../std/bytes.ts";
@@ -10,7 +11,7 @@ import { splitBatch } from "../../wire/statement-codec.ts";
 /** A step stays contended this long after its last conflict. */
 const CONTENDED_MS = 1_000;
 const STEPS_MAX = 1_000;
-/** A transaction that waits longer goes on, and risks a conflict: the one before it may be idle. */
+/** Maximum wait for a turn. After that, a transaction proceeds and risks a conflict, because its predecessor may be idle. */
 const WAIT_MS_MAX = 200;
 
 type EndTurn = () => void;
@@ -18,7 +19,7 @@ type EndTurn = () => void;
 interface Contended {
   untilMs: number;
   isTaken: boolean;
-  /** In order. Each returns false if the transaction waits no more. */
+  /** The waiters, in order. Each returns false if its transaction has stopped waiting. */
   readonly waiting: (() => boolean)[];
 }
 
@@ -26,7 +27,7 @@ export class Turns {
   /** See keyOf. */
   readonly #contended = new Map<string, Contended>();
 
-  /** The result of this step has changed while its transaction was open. */
+  /** Marks a step as contended because its result changed while its transaction was open. */
   conflicted(batch: Uint8Array): void {
     const key = keyOf(batch);
     const untilMs = performance.now() + CONTENDED_MS;
@@ -46,8 +47,8 @@ export class Turns {
   }
 
   /**
-   * Waits while another transaction is between this step and its end. Take only one turn for a transaction, or two could wait for
-   * each other.
+   * Waits until any other transaction that has reached this step finishes. A transaction must take only one turn, or two
+   * transactions could wait for each other.
    *
    * @returns null if the step is not contended
    */
@@ -83,8 +84,9 @@ function waitIn({ waiting }: Contended, end: EndTurn): Promise<EndTurn> {
 }
 
 /**
- * For an INSERT its text alone, because whatever the values are, the next one gets another rowid. For other statements the values
- * alone, because one may read the row that another changes. This need not be exact: the leader finds all conflicts.
+ * Returns a step's contention key. An INSERT is keyed by its text, because any insert changes the next rowid regardless of its
+ * values. Other statements are keyed by their values, because one may read the row that another changes. The key need not be
+ * exact, since the leader detects all conflicts.
  */
 function keyOf(batch: Uint8Array): string {
   const parts = splitBatch(batch);

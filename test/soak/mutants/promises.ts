@@ -199,7 +199,7 @@ const CLIENT: readonly Mutant[] = [
   {
     guards: ["P19"],
     effect: "missing parts of a blob are skipped",
-    function: "blob-reader.ts isWhole",
+    function: "blob-reader.ts hasAllChunks",
     change: { begin: "return true;" },
     killedBy: ["client/blobs"],
   },
