@@ -59,7 +59,7 @@ export class Database {
   readonly #client: Client;
   readonly #options: ResolvedCallOptions;
 
-  /** Use `connect` or `with` to create a `Database`. */
+  /** Use `connect` or `with` to create a `Database`. @internal */
   constructor(client: Client, options: ResolvedCallOptions) {
     this.#client = client;
     this.#options = options;
@@ -70,12 +70,22 @@ export class Database {
    * either closes both.
    *
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+   * @example
+   * const cities = await db.with({ consistency: "stale", deadlineMs: 500 }).sql<City>`SELECT * FROM city`.all();
    */
   with(options: CallOptions): Database {
     return new Database(this.#client, resolveCallOptions(this.#options, options));
   }
 
-  /** Creates a reusable statement. Nothing is sent to the cluster yet, so syntax errors are reported on execution. */
+  /**
+   * Creates a reusable statement. Nothing is sent to the cluster yet, so syntax errors are reported on execution.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if `sql` is not a string
+   * @example
+   * const insert = db.prepare("INSERT INTO city (name) VALUES (?)");
+   * await insert.run("Faro");
+   * await insert.run("Porto");
+   */
   prepare<R extends object = Row>(sql: string): Statement<R> {
     return new Statement<R>(this.#client, sql, this.#options);
   }
@@ -97,6 +107,13 @@ export class Database {
   /**
    * Executes a script of semicolon-separated statements as one atomic write. The statements cannot have parameters. Returns the
    * total number of changed rows, the rowid of the last insert, and the result of each statement.
+   *
+   * @throws the same errors as `Statement.run`; `statementIndex` identifies the failed statement
+   * @example
+   * await db.exec(`
+   *   CREATE TABLE city (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
+   *   CREATE INDEX city_name ON city (name);
+   * `);
    */
   async exec(sql: string, options: CallOptions = {}): Promise<ExecResult> {
     refuseParameters(sql, options);
@@ -114,6 +131,13 @@ export class Database {
    * Executes parameterized statements as one atomic write in a single round trip, and returns a result for each. Reads in the
    * batch see the writes that precede them. With `onError: "continue"`, a failed statement is rolled back and its result
    * contains the error, while the other statements are committed together.
+   *
+   * @throws the same errors as `Statement.run`; `statementIndex` identifies the failed statement
+   * @example
+   * await db.batch([
+   *   { sql: "DELETE FROM street WHERE city = ?", args: [id] },
+   *   { sql: "DELETE FROM city WHERE id = ?", args: [id] },
+   * ]);
    */
   async batch<R extends object = Row>(
     statements: readonly StatementInput[],
@@ -156,11 +180,18 @@ export class Database {
    * Other writes wait while the transaction is open, so keep it short or set `locking: "optimistic"`. With `retries`, the
    * function may run more than once.
    *
-   * Fails with TRANSACTION_TIMEOUT if the transaction is open or idle for too long, and with TRANSACTION_ABORTED if the leader
-   * or the connection is lost before the commit. The outcome is `unknown` only if the commit response is lost and no node can
-   * be reached to determine the result. Writing through `db` inside the function would deadlock, so it fails with NESTED_CALL.
-   *
    * With `readOnly`, the transaction reads from a single snapshot on any node and does not block writes.
+   *
+   * @throws BalsaError TRANSACTION_TIMEOUT if the transaction is open or idle for too long; TRANSACTION_ABORTED after a conflict,
+   *   or if the leader or the connection is lost before the commit; NESTED_CALL for a write through `db` inside the function,
+   *   which would deadlock; DEADLINE_EXCEEDED if the cluster is unavailable. The outcome is `unknown` only if the commit response
+   *   is lost and no node can be reached to determine the result.
+   * @throws SqlError if the commit violates a deferred constraint
+   * @example
+   * await db.transaction(async (tx) => {
+   *   const { lastInsertRowid } = await tx.sql`INSERT INTO city (name) VALUES (${name})`.run();
+   *   await tx.sql`INSERT INTO street (city, name) VALUES (${lastInsertRowid}, 'Main Street')`.run();
+   * });
    */
   async transaction<T>(
     run: (tx: Transaction) => Promise<T>,
@@ -182,7 +213,14 @@ export class Database {
     return new BlobStore(this.#client, this.#options);
   }
 
-  /** Resolves when the cluster is available, that is, when a leader with a majority has served a linearizable read. */
+  /**
+   * Resolves when the cluster is available, that is, when a leader with a majority has served a linearizable read.
+   *
+   * @throws BalsaError DEADLINE_EXCEEDED if the cluster is still unavailable after `deadlineMs` (default 10,000); UNAUTHENTICATED
+   *   if the credentials are rejected
+   * @example
+   * await db.ready({ deadlineMs: 60_000 });
+   */
   async ready(options: CallOptions = {}): Promise<void> {
     const resolved = resolveCallOptions(this.#options, options);
     await new Statement(this.#client, "SELECT 1", resolved)
@@ -195,8 +233,12 @@ export class Database {
    * Resolves when the continuous backup contains all writes up to the given log index, such as the `index` of a write result.
    * Calling it triggers an immediate upload. Use it for the few writes that must survive the loss of all nodes.
    *
-   * Fails with REFUSED if no archive is configured, and with DEADLINE_EXCEEDED and the reason if the archive cannot be written.
-   * The error's `outcome` is always `applied` because the write itself has taken effect, so do not retry the write.
+   * @throws BalsaError REFUSED if no archive is configured; DEADLINE_EXCEEDED with the reason if the archive cannot be written;
+   *   INVALID_ARGUMENT if `index` is not a log index. The `outcome` is always `applied` because the write itself has taken
+   *   effect, so do not retry the write.
+   * @example
+   * const { index } = await db.sql`UPDATE invoice SET paid = 1 WHERE id = ${id}`.run();
+   * await db.archived(index);
    */
   async archived(
     index: number,
@@ -221,6 +263,7 @@ export class Database {
   /**
    * Returns the status of every known node and any problems with the cluster. Unreachable nodes are listed with their error.
    *
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid; CLOSED after `close`
    * @example
    * const { problems } = await db.status();
    * for (const { severity, code, message, fix } of problems) console.log(severity, code, message, fix);
@@ -248,6 +291,7 @@ export class Database {
    * immediately with CLOSED, and so does anything still running at the deadline. `await using` calls this method automatically.
    *
    * @param options `deadlineMs` is the maximum time to wait, from 0 to 86,400,000. It defaults to this object's `deadlineMs`.
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    * @example
    * process.once("SIGTERM", () => db.close({ deadlineMs: 5_000 }));
    */

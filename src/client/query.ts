@@ -39,7 +39,7 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
   readonly #prepare: (sql: string) => Prepared<R>;
   #rows: Promise<R[]> | undefined;
 
-  /** Use `db.sql` or `tx.sql` to create a `Query`. */
+  /** Use `db.sql` or `tx.sql` to create a `Query`. @internal */
   constructor(
     strings: TemplateStringsArray,
     values: readonly TemplateValue[],
@@ -49,42 +49,90 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
     this.#prepare = prepare;
   }
 
-  /** Executes the query and returns the number of changed rows and the last inserted rowid. */
+  /**
+   * Executes the query and returns the number of changed rows and the last inserted rowid.
+   *
+   * @throws the same errors as `Statement.run`
+   * @example
+   * const { changes } = await db.sql`DELETE FROM city WHERE id = ${id}`.run();
+   */
   run(...none: readonly never[]): Promise<RunResult> {
     return this.#statement(none).run(this.args);
   }
 
-  /** Returns the first row, or undefined if there is none. A write must have a RETURNING clause. */
+  /**
+   * Returns the first row, or undefined if there is none. A write must have a RETURNING clause.
+   *
+   * @throws the same errors as `Statement.get`
+   * @example
+   * const city = await db.sql<City>`SELECT * FROM city WHERE id = ${id}`.get();
+   */
   get(...none: readonly never[]): Promise<R | undefined> {
     return this.#statement(none).get(this.args);
   }
 
-  /** Returns all rows. A write must have a RETURNING clause. */
+  /**
+   * Returns all rows. A write must have a RETURNING clause.
+   *
+   * @throws the same errors as `Statement.all`
+   * @example
+   * const cities = await db.sql<City>`SELECT * FROM city WHERE country IN (${codes})`.all();
+   */
   all(...none: readonly never[]): Promise<R[]> {
     return this.#statement(none).all(this.args);
   }
 
-  /** Executes a read or a write, and returns columns, rows and changes. */
+  /**
+   * Executes a read or a write, and returns columns, rows and changes.
+   *
+   * @throws the same errors as `Statement.query`
+   * @example
+   * const { columns, rows } = await db.sql`SELECT * FROM city WHERE name = ${name}`.query();
+   */
   query(...none: readonly never[]): Promise<StatementResult<R>> {
     return this.#statement(none).query(this.args);
   }
 
-  /** Streams the rows; see `Statement.iterate`. */
+  /**
+   * Streams the rows; see `Statement.iterate`.
+   *
+   * @throws the same errors as `Statement.iterate`
+   * @example
+   * for await (const city of db.sql<City>`SELECT * FROM city`.iterate()) console.log(city.name);
+   */
   iterate(...none: readonly never[]): RowIterator<R> {
     return this.#statement(none).iterate(this.args);
   }
 
-  /** Returns the result columns without executing the query. */
+  /**
+   * Returns the result columns without executing the query.
+   *
+   * @throws the same errors as `Statement.columns`
+   * @example
+   * for (const { name, type } of await db.sql`SELECT * FROM city`.columns()) console.log(name, type);
+   */
   columns(): Promise<ColumnDefinition[]> {
     return this.#prepare(this.sql).columns();
   }
 
-  /** Returns a copy of the query whose rows are arrays of values. */
+  /**
+   * Returns a copy of the query whose rows are arrays of values.
+   *
+   * @example
+   * const rows = await db.sql`SELECT id, name FROM city`.raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   */
   raw(): Query<Value[]> {
     const whole = Object.assign(["", ""], { raw: [] });
     return new Query(whole, [this], (sql) => this.#prepare(sql).raw());
   }
 
+  /**
+   * Executes the query the first time it is awaited, and resolves with its rows.
+   *
+   * @throws the same errors as `Statement.query`
+   * @example
+   * const cities = await db.sql<City>`SELECT * FROM city`;
+   */
   // biome-ignore lint/suspicious/noThenProperty: without it, awaiting a write would succeed and execute nothing
   then<A = R[], B = never>(
     onRows?: ((rows: R[]) => A | PromiseLike<A>) | null,
@@ -94,10 +142,23 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
     return this.#rows.then(onRows, onError);
   }
 
+  /**
+   * Executes the query as `await` does, and handles its error.
+   *
+   * @example
+   * await db.sql`DELETE FROM city WHERE id = ${id}`.catch((error) => console.error(error));
+   */
   catch<B>(onError: (error: unknown) => B | PromiseLike<B>): Promise<R[] | B> {
     return this.then(null, onError);
   }
 
+  /**
+   * Executes the query as `await` does, and calls `onEnd` when it succeeds or fails.
+   *
+   * @throws the same errors as `Statement.query`
+   * @example
+   * const cities = await db.sql<City>`SELECT * FROM city`.finally(() => db.close());
+   */
   finally(onEnd: () => void): Promise<R[]> {
     return this.then().finally(onEnd);
   }

@@ -50,7 +50,7 @@ export class Statement<R extends object = Row> {
   readonly #options: ResolvedCallOptions;
   #route: StatementRoute | null = null;
 
-  /** Created by `Database.prepare`. */
+  /** Created by `Database.prepare`. @internal */
   constructor(client: Client, source: string, options: ResolvedCallOptions) {
     if (typeof source !== "string") {
       throw new BalsaError(
@@ -63,7 +63,13 @@ export class Statement<R extends object = Row> {
     this.#options = options;
   }
 
-  /** Returns a copy of the statement with different options. @throws BalsaError INVALID_ARGUMENT if an option is invalid */
+  /**
+   * Returns a copy of the statement with different options.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+   * @example
+   * const cities = await db.prepare<City>("SELECT * FROM city").with({ consistency: "stale" }).all();
+   */
   with(options: CallOptions): Statement<R> {
     return new Statement<R>(this.#client, this.source, resolveCallOptions(this.#options, options));
   }
@@ -71,6 +77,9 @@ export class Statement<R extends object = Row> {
   /**
    * Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3. This preserves
    * columns with duplicate names.
+   *
+   * @example
+   * const rows = await db.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
    */
   raw(): Statement<Value[]> {
     return new Statement<Value[]>(this.#client, this.source, { ...this.#options, raw: true });
@@ -78,6 +87,13 @@ export class Statement<R extends object = Row> {
 
   /**
    * Executes the statement exactly once, through the leader, and returns the number of changed rows. Result rows are discarded.
+   *
+   * @throws SqlError if SQLite rejects the statement, for example with SQLITE_CONSTRAINT_UNIQUE
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters; REFUSED if the statement is not allowed;
+   *   DEADLINE_EXCEEDED if there is no result within `deadlineMs` (default 10,000); or another code listed in docs/API.md.
+   *   `outcome` indicates whether a write was applied.
+   * @example
+   * const { lastInsertRowid } = await db.prepare("INSERT INTO city (name, country) VALUES (?, ?)").run("Faro", "PT");
    */
   async run<N>(...args: Given<N>): Promise<RunResult> {
     if (shouldObserve(this.#options)) return await this.#observe("run", args);
@@ -86,7 +102,13 @@ export class Statement<R extends object = Row> {
     return { changes, lastInsertRowid, index: response.index };
   }
 
-  /** Returns the first row, or undefined if there is none. A write must have a RETURNING clause. */
+  /**
+   * Returns the first row, or undefined if there is none. A write must have a RETURNING clause.
+   *
+   * @throws the same errors as `run`, and BalsaError REFUSED for a write without RETURNING
+   * @example
+   * const city = await db.prepare<City>("SELECT * FROM city WHERE id = ?").get(id);
+   */
   get<N>(...args: Given<N>): Promise<R | undefined> {
     if (shouldObserve(this.#options)) return this.#observe("get", args);
     // This method is not async because most reads take this path, and an extra promise would make it 10% slower.
@@ -101,8 +123,11 @@ export class Statement<R extends object = Row> {
   }
 
   /**
-   * Returns all rows. A write must have a RETURNING clause. Fails with LIMIT_EXCEEDED if the result exceeds
-   * `limits.resultBytes`; use `iterate` for larger results.
+   * Returns all rows. A write must have a RETURNING clause. Use `iterate` for large results.
+   *
+   * @throws the same errors as `get`, and BalsaError LIMIT_EXCEEDED if the result exceeds `limits.resultBytes` (default 64 MiB)
+   * @example
+   * const cities = await db.prepare<City>("SELECT * FROM city WHERE country = :country").all({ country: "PT" });
    */
   async all<N>(...args: Given<N>): Promise<R[]> {
     if (shouldObserve(this.#options)) return await this.#observe("all", args);
@@ -113,7 +138,11 @@ export class Statement<R extends object = Row> {
 
   /**
    * Executes a read or a write, and returns columns, rows and changes. For a read, the result also identifies the node that
-   * served it and how fresh the data is. The same limits apply as for `all`.
+   * served it and how fresh the data is.
+   *
+   * @throws the same errors as `run`, and BalsaError LIMIT_EXCEEDED as for `all`
+   * @example
+   * const { columns, rows, node, lagMs } = await db.prepare("SELECT * FROM city").with({ consistency: "stale" }).query();
    */
   async query<N>(...args: Given<N>): Promise<QueryResult<R>> {
     if (shouldObserve(this.#options)) return await this.#observe("query", args);
@@ -137,9 +166,14 @@ export class Statement<R extends object = Row> {
   }
 
   /**
-   * Streams the rows, with the node reading a few chunks ahead of the consumer. Breaking out of the loop ends the read. All
-   * rows come from one snapshot, and holding it for too long fails with SNAPSHOT_TOO_OLD. If the connection breaks after the
-   * first row, the iterator fails with UNAVAILABLE. The iterator can be consumed only once.
+   * Streams the rows, with the node reading a few chunks ahead of the consumer. Breaking out of the loop ends the read. All rows
+   * come from one snapshot. The iterator can be consumed only once.
+   *
+   * @throws the same errors as `get`, including during iteration
+   * @throws BalsaError SNAPSHOT_TOO_OLD if the snapshot is held for too long; UNAVAILABLE if the connection breaks after the
+   *   first row
+   * @example
+   * for await (const city of db.prepare<City>("SELECT * FROM city").iterate()) console.log(city.name);
    */
   iterate<N>(...args: Given<N>): RowIterator<R> {
     const statements = [{ sql: this.source, args: toArgs(args) }];

@@ -36,6 +36,10 @@ const CLOSE_MS_MAX = 12_000;
  *
  * @throws BalsaError INVALID_ARGUMENT for an invalid or unknown option; REFUSED for a non-loopback address without `tls`
  *   or `insecure`; UNAVAILABLE if the port or the directory cannot be used
+ * @example
+ * const peers = { 1: "127.0.0.1:4001", 2: "127.0.0.1:4002", 3: "127.0.0.1:4003" };
+ * const node = await openNode({ id: 1, dir: "data", listen: peers[1], peers });
+ * await node.db.ready();
  */
 export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise<EmbeddedNode> {
   checkEmbeddedOptions(given as EmbeddedNodeOptions);
@@ -132,7 +136,7 @@ export class EmbeddedNode {
   readonly #ended: Promise<void>;
   #closing: Promise<void> | null = null;
 
-  /** Use `openNode` instead of calling this constructor. */
+  /** Use `openNode` instead of calling this constructor. @internal */
   constructor({ thread, options, network, port, peers, extensions }: Opened) {
     this.id = options.id;
     this.#thread = thread;
@@ -158,8 +162,14 @@ export class EmbeddedNode {
   }
 
   /**
-   * Waits until every write acknowledged to any client before this call is visible to `local`.
-   * Like a linearizable read, this costs one round trip to a majority and can fail with the same errors.
+   * Waits until every write acknowledged to any client before this call is visible to `local`. Like a linearizable read, this
+   * costs one round trip to a majority.
+   *
+   * @throws BalsaError DEADLINE_EXCEEDED if the node has not caught up within `deadlineMs` (default 10,000); CANCELLED if
+   *   `signal` is aborted; CLOSED after `close`
+   * @example
+   * await node.barrier();
+   * const cities = node.local.prepare<City>("SELECT * FROM city").all();
    */
   async barrier(options: Pick<CallOptions, "deadlineMs" | "signal"> = {}): Promise<void> {
     await this.#replica.barrier(options);
@@ -168,6 +178,9 @@ export class EmbeddedNode {
   /**
    * Shuts the node down gracefully, as `balsa serve` does on SIGTERM: transfers leadership, then closes all files and
    * connections. This method is idempotent.
+   *
+   * @example
+   * process.once("SIGTERM", () => node.close());
    */
   close(): Promise<void> {
     this.#closing ??= this.#close();

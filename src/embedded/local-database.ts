@@ -17,7 +17,7 @@ export class LocalDatabase {
   readonly #file: LocalFile;
   readonly #statements = new Map<string, LocalStatement<object>>();
 
-  /** Use `EmbeddedNode.local` instead of calling this constructor. */
+  /** Use `EmbeddedNode.local` instead of calling this constructor. @internal */
   constructor(file: LocalFile) {
     this.#file = file;
   }
@@ -30,6 +30,9 @@ export class LocalDatabase {
    * @throws BalsaError REFUSED if the statement is not allowed; INVALID_ARGUMENT unless `sql` is exactly one statement;
    * UNAVAILABLE if the node has no database yet or has not applied a write from `node.db`; CLOSED after the node is closed
    * @throws SqlError if SQLite cannot prepare the statement
+   * @example
+   * const byId = node.local.prepare<City>("SELECT * FROM city WHERE id = ?");
+   * const city = byId.get(id);
    */
   prepare<R extends object = Row>(sql: string): LocalStatement<R> {
     let statement = this.#statements.get(sql);
@@ -68,6 +71,11 @@ export class LocalDatabase {
    *
    * @throws BalsaError INVALID_ARGUMENT if the function is async or an iterator is open; any error that the function
    * throws
+   * @example
+   * const { city, streets } = node.local.transaction(() => ({
+   *   city: node.local.sql<City>`SELECT * FROM city WHERE id = ${id}`.get(),
+   *   streets: node.local.sql`SELECT * FROM street WHERE city = ${id}`.all(),
+   * }));
    */
   transaction<T>(read: () => T): T {
     return this.#file.transaction(() => {
@@ -86,7 +94,7 @@ export class LocalDatabase {
 export class LocalQuery<R extends object = Row> extends SqlFragment {
   readonly #local: LocalDatabase;
 
-  /** Use `LocalDatabase.sql` instead of calling this constructor. */
+  /** Use `LocalDatabase.sql` instead of calling this constructor. @internal */
   constructor(
     strings: TemplateStringsArray,
     values: readonly TemplateValue[],
@@ -96,14 +104,35 @@ export class LocalQuery<R extends object = Row> extends SqlFragment {
     this.#local = local;
   }
 
+  /**
+   * Returns the first row, or undefined if there are no rows.
+   *
+   * @throws the same errors as `LocalDatabase.prepare` and `LocalStatement.get`
+   * @example
+   * const city = node.local.sql<City>`SELECT * FROM city WHERE id = ${id}`.get();
+   */
   get(...none: readonly never[]): R | undefined {
     return this.#statement(none).get(this.args);
   }
 
+  /**
+   * Returns all rows.
+   *
+   * @throws the same errors as `get`
+   * @example
+   * const cities = node.local.sql<City>`SELECT * FROM city WHERE country IN (${codes})`.all();
+   */
   all(...none: readonly never[]): R[] {
     return this.#statement(none).all(this.args);
   }
 
+  /**
+   * Iterates over the rows. See `LocalStatement.iterate`.
+   *
+   * @throws the same errors as `get`, including during iteration
+   * @example
+   * for (const city of node.local.sql<City>`SELECT * FROM city`.iterate()) console.log(city.name);
+   */
   iterate(...none: readonly never[]): IterableIterator<R> {
     return this.#statement(none).iterate(this.args);
   }
@@ -124,7 +153,7 @@ export class LocalStatement<R extends object = Row> {
   #schema: object;
   #prepared: Prepared;
 
-  /** Use `LocalDatabase.prepare` instead of calling this constructor. */
+  /** Use `LocalDatabase.prepare` instead of calling this constructor. @internal */
   constructor(file: LocalFile, source: string, format: RowFormat) {
     this.source = source;
     this.#format = format;
@@ -141,8 +170,10 @@ export class LocalStatement<R extends object = Row> {
   /**
    * Returns the first row, or undefined if there are no rows.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters; UNAVAILABLE or CLOSED, as for `prepare`
    * @throws SqlError if the query fails
+   * @example
+   * const city = node.local.prepare<City>("SELECT * FROM city WHERE id = ?").get(id);
    */
   get<N>(...args: Given<N>): R | undefined {
     const call = this.#start("local.get", args);
@@ -155,7 +186,13 @@ export class LocalStatement<R extends object = Row> {
     }
   }
 
-  /** Returns all rows. @throws the same errors as `get` */
+  /**
+   * Returns all rows.
+   *
+   * @throws the same errors as `get`
+   * @example
+   * const cities = node.local.prepare<City>("SELECT * FROM city WHERE country = :country").all({ country: "PT" });
+   */
   all<N>(...args: Given<N>): R[] {
     const call = this.#start("local.all", args);
     try {
@@ -169,7 +206,10 @@ export class LocalStatement<R extends object = Row> {
 
   /**
    * Iterates over the rows. Always finish or close the iterator: it holds a snapshot, which makes the node's WAL grow.
+   *
    * @throws the same errors as `get`, including during iteration
+   * @example
+   * for (const city of node.local.prepare<City>("SELECT * FROM city").iterate()) console.log(city.name);
    */
   iterate<N>(...args: Given<N>): IterableIterator<R> {
     const call = this.#start("local.iterate", args);
@@ -183,22 +223,46 @@ export class LocalStatement<R extends object = Row> {
     }
   }
 
-  /** Describes the result columns, like `Statement.columns`. @throws SqlError if a schema change invalidated the statement */
+  /**
+   * Describes the result columns, like `Statement.columns`.
+   *
+   * @throws SqlError if a schema change invalidated the statement
+   * @example
+   * const names = node.local.prepare("SELECT * FROM city").columns().map(({ name }) => name);
+   */
   columns(): ColumnDefinition[] {
     return this.#file.query(() => this.#current().columns());
   }
 
-  /** Returns a copy of the statement that yields only the first column of each row. */
+  /**
+   * Returns a copy of the statement that yields only the first column of each row.
+   *
+   * @throws the same errors as `LocalDatabase.prepare`
+   * @example
+   * const names = node.local.prepare("SELECT name FROM city").pluck().all(); // ["Faro", "Porto"]
+   */
   pluck(): LocalStatement<R> {
     return new LocalStatement<R>(this.#file, this.source, { ...this.#format, pluck: true });
   }
 
-  /** Returns a copy of the statement that yields each row as an array. */
+  /**
+   * Returns a copy of the statement that yields each row as an array.
+   *
+   * @throws the same errors as `LocalDatabase.prepare`
+   * @example
+   * const rows = node.local.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   */
   raw(): LocalStatement<R> {
     return new LocalStatement<R>(this.#file, this.source, { ...this.#format, raw: true });
   }
 
-  /** Returns a copy of the statement that yields integers as bigints. Otherwise, integers above 2^53 lose precision. */
+  /**
+   * Returns a copy of the statement that yields integers as bigints. Otherwise, integers above 2^53 lose precision.
+   *
+   * @throws the same errors as `LocalDatabase.prepare`
+   * @example
+   * const row = node.local.prepare("SELECT 9007199254740993 AS n").safeIntegers().get(); // { n: 9007199254740993n }
+   */
   safeIntegers(): LocalStatement<R> {
     return new LocalStatement<R>(this.#file, this.source, { ...this.#format, safeIntegers: true });
   }

@@ -16,6 +16,14 @@ export interface ClusterFetch {
  *
  * @param cluster a URL or options, as for `connect`
  * @throws BalsaError INVALID_ARGUMENT for an invalid URL, or an invalid or misspelled option
+ * @example
+ * import { createClient } from "@libsql/client";
+ *
+ * const fetch = clusterFetch("balsa://db-1:4001,db-2:4001");
+ * const client = createClient({ url: "http://balsa", fetch });
+ * const { rows } = await client.execute("SELECT * FROM city");
+ * client.close();
+ * await fetch.close();
  */
 export function clusterFetch(cluster: ConnectTarget): ClusterFetch {
   const service = new LibsqlService(toConnectOptions(cluster));

@@ -57,7 +57,10 @@ const EXTERNAL_HISTORY = [
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
  * @throws SqlError with the file and line of the failed statement; that migration is rolled back
- * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read, an applied file has changed, or a pending file is empty
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read, an applied file has changed, or a pending file is empty;
+ *   otherwise the same codes as `db.exec`
+ * @example
+ * await migrate(process.env.DATABASE_URL, "migrations", { onApplied: (name) => console.log(`applied ${name}`) });
  */
 export function migrate(
   database: DatabaseOrUrl,
@@ -95,6 +98,9 @@ async function applyPending(
  *
  * @returns the names of the pending migrations
  * @throws the same errors as `migrate`
+ * @example
+ * const pending = await tryMigrations(db, "migrations");
+ * console.log(`${pending.length} pending migrations would succeed`);
  */
 export function tryMigrations(
   database: DatabaseOrUrl,
@@ -159,6 +165,9 @@ function orphanError({ path }: Migration): SqlError {
  *
  * @returns the names of the recorded migrations
  * @throws the same errors as `migrate`
+ * @example
+ * // The imported database already has this schema.
+ * await recordMigrations(db, "migrations");
  */
 export function recordMigrations(database: DatabaseOrUrl, folder: string): Promise<string[]> {
   return withClient(database, EXAMPLE, (db) => recordPending(db, folder));
@@ -174,7 +183,9 @@ async function recordPending(db: Database, folder: string): Promise<string[]> {
 /**
  * Lists the applied migrations in the order they were applied, followed by the pending ones.
  *
- * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read; DEADLINE_EXCEEDED if the cluster is unavailable
+ * @example
+ * for (const { name, appliedAt } of await migrationStatus(db, "migrations")) console.log(name, appliedAt ?? "pending");
  */
 export function migrationStatus(
   database: DatabaseOrUrl,

@@ -63,7 +63,17 @@ export interface BalsaErrorOptions {
   readonly cause?: unknown;
 }
 
-/** The error for a request that could not be served. */
+/**
+ * The error for a request that could not be served. docs/API.md lists the codes.
+ *
+ * @example
+ * try {
+ *   await db.sql`INSERT INTO city (name) VALUES (${name})`.run();
+ * } catch (error) {
+ *   if (!(error instanceof BalsaError) || error.outcome !== "unknown") throw error;
+ *   // The write may have taken effect, so check before repeating it.
+ * }
+ */
 export class BalsaError extends Error {
   override readonly name = "BalsaError";
   readonly code: BalsaCode;
@@ -81,7 +91,17 @@ export class BalsaError extends Error {
   }
 }
 
-/** The error for a statement that SQLite rejected. No part of the request took effect. */
+/**
+ * The error for a statement that SQLite rejected. No part of the request took effect.
+ *
+ * @example
+ * try {
+ *   await db.sql`INSERT INTO city (name) VALUES (${name})`.run();
+ * } catch (error) {
+ *   if (!(error instanceof SqlError) || error.code !== "SQLITE_CONSTRAINT_UNIQUE") throw error;
+ *   console.log(`${name} already exists`);
+ * }
+ */
 export class SqlError extends Error {
   override readonly name = "SqlError";
   /** SQLite's extended result code by name, e.g. `SQLITE_CONSTRAINT_UNIQUE`. */

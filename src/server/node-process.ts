@@ -41,6 +41,14 @@ export function serveCommand(options: NodeProcessOptions): string[] {
   return ["serve", "--id", `${id}`, "--dir", dir, "--listen", endpoint, ...members, ...args];
 }
 
+/**
+ * A node that runs as a child process. `TestCluster` creates one for each of its nodes.
+ *
+ * @example
+ * const node = cluster.node(2);
+ * await node.kill();
+ * node.start();
+ */
 export class NodeProcess {
   readonly options: NodeProcessOptions;
   #child: ChildProcess | null = null;
@@ -73,13 +81,27 @@ export class NodeProcess {
     return this.#exited;
   }
 
-  /** Allows the parent process to exit while the node is running. The node then stops too. */
+  /**
+   * Allows the parent process to exit while the node is running. The node then stops too.
+   *
+   * @example
+   * cluster.node(2).unref();
+   */
   unref(): void {
     this.#child?.unref();
     (this.#child?.stdin as Socket | undefined)?.unref();
   }
 
-  /** Starts the node unless it is already running. @param more additional flags for this run only */
+  /**
+   * Starts the node unless it is already running. Returns without waiting for it; `exited` reports a failure to start.
+   *
+   * @param more additional flags for this run only
+   * @throws Error if the log file cannot be opened
+   * @example
+   * await cluster.node(2).stop();
+   * cluster.node(2).start(["--log-level", "debug"]);
+   * await cluster.ready();
+   */
   start(more: readonly string[] = []): void {
     if (this.#child !== null) return;
     const { log, env } = this.options;
@@ -111,24 +133,46 @@ export class NodeProcess {
     });
   }
 
+  /**
+   * Sends a signal to the node's process, if it is running.
+   *
+   * @example
+   * cluster.node(2).signal("SIGSTOP"); // pauses the node
+   * cluster.node(2).signal("SIGCONT");
+   */
   signal(signal: NodeJS.Signals): void {
     this.#child?.kill(signal);
   }
 
-  /** Sends SIGKILL and waits for the process to exit. */
+  /**
+   * Sends SIGKILL and waits for the process to exit.
+   *
+   * @example
+   * await cluster.node(2).kill();
+   */
   async kill(): Promise<void> {
     this.signal("SIGKILL");
     await this.exited;
   }
 
-  /** Stops the node gracefully, even if it is paused. */
+  /**
+   * Stops the node gracefully, even if it is paused.
+   *
+   * @example
+   * await cluster.node(2).stop();
+   */
   async stop(): Promise<void> {
     this.signal("SIGCONT");
     this.signal("SIGTERM");
     await this.exited;
   }
 
-  /** Returns the last lines of the node's log file. */
+  /**
+   * Returns the last lines of the node's log file (default 10), or an empty string if there is no such file.
+   *
+   * @example
+   * console.error(cluster.node(2).logTail(50));
+   */
   logTail(lines = 10): string {
     const { log } = this.options;
     try {

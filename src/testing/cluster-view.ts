@@ -56,7 +56,12 @@ export class ClusterView {
   }
 }
 
-/** Returns the node with the highest term among those that report being the leader. */
+/**
+ * Returns the node with the highest term among those that report being the leader. Returns null if there is none.
+ *
+ * @example
+ * const term = leaderOf(await cluster.status())?.term;
+ */
 export function leaderOf(status: ClusterStatus): NodeStatus | null {
   let leader: NodeStatus | null = null;
   for (const { status: node } of status.nodes) {

@@ -63,6 +63,7 @@ const POLL_MS_MAX = 50;
  */
 export let networkOf: (cluster: TestCluster) => Network;
 
+/** A cluster of real node processes for tests. Use `TestCluster.start` to create one. */
 export class TestCluster {
   static {
     networkOf = (cluster) => cluster.#links("networkOf");
@@ -226,7 +227,14 @@ export class TestCluster {
     return missing.length + others.length + added.length > 0;
   }
 
-  /** Adds a node with a new ID, and resolves when it has become a voter. */
+  /**
+   * Adds a node with a new ID, and resolves when it has become a voter.
+   *
+   * @throws Error if there is no leader, or the node does not become a voter, within 30 s
+   * @throws BalsaError as for `ClusterAdmin.changeMembers`
+   * @example
+   * const { id, endpoint } = await cluster.add();
+   */
   add(): Promise<NodeProcess> {
     return this.#inTurn(async () => {
       const id = this.nodes.length + 1;
@@ -249,7 +257,15 @@ export class TestCluster {
     });
   }
 
-  /** Removes a node from the cluster and stops its process. @throws RangeError if there is no such node */
+  /**
+   * Removes a node from the cluster and stops its process.
+   *
+   * @throws RangeError if there is no such node
+   * @throws Error if there is no leader within 30 s
+   * @throws BalsaError as for `ClusterAdmin.changeMembers`
+   * @example
+   * await cluster.remove(3);
+   */
   remove(id: number): Promise<void> {
     return this.#inTurn(async () => {
       this.#check(id);
@@ -276,7 +292,14 @@ export class TestCluster {
     return result;
   }
 
-  /** Waits until a node is a connected voter. */
+  /**
+   * Waits until a node is a connected voter.
+   *
+   * @throws Error with the nodes' logs after `limitMs` (default 30,000)
+   * @example
+   * cluster.node(2).start();
+   * await cluster.voter(2);
+   */
   async voter(id: number, limitMs = READY_MS_MAX): Promise<void> {
     await this.until(`node ${id} did not become a voter`, limitMs, async () => {
       const { members } = await this.admin.leader();
@@ -300,14 +323,26 @@ export class TestCluster {
     return formatUrl(this.endpoints, this.#tls().tls);
   }
 
-  /** @throws RangeError if there is no such node */
+  /**
+   * Returns the process of the node with the given ID. IDs start at 1.
+   *
+   * @throws RangeError if there is no such node
+   * @example
+   * await cluster.node(2).kill();
+   */
   node(id: number): NodeProcess {
     const node = this.nodes[id - 1];
     if (node === undefined) throw new RangeError(`no node ${id}`);
     return node;
   }
 
-  /** Creates a client, which connects to all nodes by default. `stop()` closes it. */
+  /**
+   * Creates a client, which connects to all nodes by default. `stop()` closes it.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid or unknown
+   * @example
+   * const db = cluster.connect({ consistency: "session" });
+   */
   connect({ repeatTransactions = false, ...options }: TestConnectOptions = {}): Database {
     const all = { endpoints: this.endpoints, ...this.#tls(), ...definedOf(options) };
     const db = repeatTransactions ? connectRepeating(all) : connect(all);
@@ -321,11 +356,24 @@ export class TestCluster {
       : {};
   }
 
-  /** Connects a client to one node only. */
+  /**
+   * Connects a client to one node only.
+   *
+   * @throws RangeError if there is no such node
+   * @example
+   * const cities = await cluster.connectTo(2).with({ consistency: "stale" }).sql`SELECT * FROM city`.all();
+   */
   connectTo(id: number): Database {
     return this.connect({ endpoints: [this.node(id).endpoint], discover: false });
   }
 
+  /**
+   * Returns the status of every node, like `db.status`. Nodes that do not respond within 2 s are listed with their error.
+   *
+   * @throws Error if the cluster is stopped
+   * @example
+   * const { nodes, problems } = await cluster.status();
+   */
   async status(): Promise<ClusterStatus> {
     return this.#ownClient(this.endpoints).status({ deadlineMs: 2_000 });
   }
@@ -339,13 +387,27 @@ export class TestCluster {
     return db;
   }
 
-  /** Waits until all running members that can reach the leader follow it, and returns the leader. */
+  /**
+   * Waits until all running members that can reach the leader follow it, and returns the leader.
+   *
+   * @throws Error with the nodes' logs after `limitMs` (default 30,000), or immediately if no node could start
+   * @example
+   * await cluster.killLeader();
+   * const leader = await cluster.ready();
+   */
   async ready(limitMs = READY_MS_MAX): Promise<NodeProcess> {
     const { id } = await this.#untilLeader("no leader was elected", limitMs, "followedLeader");
     return this.node(id);
   }
 
-  /** Waits for a leader that can reach a majority. */
+  /**
+   * Waits for a leader that can reach a majority.
+   *
+   * @throws Error as for `ready`
+   * @example
+   * const { id } = await cluster.leader();
+   * await cluster.partition([[id]]);
+   */
   async leader(limitMs = READY_MS_MAX): Promise<NodeProcess> {
     const { id } = await this.#untilLeader("no leader was found", limitMs, "leader");
     return this.node(id);
@@ -388,6 +450,9 @@ export class TestCluster {
    *
    * @throws RangeError if an ID is unknown or appears twice
    * @throws TypeError if `groups` is not an array of arrays
+   * @example
+   * await cluster.partition([[1], [2, 3]]);
+   * const leader = await cluster.ready(); // node 2 or 3
    */
   async partition(groups: readonly (readonly number[])[]): Promise<void> {
     if (!Array.isArray(groups) || !groups.every(Array.isArray)) {
@@ -420,6 +485,8 @@ export class TestCluster {
    *
    * @throws RangeError if there is no such node
    * @throws BalsaError INVALID_ARGUMENT for an unknown option
+   * @example
+   * await cluster.cut({ from: 1, to: 2 });
    */
   async cut(link: LinkOptions): Promise<void> {
     checkNames("cut", link, LINK_NAMES);
@@ -431,6 +498,8 @@ export class TestCluster {
    *
    * @throws RangeError if there is no such node
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+   * @example
+   * await cluster.slow({ to: 3, delayMs: 200 });
    */
   async slow(options: SlowOptions): Promise<void> {
     checkSlow(options);
@@ -438,7 +507,14 @@ export class TestCluster {
     await this.#change("slow", link, { delayMs, stallChance });
   }
 
-  /** Undoes `partition`, `cut` and `slow`, and delivers the traffic that was held back. */
+  /**
+   * Undoes `partition`, `cut` and `slow`, and delivers the traffic that was held back.
+   *
+   * @example
+   * await cluster.partition([[1], [2, 3]]);
+   * await db.transaction(transfer);
+   * await cluster.heal();
+   */
   async heal(): Promise<void> {
     this.#isApart = () => false;
     await this.#setup.network?.heal();
@@ -464,14 +540,29 @@ export class TestCluster {
     throw new RangeError(`there is no node ${inspect(id)}: the nodes are ${ids}`);
   }
 
-  /** Kills the leader's process, and returns it. */
+  /**
+   * Kills the leader's process, and returns it.
+   *
+   * @throws Error if there is no leader within 30 s
+   * @example
+   * const killed = await cluster.killLeader();
+   * await cluster.ready();
+   * killed.start();
+   */
   async killLeader(): Promise<NodeProcess> {
     const leader = await this.leader();
     await leader.kill();
     return leader;
   }
 
-  /** Waits until all members have applied the whole log, except those that the test has stopped, paused or cut off. */
+  /**
+   * Waits until all members have applied the whole log, except those that the test has stopped, paused or cut off.
+   *
+   * @throws Error with the nodes' logs after `limitMs` (default 30,000)
+   * @example
+   * await cluster.heal();
+   * await cluster.caughtUp();
+   */
   async caughtUp(limitMs = READY_MS_MAX): Promise<void> {
     await this.until("the nodes did not catch up", limitMs, async () => {
       return (await this.#view()).isCaughtUp || null;
@@ -483,6 +574,9 @@ export class TestCluster {
    * are starting.
    *
    * @throws Error listing the tables that differ, or if a member is stopped, paused or partitioned
+   * @example
+   * await cluster.heal();
+   * await cluster.assertIdentical();
    */
   async assertIdentical(): Promise<void> {
     if (this.#setup.network?.isCut === true) {
@@ -503,7 +597,16 @@ export class TestCluster {
     throw new Error(`the nodes differ\n${differing.map(differenceText).join("\n")}`);
   }
 
-  /** Polls until `ask` returns a value. @throws Error with the tail of each node's log after `limitMs` */
+  /**
+   * Polls until `ask` resolves with a value other than null, and returns that value. Rejections count as null.
+   *
+   * @param failure the start of the error message
+   * @throws Error with the nodes' logs after `limitMs`
+   * @example
+   * const city = await cluster.until("the city was not imported", 10_000, async () => {
+   *   return (await db.sql<City>`SELECT * FROM city WHERE id = ${id}`.get()) ?? null;
+   * });
+   */
   async until<T>(failure: string, limitMs: number, ask: () => Promise<T | null>): Promise<T> {
     const end = performance.now() + limitMs;
     let last: unknown;
@@ -521,17 +624,35 @@ export class TestCluster {
     throw new Error(`${failure} within ${limitMs / 1000} s\n${this.logTail()}`, { cause: last });
   }
 
-  /** Returns the last lines of each node's log. */
+  /**
+   * Returns the last lines of each node's log (default 10).
+   *
+   * @example
+   * console.error(cluster.logTail(50));
+   */
   logTail(lines = 10): string {
     return this.nodes.map((node) => `--- node ${node.id}\n${node.logTail(lines)}`).join("\n");
   }
 
-  /** Stops the nodes cleanly, and keeps their files. */
+  /**
+   * Stops the nodes cleanly, and keeps their files.
+   *
+   * @example
+   * await cluster.stopNodes();
+   * for (const node of cluster.nodes) node.start();
+   * await cluster.ready();
+   */
   async stopNodes(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.stop()));
   }
 
-  /** Stops everything and removes the temporary directory. */
+  /**
+   * Closes the clients, kills the nodes and removes the temporary directory.
+   *
+   * @example
+   * const cluster = await TestCluster.start();
+   * await migrate(cluster.url, "migrations").finally(() => cluster.stop());
+   */
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#requests.release();

@@ -55,6 +55,11 @@ export function recordingOf(db: Database): Recording | undefined {
 /**
  * Wraps a client so that its operations are recorded for `assertNoStaleReads`. Pass the result to your service instead of `db`.
  * At most 500,000 operations are recorded, and blob operations are not included.
+ *
+ * @example
+ * const db = record(cluster.connect());
+ * await db.transaction(transfer);
+ * assertNoStaleReads(db);
  */
 export function record(db: Database): Database {
   return recordedDatabase(db, recordingOf(db) ?? new Recording());

@@ -22,6 +22,12 @@ interface Violation {
  *
  * @throws Error listing the offending operations and their times
  * @throws TypeError if no database is given, or if one was not returned by `record`
+ * @example
+ * const writer = record(cluster.connect());
+ * const reader = record(cluster.connect());
+ * await writer.sql`INSERT INTO city (name) VALUES ('Faro')`.run();
+ * await reader.sql`SELECT * FROM city`.all();
+ * assertNoStaleReads(writer, reader);
  */
 export function assertNoStaleReads(...databases: readonly [Database, ...Database[]]): void {
   if (databases.length === 0) {

@@ -53,7 +53,17 @@ export type DrizzleOptions<T extends Tables> = Omit<DrizzleConfig<T>, "cache">;
 /** Options for a Drizzle transaction. `behavior` is ignored: write transactions are always "immediate". */
 export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTransactionConfig {}
 
-/** The transaction object passed to the callback of `transaction`. */
+/**
+ * The transaction object passed to the callback of `transaction`.
+ *
+ * @example
+ * import { sql } from "drizzle-orm";
+ *
+ * await drizzle(db).transaction(async (tx) => {
+ *   const { changes } = await tx.run(sql`DELETE FROM city WHERE name = ${name}`);
+ *   if (changes > 1) tx.rollback(); // throws TransactionRollbackError
+ * });
+ */
 export class DrizzleTransaction<T extends Tables = Record<string, never>> extends SQLiteTransaction<
   "async",
   RunResult,
@@ -71,7 +81,7 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
   readonly $client: Database;
   readonly #session: Session<T>;
 
-  /** Use `drizzle` to create an instance. */
+  /** Use `drizzle` to create an instance. @internal */
   constructor(client: Database, parts: Parts<T>) {
     // Drizzle's column mappers expect numbers: a timestamp, for example, cannot be a bigint.
     const session = new Session(
@@ -83,7 +93,17 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
     this.#session = session;
   }
 
-  /** Executes the queries atomically in one round trip, and returns one result per query. */
+  /**
+   * Executes the queries atomically in one round trip, and returns one result per query.
+   *
+   * @throws DrizzleQueryError with the `SqlError` or `BalsaError` of `db.batch` as its `cause`, and the same `code`
+   * @example
+   * import { sqliteTable, text } from "drizzle-orm/sqlite-core";
+   *
+   * const city = sqliteTable("city", { name: text() });
+   * const orm = drizzle(db);
+   * const [, cities] = await orm.batch([orm.insert(city).values({ name: "Faro" }), orm.select().from(city)]);
+   */
   batch<U extends BatchItem<"sqlite">, Q extends Readonly<[U, ...U[]]>>(
     queries: Q,
   ): Promise<BatchResponse<Q>> {
@@ -91,7 +111,21 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
     return this.#session.batch(prepared) as Promise<BatchResponse<Q>>;
   }
 
-  /** Runs the callback in a transaction. Accepts the same options as `db.transaction`. */
+  /**
+   * Runs the callback in a transaction. Accepts the same options as `db.transaction`.
+   *
+   * @throws the same errors as `db.transaction`, and any error that the callback throws
+   * @example
+   * import { sql } from "drizzle-orm";
+   *
+   * await drizzle(db).transaction(
+   *   async (tx) => {
+   *     await tx.run(sql`DELETE FROM street WHERE city = ${id}`);
+   *     await tx.run(sql`DELETE FROM city WHERE id = ${id}`);
+   *   },
+   *   { retries: 3 },
+   * );
+   */
   override transaction<R>(
     run: (tx: DrizzleTransaction<T>) => Promise<R>,
     options?: DrizzleTransactionOptions,

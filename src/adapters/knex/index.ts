@@ -58,13 +58,19 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
   ) => Knex.Client & SqliteMembers);
 
 /**
- * Creates a Knex client class that connects to a Balsa cluster, for use as `knex({ client: knexClient(db) })`.
+ * Creates a Knex client class that connects to a Balsa cluster.
  *
  * There is no pool: each query or transaction gets a logical connection, and all of them share the network connections of `db`.
  * The class has no instance fields, because Knex also creates clients from the prototype without calling the constructor.
  *
  * @param database a connection URL, or a client from `connect`. Knex's `destroy` closes it.
  * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client
+ * @example
+ * import knex from "knex";
+ *
+ * const sql = knex({ client: knexClient(process.env.DATABASE_URL) });
+ * const cities = await sql("city").where({ country: "PT" });
+ * await sql.destroy();
  */
 export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
   const db = toDatabase(database, 'knexClient("balsa://127.0.0.1:4001")');

@@ -29,7 +29,15 @@ export interface BalsaDialectConfig {
   readonly database: DatabaseOrUrl;
 }
 
-/** A Kysely dialect that connects to a Balsa cluster. */
+/**
+ * A Kysely dialect that connects to a Balsa cluster.
+ *
+ * @example
+ * import { Kysely } from "kysely";
+ *
+ * const db = new Kysely<{ city: City }>({ dialect: new BalsaDialect({ database: process.env.DATABASE_URL }) });
+ * const cities = await db.selectFrom("city").selectAll().execute();
+ */
 export class BalsaDialect implements Dialect {
   readonly #database: Database;
 
@@ -41,18 +49,22 @@ export class BalsaDialect implements Dialect {
     checkNames("BalsaDialect", config, ["database"]);
   }
 
+  /** Called by Kysely. @internal */
   createAdapter(): SqliteAdapter {
     return new BalsaAdapter(this.#database);
   }
 
+  /** Called by Kysely. @internal */
   createDriver(): Driver {
     return new BalsaDriver(this.#database);
   }
 
+  /** Called by Kysely. @internal */
   createIntrospector(db: ConstructorParameters<typeof SqliteIntrospector>[0]): SqliteIntrospector {
     return new SqliteIntrospector(db);
   }
 
+  /** Called by Kysely. @internal */
   createQueryCompiler(): SqliteQueryCompiler {
     return new SqliteQueryCompiler();
   }

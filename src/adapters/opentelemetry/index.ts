@@ -45,7 +45,14 @@ export class BalsaInstrumentation {
     this.setConfig(config);
   }
 
-  /** Replaces all options. @throws BalsaError INVALID_ARGUMENT if an option is invalid or unknown */
+  /**
+   * Replaces all options. Omitted options revert to their defaults.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid or unknown
+   * @example
+   * const instrumentation = new BalsaInstrumentation();
+   * instrumentation.setConfig({ ...instrumentation.getConfig(), captureValues: true });
+   */
   setConfig(config: BalsaInstrumentationConfig): void {
     checkNames("BalsaInstrumentation", config, ["enabled", "captureValues"]);
     const { enabled = true, captureValues = false } = config;
@@ -57,12 +64,23 @@ export class BalsaInstrumentation {
     else this.disable();
   }
 
-  /** Returns the current options. */
+  /**
+   * Returns the current options.
+   *
+   * @example
+   * const { enabled, captureValues } = new BalsaInstrumentation().getConfig(); // true, false
+   */
   getConfig(): BalsaInstrumentationConfig {
     return { enabled: this.#unsubscribe.length > 0, captureValues: this.#captureValues };
   }
 
-  /** Starts creating spans. */
+  /**
+   * Starts creating spans.
+   *
+   * @example
+   * const instrumentation = new BalsaInstrumentation({ enabled: false });
+   * process.once("SIGUSR2", () => instrumentation.enable());
+   */
   enable(): void {
     if (this.#unsubscribe.length > 0) return;
     this.#unsubscribe = [
@@ -72,17 +90,31 @@ export class BalsaInstrumentation {
     ];
   }
 
-  /** Stops creating spans. The spans of calls still in progress are not exported. */
+  /**
+   * Stops creating spans. The spans of calls still in progress are not exported.
+   *
+   * @example
+   * const instrumentation = new BalsaInstrumentation();
+   * await db.sql`SELECT count(*) FROM city`.get();
+   * instrumentation.disable();
+   */
   disable(): void {
     for (const unsubscribe of this.#unsubscribe.splice(0)) unsubscribe();
   }
 
-  /** Uses this provider instead of the global one. */
+  /**
+   * Uses the given tracer provider instead of the global one.
+   *
+   * @example
+   * import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+   *
+   * new BalsaInstrumentation().setTracerProvider(new NodeTracerProvider());
+   */
   setTracerProvider(provider: TracerProvider): void {
     this.#tracer = provider.getTracer(this.instrumentationName, this.instrumentationVersion);
   }
 
-  /** Does nothing, because this instrumentation records no metrics. The SDK requires the method. */
+  /** Does nothing, because this instrumentation records no metrics. The SDK requires the method. @internal */
   setMeterProvider(_provider: unknown): void {}
 
   #start(call: CallMessage): void {

@@ -67,7 +67,7 @@ export class PrismaBalsa {
     this.#format = timestampFormat;
   }
 
-  /** Opens a connection. Prisma calls this before the first query, and again after `$disconnect`. */
+  /** Opens a connection. Prisma calls this before the first query, and again after `$disconnect`. @internal */
   async connect(): Promise<PrismaConnection> {
     return new PrismaConnection(connect(this.#cluster).with({ integers: "bigint" }), this.#format);
   }

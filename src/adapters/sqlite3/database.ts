@@ -83,36 +83,75 @@ export class Database extends EventEmitter {
     return this.#connection instanceof Sqlite3Connection;
   }
 
-  /** Compiles a statement and binds any parameters. Compilation errors are passed to the callback. */
+  /**
+   * Compiles a statement and binds any parameters. Compilation errors are passed to the callback.
+   *
+   * @throws TypeError if `sql` is not a string
+   * @example
+   * const insert = new Database("app.db").prepare("INSERT INTO city (name) VALUES (?)");
+   * insert.run("Faro").run("Porto").finalize();
+   */
   prepare(sql: string, ...args: CallArguments<RunCallback>): Statement {
     return new Statement(this.#owner, sql, args);
   }
 
-  /** Executes a statement. See `Statement.run`. */
+  /**
+   * Executes a statement. See `Statement.run`.
+   *
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @example
+   * new Database("app.db").run("DELETE FROM city WHERE id = ?", id, function (error) {
+   *   console.log(error ?? this.changes);
+   * });
+   */
   run(sql: string, ...args: CallArguments<RunCallback>): this {
     new Statement(this.#owner, sql).run(...args);
     return this;
   }
 
-  /** Fetches the first row of a query. See `Statement.get`. */
+  /**
+   * Fetches the first row of a query. See `Statement.get`.
+   *
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @example
+   * new Database("app.db").get<City>("SELECT * FROM city WHERE id = ?", id, (error, city) => console.log(error ?? city));
+   */
   get<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T | undefined>>): this {
     new Statement(this.#owner, sql).get(...args);
     return this;
   }
 
-  /** Fetches all rows of a query. See `Statement.all`. */
+  /**
+   * Fetches all rows of a query. See `Statement.all`.
+   *
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @example
+   * new Database("app.db").all<City>("SELECT * FROM city", (error, cities) => console.log(error ?? cities));
+   */
   all<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T[]>>): this {
     new Statement(this.#owner, sql).all(...args);
     return this;
   }
 
-  /** Calls the callback for each row of a query. See `Statement.each`. */
+  /**
+   * Calls the callback for each row of a query. See `Statement.each`.
+   *
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @example
+   * new Database("app.db").each<City>("SELECT * FROM city", (error, city) => console.log(error ?? city.name));
+   */
   each<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T>>): this {
     new Statement(this.#owner, sql).each(...args);
     return this;
   }
 
-  /** Fetches the rows of a query as an object keyed by the first column. See `Statement.map`. */
+  /**
+   * Fetches the rows of a query as an object keyed by the first column. See `Statement.map`.
+   *
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @example
+   * new Database("app.db").map<string>("SELECT id, name FROM city", (error, names) => console.log(error ?? names[id]));
+   */
   map<T = unknown>(sql: string, ...args: CallArguments<ResultCallback<Record<string, T>>>): this {
     new Statement(this.#owner, sql).map(...args);
     return this;
@@ -121,29 +160,65 @@ export class Database extends EventEmitter {
   /**
    * Executes a script one statement at a time, stopping at the first error. Earlier statements are not rolled back.
    * A script that creates a temporary table or view runs atomically instead, and the table or view lasts until the script ends.
+   *
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @example
+   * new Database("app.db").exec("CREATE TABLE city (name TEXT); CREATE INDEX city_name ON city (name)", (error) => {
+   *   if (error) console.error(error);
+   * });
    */
   exec(sql: string, callback?: DoneCallback): this {
     if (typeof sql !== "string") throw new TypeError("Argument 0 must be a string");
     return this.#exclusive(callback, () => this.#requireOpen().exec(sql));
   }
 
-  /** Makes each call wait for all earlier calls, including those their callbacks make. Applies within `run`, or from now on. */
+  /**
+   * Makes each call wait for all earlier calls, including those their callbacks make. Applies within `run`, or from now on.
+   *
+   * @example
+   * const db = new Database("app.db");
+   * db.serialize(() => {
+   *   db.run("CREATE TABLE city (name TEXT)");
+   *   db.run("INSERT INTO city (name) VALUES (?)", "Faro");
+   * });
+   */
   serialize(run?: (this: Database) => void): this {
     return this.#withMode(true, run);
   }
 
-  /** Turns off serialized mode within `run`, or from now on. Statements still execute one at a time. */
+  /**
+   * Turns off serialized mode within `run`, or from now on. Statements still execute one at a time.
+   *
+   * @example
+   * const db = new Database("app.db").serialize();
+   * db.parallelize(() => {
+   *   db.get("SELECT count(*) FROM city", console.log);
+   *   db.get("SELECT count(*) FROM street", console.log);
+   * });
+   */
   parallelize(run?: (this: Database) => void): this {
     return this.#withMode(false, run);
   }
 
-  /** Calls the callback once all earlier calls have finished. */
+  /**
+   * Calls the callback once all earlier calls have finished.
+   *
+   * @example
+   * new Database("app.db").run("DELETE FROM city").wait(() => console.log("finished"));
+   */
   wait(callback?: DoneCallback): this {
     this.#scheduler.schedule(() => respond(this, callback, null), true);
     return this;
   }
 
-  /** Closes the database once all earlier calls have finished, rolling back any open transaction. */
+  /**
+   * Closes the database once all earlier calls have finished, rolling back any open transaction. The callback receives
+   * SQLITE_MISUSE if the database is already closed.
+   *
+   * @example
+   * const db = new Database("app.db");
+   * db.close((error) => console.log(error ?? "closed"));
+   */
   close(callback?: DoneCallback): this {
     const close = () => {
       const connection = this.#requireOpen();
@@ -157,25 +232,46 @@ export class Database extends EventEmitter {
    * Accepts and ignores `busyTimeout`, `trace` and `profile`. A write waits for other writes until its `deadlineMs` expires.
    *
    * @throws BalsaError REFUSED for any other option
+   * @example
+   * new Database("app.db").configure("busyTimeout", 5_000);
    */
   configure(option: string, ..._values: unknown[]): this {
     if (["busyTimeout", "trace", "profile"].includes(option)) return this;
     throw unsupported(`configure("${option}")`, "pass the options of connect() to useCluster()");
   }
 
-  /** Not supported: always fails with REFUSED. */
+  /**
+   * Always passes a REFUSED error to the callback. To load an extension, start the nodes with `--extension`.
+   *
+   * @example
+   * new Database("app.db").loadExtension("vec0", (error) => console.error(error?.message));
+   */
   loadExtension(_path: string, callback?: DoneCallback): this {
     return this.#exclusive(callback, () => {
       throw unsupported("loadExtension()", "start the nodes with --extension");
     });
   }
 
-  /** Not supported. @throws BalsaError REFUSED */
+  /**
+   * Always throws, because a cluster has no local file to copy. Use the `balsa export` command instead.
+   *
+   * @throws BalsaError REFUSED
+   * @example
+   * import assert from "node:assert";
+   *
+   * assert.throws(() => new Database("app.db").backup(), { code: "REFUSED" });
+   */
   backup(): never {
     throw unsupported("backup()", "use the balsa export command");
   }
 
-  /** Not supported. @throws BalsaError REFUSED */
+  /**
+   * Always throws, because this driver cannot interrupt statements. Limit their duration instead.
+   *
+   * @throws BalsaError REFUSED
+   * @example
+   * useCluster("app.db", { endpoints: ["127.0.0.1:4001"], deadlineMs: 2_000 });
+   */
   interrupt(): never {
     throw unsupported("interrupt()", "pass deadlineMs to useCluster()");
   }

@@ -46,7 +46,12 @@ export class Statement extends EventEmitter {
   /** The remaining rows, for subsequent calls to `get`. */
   #cursor: Iterator<Row, undefined> | null = null;
 
-  /** Use `db.prepare` to create an instance. @param prepared its arguments; if given, the statement is compiled immediately */
+  /**
+   * Use `db.prepare` to create an instance.
+   *
+   * @param prepared its arguments; if given, the statement is compiled immediately
+   * @internal
+   */
   constructor(owner: StatementOwner, sql: string, prepared?: unknown[]) {
     super();
     if (typeof sql !== "string") throw new TypeError("SQL query expected");
@@ -71,7 +76,13 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Sets the parameters for later calls. */
+  /**
+   * Sets the parameters for later calls. The callback receives SQLITE_RANGE if the statement has no such parameter.
+   *
+   * @example
+   * const byId = new Database("app.db").prepare("SELECT * FROM city WHERE id = ?");
+   * byId.bind(id).get((error, city) => console.log(error ?? city));
+   */
   bind(...args: CallArguments<RunCallback>): this {
     return this.#bindAndCall(args, async () => {
       this.#parsed.values(this.#bindings);
@@ -79,7 +90,15 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Executes the statement and sets `lastID` and `changes`. */
+  /**
+   * Executes the statement and sets `lastID` and `changes`. Errors are passed to the callback.
+   *
+   * @example
+   * const insert = new Database("app.db").prepare("INSERT INTO city (name) VALUES (?)");
+   * insert.run("Faro", function (error) {
+   *   console.log(error ?? this.lastID);
+   * });
+   */
   run(...args: CallArguments<RunCallback>): this {
     return this.#bindAndCall(args, async (connection) => {
       await this.#execute(connection);
@@ -89,7 +108,14 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Fetches the first row, if any. Each further call without parameters fetches the next row, until `reset` is called. */
+  /**
+   * Fetches the first row, if any. Each further call without parameters fetches the next row, until `reset` is called. Errors are
+   * passed to the callback.
+   *
+   * @example
+   * const byId = new Database("app.db").prepare("SELECT * FROM city WHERE id = ?");
+   * byId.get<City>(id, (error, city) => console.log(error ?? city?.name));
+   */
   get<T = Row>(...args: CallArguments<ResultCallback<T | undefined>>): this {
     return this.#bindAndCall(args, async (connection) => {
       this.#cursor ??= (await this.#execute(connection)).values();
@@ -98,12 +124,25 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Fetches all rows. */
+  /**
+   * Fetches all rows. Errors are passed to the callback.
+   *
+   * @example
+   * const byCountry = new Database("app.db").prepare("SELECT * FROM city WHERE country = ?");
+   * byCountry.all<City>("PT", (error, cities) => console.log(error ?? cities));
+   */
   all<T = Row>(...args: CallArguments<ResultCallback<T[]>>): this {
     return this.#bindAndCall(args, async (connection) => [await this.#execute(connection)]);
   }
 
-  /** Fetches an object keyed by the first column. Its values are the second column, or whole rows if there are more columns. */
+  /**
+   * Fetches an object keyed by the first column. Its values are the second column, or whole rows if there are more columns.
+   * Errors are passed to the callback.
+   *
+   * @example
+   * const byCountry = new Database("app.db").prepare("SELECT id, name FROM city WHERE country = ?");
+   * byCountry.map<string>("PT", (error, names) => console.log(error ?? names[id]));
+   */
   map<T = unknown>(...args: CallArguments<ResultCallback<Record<string, T>>>): this {
     return this.#bindAndCall(args, async (connection) => {
       const entries = (await this.#execute(connection)).map((row) => {
@@ -114,7 +153,14 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Calls the callback for each row. An optional second callback receives the row count at the end. */
+  /**
+   * Calls the callback for each row. An optional second callback receives the row count at the end. Errors are passed to the
+   * callbacks.
+   *
+   * @example
+   * const byCountry = new Database("app.db").prepare("SELECT * FROM city WHERE country = ?");
+   * byCountry.each<City>("PT", (error, city) => console.log(error ?? city.name));
+   */
   each<T = Row>(...args: CallArguments<ResultCallback<T>>): this {
     const last = popCallback(args);
     const first = last && popCallback(args);
@@ -136,7 +182,13 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Makes the next `get` start from the first row. */
+  /**
+   * Makes the next `get` start from the first row.
+   *
+   * @example
+   * const cities = new Database("app.db").prepare("SELECT * FROM city ORDER BY name");
+   * cities.get(console.log).reset().get(console.log); // prints the first row twice
+   */
   reset(callback?: RunCallback): this {
     return this.#call(callback, async () => {
       this.#cursor = null;
@@ -144,7 +196,13 @@ export class Statement extends EventEmitter {
     });
   }
 
-  /** Finalizes the statement after its pending calls. Later calls fail with SQLITE_MISUSE. Returns the database. */
+  /**
+   * Finalizes the statement after its pending calls. Later calls fail with SQLITE_MISUSE. Returns the database.
+   *
+   * @example
+   * const insert = new Database("app.db").prepare("INSERT INTO city (name) VALUES (?)");
+   * insert.run("Faro").finalize(() => console.log("finished"));
+   */
   finalize(callback?: (this: Statement, error?: Error) => void): EventEmitter {
     this.#enqueue(async () => {
       this.#failure = driverError("MISUSE", "Statement is already finalized");
