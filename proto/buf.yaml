@@ -8,7 +8,7 @@ lint:
     # Where an enum has a natural default, such as CONSISTENCY_LINEARIZABLE, that default is its zero value.
     - ENUM_ZERO_VALUE_SUFFIX
   ignore_only:
-    # Connect streams frames of many requests and responses, so its messages are called frames.
+    # Connect streams batches of requests and responses, so its messages are named frames.
     RPC_REQUEST_STANDARD_NAME:
       - balsa/v1/sql.proto
     RPC_RESPONSE_STANDARD_NAME:

@@ -1,6 +1,6 @@
 /**
  * Prints the codecs. protobufjs generates each encoder and decoder; this file adapts their source text to the message types
- * of declarations.ts. An adaptation that no longer matches, after an update of protobufjs, fails the generation.
+ * in declarations.ts. If an adaptation no longer matches after a protobufjs update, code generation fails.
  */
 
 import protobuf from "protobufjs";
@@ -18,7 +18,7 @@ import {
   valuesOf,
 } from "./schema.ts";
 
-/** Enums that decode an unknown number as this value. For all others an unknown number is malformed. */
+/** The value that each of these enums uses for an unknown number. All other enums reject unknown numbers as malformed. */
 const FALLBACKS: { readonly [name: string]: string } = { Outcome: "unknown" };
 
 const DEFAULTS: { readonly [type: string]: string } = {
@@ -34,7 +34,7 @@ import type * as messages from "./messages.ts";
 import * as tags from "./tags.ts";
 
 // Replacements for the names that protobufjs provides to its generated code.
-const RangeError = () => malformed("a field longer than its message");
+const RangeError = () => malformed("a field is longer than its message");
 const Error = malformed;
 const Reader = { recursionLimit: 100 };
 const util = { recursionLimit: 100, emptyObject: {}, makeProp() {} };
@@ -58,7 +58,7 @@ class Source {
   }
 
   replace(search: string, replacement: string): void {
-    if (!this.text.includes(search)) throw new Error(`no ${search} in ${this.text}`);
+    if (!this.text.includes(search)) throw new Error(`cannot find ${search} in ${this.text}`);
     this.text = this.text.replaceAll(search, () => replacement);
   }
 }
@@ -78,7 +78,7 @@ function encoderOf(type: protobuf.Type): string {
     } else if (resolvedType instanceof protobuf.Type) {
       const at = repeated ? "[i]" : "";
       const writer = `w.uint32(${tagOf(field)})`;
-      // With the size of its payloads in advance, the writer need not move a large message to insert its length.
+      // Knowing the payload size in advance saves the writer from moving a large message to insert its length.
       const payloads = resolvedType.fieldsArray.filter((each) => {
         return each.bytes && !each.repeated && !oneofOf(each) && !mayBeUndefined(each);
       });
@@ -106,7 +106,7 @@ function isWritten(field: protobuf.Field): string {
 function decoderOf(type: protobuf.Type): string {
   const source = new Source(protobuf.decoder(type));
   source.replace("if(!(r instanceof Reader))\nr=Reader.create(r)\n", "");
-  // A plain object with all fields, so that it can be spread, and all messages of a type have one shape in V8.
+  // Use a plain object with all fields set, so that it can be spread and all messages of a type share one V8 shape.
   const properties = type.fieldsArray.map((field) => {
     return `${oneofOf(field) ?? field.name}:${defaultOf(field)}`;
   });

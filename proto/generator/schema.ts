@@ -68,7 +68,7 @@ export function nameOf({ name, parent }: protobuf.ReflectionObject): string {
   return parent instanceof protobuf.Type ? `${parent.name}${name}` : name;
 }
 
-/** Declarations whose name belongs to a hand-written type in src/model or src/ports. */
+/** Declarations whose names clash with hand-written types in src/model or src/ports. */
 const SHADOWED: ReadonlySet<string> = new Set([
   "ConnectionState",
   "Consistency",
@@ -98,20 +98,20 @@ export function mayBeUndefined(field: protobuf.Field): boolean {
   return isDeclaredOptional(field) || field.resolvedType instanceof protobuf.Type;
 }
 
-/** The name of the `oneof` that the field is a member of; null if there is none. */
+/** Returns the name of the `oneof` that contains the field, or null if there is none. */
 export function oneofOf(field: protobuf.Field): string | null {
   return isDeclaredOptional(field) ? null : (field.partOf?.name ?? null);
 }
 
 /**
- * Whether the fields of a `oneof` member are next to its `kind`, as in `{ kind: "fetch", chunks }`. Other members have a
- * property of their own, as in `{ kind: "ping", ping }`.
+ * Whether the fields of a `oneof` member are inlined next to its `kind`, as in `{ kind: "fetch", chunks }`. Other members are
+ * nested under their own property, as in `{ kind: "ping", ping }`.
  */
 export function isInlined(member: protobuf.Field): boolean {
   return /(Request|Response|Action)$/.test(member.type);
 }
 
-/** An enum's values in camel case and without its prefix, indexed by number. Null for UNSPECIFIED, which is invalid. */
+/** Returns an enum's values in camel case without the prefix, indexed by number. UNSPECIFIED is invalid and maps to null. */
 export function valuesOf(type: protobuf.Enum): (string | null)[] {
   const prefix = `${constantCase(type.name)}_`;
   const names = Array.from<string | null>({ length: Math.max(...Object.values(type.values)) + 1 });

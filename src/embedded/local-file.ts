@@ -255,7 +255,7 @@ function indexOf({ database }: Connection): number {
 /** Validates a statement with the same rules as a node's readers. */
 function checkStatement(sql: string): ReadingText {
   if (typeof sql !== "string") {
-    throw new BalsaError("INVALID_ARGUMENT", `a statement is text, not ${typeof sql}`);
+    throw new BalsaError("INVALID_ARGUMENT", `a statement must be a string, not ${typeof sql}`);
   }
   try {
     return readingText(sql);

@@ -1,6 +1,6 @@
 /**
- * Lists the requests of a node, and cancels one. Requests are not registered when they arrive: the list is collected on demand
- * from the queues that they are in (docs/decisions/activity.md).
+ * Lists and cancels a node's active requests. Requests are not registered when they arrive. Instead, the list is built on demand
+ * from the queues that hold them (docs/decisions/activity.md).
  */
 
 import { type Problem, problem } from "../model/problems.ts";
@@ -16,7 +16,7 @@ import type { Proposals } from "./write/proposals.ts";
 import { describeHolder } from "./writer-driver/writer-holder.ts";
 import type { WriterLeader } from "./writer-driver/writer-leader.ts";
 
-/** A request that holds the writer for this long is a problem: half of a client's default deadline. */
+/** A request that holds the writer for this long is reported as a problem. This is half of a client's default deadline. */
 const BLOCKED_MS = 5_000;
 
 export interface NodeActivityParts {
@@ -32,7 +32,7 @@ type Position = Pick<ActiveRequest, "state" | "blocks" | "blockedBy">;
 
 export class NodeActivity {
   readonly #parts: NodeActivityParts;
-  /** The node's id and its start time, so that an id from before a restart matches nothing. */
+  /** Combines the node's id and start time, so that request ids are not reused after a restart. */
   readonly #prefix: string;
   readonly #ids = new WeakMap<Listable, string>();
   #lastNumber = 0;
@@ -42,7 +42,7 @@ export class NodeActivity {
     this.#prefix = `${parts.id}-${Math.floor(parts.environment.wallMs()).toString(36)}`;
   }
 
-  /** A request gets its id when it is first shown. */
+  /** Returns the request's id, which is assigned on first use. */
   idOf(request: Listable): string {
     let id = this.#ids.get(request);
     if (id === undefined) {
@@ -57,7 +57,7 @@ export class NodeActivity {
     return this.#all().map(([request, position]) => this.#describe(request, position));
   }
 
-  /** Null: there is no such request, or it has ended. */
+  /** Returns the request with this id, or null if it does not exist or has finished. */
   find(id: string): ActiveRequest | null {
     const found = this.#all().find(([request]) => this.#ids.get(request) === id);
     return found === undefined ? null : this.#describe(...found);
@@ -67,8 +67,8 @@ export class NodeActivity {
     const holder = this.#parts.writer.holder();
     if (holder === null || holder.request.isOver || holder.heldMs < BLOCKED_MS) return [];
     const id = this.idOf(holder.request);
-    const message = `node ${this.#parts.id} executes no other writes: ${describeHolder(id, holder)}`;
-    const fix = `see its user, client and SQL with balsa activity, and end it with balsa cancel ${id}`;
+    const message = `writes on node ${this.#parts.id} are blocked: ${describeHolder(id, holder)}`;
+    const fix = `run balsa activity to see the request's user, client and SQL, and stop it with balsa cancel ${id}`;
     return [problem("WRITER_BLOCKED", message, fix)];
   }
 
@@ -91,7 +91,7 @@ export class NodeActivity {
     }
     for (const request of proposals.requests()) {
       const whole = request.transaction ?? request;
-      // The error of a step can wait for a majority too, while its transaction stays open.
+      // A failed step may also be waiting for a majority while its transaction stays open.
       if (!found.has(whole)) found.set(whole, { state: "committing", blocks: 0, blockedBy: "" });
     }
     return found;

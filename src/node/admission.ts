@@ -1,4 +1,4 @@
-/** Counts pending requests, and refuses new ones from a user that exceeds its share of a limit. */
+/** Counts pending requests and rejects new ones from any user who exceeds their share of a limit. */
 
 import { type Failure, toFailure } from "../model/errors.ts";
 import { type Limits, requestTooLarge } from "../model/limits.ts";
@@ -9,13 +9,13 @@ type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
 
 type Kind = "write" | "read";
 
-/** `user` is empty for callers without credentials, which share as one user. */
+/** Enforces the limits on pending requests. Unauthenticated callers have an empty `user` and count as a single user. */
 export class AdmissionControl {
   readonly #limits: Limits;
   readonly #requests: { readonly [kind in Kind]: UserLimit };
-  /** Each kind has `pendingBytes` of its own, so that waiting reads cannot block writes. */
+  /** Reads and writes have separate `pendingBytes` budgets, so that waiting reads cannot block writes. */
   readonly #bytes: { readonly [kind in Kind]: UserLimit };
-  /** One object for each limit, so that its encoding can be cached during an overload. */
+  /** One shared failure object per limit, so that its encoding can be cached during an overload. */
   readonly #overloaded: { readonly [limit in Bound]: Failure };
 
   constructor(limits: Limits) {
@@ -38,13 +38,13 @@ export class AdmissionControl {
     };
   }
 
-  /** @returns why another request would be refused now; null: it would not. Counts nothing. */
+  /** Returns the error that a new request would be rejected with, or null if it would be admitted. No counters change. */
   full(kind: Kind, user = ""): Failure | null {
     if (this.#bytes[kind].isExceeded(user, 1)) return this.#overloaded.pendingBytes;
     return this.#requests[kind].isExceeded(user, 1) ? this.#tooMany(kind) : null;
   }
 
-  /** Counts the request even if it is refused: each enter needs a leave. */
+  /** Counts the write even if it is rejected, so every call must be paired with `leaveWrite`. */
   enterWrite(bytes: number, user = ""): Failure | null {
     return this.#enter("write", bytes, user);
   }

@@ -1,4 +1,4 @@
-/** The options of a node, with units, defaults and checks. */
+/** Node options, with their units, defaults and validation. */
 
 import * as v from "valibot";
 import { BalsaError } from "../model/errors.ts";
@@ -17,75 +17,75 @@ import type { CompactionLimits } from "./snapshot/compaction.ts";
 
 export interface NodeOptions {
   readonly id: NodeId;
-  /** Directory of this node alone. Made if it is missing. */
+  /** The node's data directory, which must not be shared. It is created if it does not exist. */
   readonly dir: string;
-  /** HOST:PORT of each founding voter, this node included. */
+  /** HOST:PORT of each founding voter, including this node. */
   readonly peers: ReadonlyMap<NodeId, string>;
-  /** Waits until an existing cluster adds this node, instead of forming one with `peers`. Default false. */
+  /** Wait to be added to an existing cluster instead of forming a new one with `peers`. Default false. */
   readonly join?: boolean;
   /** HOST:PORT at which clients and peers reach this node. */
   readonly advertise: string;
-  /** Interval of the leader's heartbeats. Default 100, 10 to 10,000. */
+  /** Interval between the leader's heartbeats. Default 100, range 10 to 10,000. */
   readonly heartbeatMs?: number;
-  /** Election timeout of followers: random, from this to twice this. Default 500, at least 3 heartbeats. */
+  /** Election timeout, randomized between this value and twice this value. Default 500, minimum 3 heartbeats. */
   readonly electionMs?: number;
   readonly limits?: Partial<Limits>;
-  /** Fewest and most reader processes. Defaults 1 and 4. */
+  /** Minimum and maximum number of reader processes. The defaults are 1 and 4. */
   readonly readersMin?: number;
   readonly readersMax?: number;
-  /** How long a streamed read may hold its snapshot. Default 60,000, from 100. */
+  /** How long a streamed read may hold its snapshot. Default 60,000, minimum 100. */
   readonly snapshotMsMax?: number;
-  /** Bytes of WAL that such reads may hold back. Default 256 MiB, from 1 MiB. */
+  /** Maximum bytes of WAL that streamed reads may pin. Default 256 MiB, minimum 1 MiB. */
   readonly snapshotBytesMax?: number;
-  /** Execution time of one read. Default 10,000. */
+  /** Maximum execution time of a read. Default 10,000. */
   readonly readDeadlineMs?: number;
-  /** Execution time of one write on the leader. Default 30,000. */
+  /** Maximum execution time of a write on the leader. Default 30,000. */
   readonly writeDeadlineMs?: number;
-  /** How long an interactive transaction may be idle, and be open. Defaults 30,000 and 120,000. */
+  /** Maximum idle time and total duration of an interactive transaction. The defaults are 30,000 and 120,000. */
   readonly transactionIdleMs?: number;
   readonly transactionTotalMs?: number;
-  /** Log entries kept from before the last checkpoint, for nodes that were away. Default 100,000; 1 to 10,000,000. */
+  /** Number of log entries retained so that nodes can catch up after an outage. Default 100,000, range 1 to 10,000,000. */
   readonly logTailEntries?: number;
-  /** Bytes of their payloads, if that is less. Default 64 MiB, 4 KiB to 1 TiB. */
+  /** Maximum payload size of the retained log entries. Default 64 MiB, range 4 KiB to 1 TiB. */
   readonly logTailBytes?: number;
-  /** Most bytes that a leader keeps for followers that are behind. Default 1 GiB, 4 KiB to 1 TiB. */
+  /** Maximum bytes of log that the leader retains for lagging followers. Default 1 GiB, range 4 KiB to 1 TiB. */
   readonly logHoldBytes?: number;
-  /** Pause between two checks of the sealed log segments for damage. Default 3,600,000; 0: never. */
+  /** Interval between corruption checks of the sealed log segments. Default 3,600,000; 0 disables the checks. */
   readonly scrubIntervalMs?: number;
-  /** Between two comparisons of the whole content of all nodes, which find and repair damage. Default 24; 0: never. */
+  /** Interval between content checks, which compare all nodes' data and repair corruption. Default 24; 0 disables them. */
   readonly contentCheckHours?: number;
-  /** The app reads this node's file itself, so entries are applied without much delay. Default false. */
+  /** Whether the application reads this node's file directly, in which case entries are applied promptly. Default false. */
   readonly isReadLocally?: boolean;
   /**
-   * Free bytes on the disk below which this node takes no writes and leads only if no other can. Default 64 MiB, up to
-   * 1 TiB; 0: only when there are none left.
+   * Minimum free disk space. Below it, this node rejects writes and becomes leader only if no other node can.
+   * Default 64 MiB, maximum 1 TiB. With 0, this happens only when the disk is completely full.
    */
   readonly minFreeBytes?: number;
-  /** Where the cluster is backed up continuously: `file:///DIR` or `s3://BUCKET/PREFIX`. Default: nowhere. */
+  /** Destination for continuous backups: `file:///DIR` or `s3://BUCKET/PREFIX`. Archiving is off by default. */
   readonly archive?: string;
-  /** Longest time that a write waits for its upload there. Default 10,000, from 100. */
+  /** Maximum delay before a write is uploaded to the archive. Default 10,000, minimum 100. */
   readonly archiveIntervalMs?: number;
-  /** Most bytes of the log that are kept until they are archived. Default 4 GiB, 4 KiB to 1 TiB. */
+  /** Maximum bytes of log that are retained while waiting to be archived. Default 4 GiB, range 4 KiB to 1 TiB. */
   readonly archiveHoldBytes?: number;
-  /** Days of which every moment can be restored; older parts of the archive are removed. Default 0: nothing is. */
+  /** Point-in-time recovery window in days. Older archive data is deleted. The default of 0 keeps everything. */
   readonly archiveKeepDays?: number;
-  /** SQLite extensions, the same on all nodes. Default none. */
+  /** SQLite extensions to load, which must be the same on all nodes. None are loaded by default. */
   readonly extensions?: readonly Extension[];
   /** SQLite's auto_vacuum for a new database file. Default none. */
   readonly autoVacuum?: AutoVacuum;
-  /** Accepts a database file that another program has changed, if it is not damaged. For one start. Default false. */
+  /** On this start only, accept a database file that another program has changed, unless it is corrupt. Default false. */
   readonly acceptChangedFile?: boolean;
-  /** Replaces this program's engine version, for tests of upgrades. */
+  /** Overrides this build's engine version, for testing upgrades. */
   readonly engineVersion?: string;
 }
 
 export interface NodeConfig extends Required<Omit<NodeOptions, Converted>> {
-  /** Ids of `peers`, ascending; empty for a node that waits to be added. */
+  /** The ids of `peers` in ascending order, or empty if the node is waiting to be added to a cluster. */
   readonly members: readonly NodeId[];
   readonly limits: Limits;
   readonly log: CompactionLimits;
   readonly contentCheckMs: number;
-  /** `url` null: there is no archive. */
+  /** Archive settings. `url` is null if archiving is off. */
   readonly archive: {
     readonly url: string | null;
     readonly intervalMs: number;
@@ -198,16 +198,16 @@ export interface NodeParts {
   readonly fetcher: SnapshotFetcher;
   readonly environment: Environment;
   readonly logger: Logger;
-  /** undefined: free space is not checked. */
+  /** If omitted, free space is not checked. */
   readonly disk?: DataDisk;
-  /** undefined: the database cannot be compacted. */
+  /** If omitted, the database cannot be compacted. */
   readonly compactor?: Compactor;
-  /** undefined: this node takes no part in content checks. */
+  /** If omitted, this node does not participate in content checks. */
   readonly contentReader?: ContentReader;
-  /** Log entries that an archive still needs; null: none. undefined: there is no archive. */
+  /** Returns the log entries that the archive still needs, or null if there are none. Omitted if archiving is off. */
   readonly archiveHold?: () => LogHold | null;
-  /** The node is stopping and applies nothing more. Its log can be read until `done`. */
+  /** Called during shutdown, after the node has stopped applying entries. The log stays readable until `done` is called. */
   readonly beforeLogCloses?: (done: () => void) => void;
-  /** The problems of parts outside the node, such as the archiver. */
+  /** Returns the problems of components outside the node, such as the archiver. */
   readonly problems?: () => Problem[];
 }

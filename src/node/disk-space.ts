@@ -1,7 +1,8 @@
 /**
  * Handles a full, stalled or missing disk, and a writer process that cannot start (docs/decisions/full-disks.md).
- * A leader limits the database to what a majority can store, and hands the leadership to a follower with space. A follower
- * leaves elections to the others. Votes, reads and deletions go on. All of this ends with its cause.
+ * The leader limits the database to what a majority can store. If its own disk is full, it transfers leadership to a follower
+ * with space. A follower with a full disk leaves elections to the others. Voting, reads and deletions continue to work.
+ * Normal operation resumes as soon as the cause is resolved.
  */
 
 import type { Failure } from "../model/errors.ts";
@@ -21,9 +22,9 @@ import { noSpace } from "./unavailable-errors.ts";
 export interface DiskSpaceParts {
   readonly id: NodeId;
   readonly dir: string;
-  /** Free space that new data must leave. 0: only the errors of the log and the writer count. */
+  /** Free space that must remain after new data is written. With 0, only errors from the log and the writer are considered. */
   readonly minFreeBytes: number;
-  /** Half the time between two attempts to hand over. */
+  /** The election timeout. Handover attempts are two election timeouts apart. */
   readonly electionMs: number;
   readonly environment: Environment;
   readonly logger: Logger;
@@ -32,34 +33,34 @@ export interface DiskSpaceParts {
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
   isConnected(peer: NodeId): boolean;
   /** Whether this peer runs the cluster's engine version. */
-  fits(peer: NodeId): boolean;
+  runsClusterVersion(peer: NodeId): boolean;
   /** Passes a changed limit to the writer. */
   limit(limit: SpaceLimit): void;
-  /** Refuses the writes that have not started. */
+  /** Rejects the writes that have not started yet. */
   refuse(why: Failure): void;
 }
 
 const CHECK_MS = 250;
 const TIGHT_CHECK_MS = 100;
-/** The usable space in multiples of the minimum: the disk is full below the first, until it reaches the second. */
+/** The disk counts as full once usable space falls below the first multiple of the minimum, until it recovers to the second. */
 const FULL_FACTOR = 1.125;
 const RECOVERY_FACTOR = 1.25;
-/** A warning below this multiple: a write may be refused although a log segment is freed a moment later. */
+/** Warn below this multiple, where a write may be rejected even though a log segment is freed a moment later. */
 const WARNING_FACTOR = 1.5;
-/** Below this multiple of free space, the log is not kept for the archive. */
+/** When free space is below this multiple, log entries are no longer retained for the archive. */
 const NEARLY_LOW_FACTOR = 4;
-/** The capacity of a voter that does not answer: lower than any other, so that it is part of no majority. */
+/** The capacity assigned to an unreachable voter. It is lower than any real capacity, so it never counts toward a majority. */
 const ABSENT = -1;
-const FIX = "DELETE rows or DROP tables, delete other files on that disk, or enlarge it";
+const FIX = "DELETE rows or DROP tables, remove other files from the disk, or enlarge the disk";
 
 export class DiskSpace {
   readonly #parts: DiskSpaceParts;
   readonly #peers = new Map<NodeId, DiskFacts>();
   #usage: DiskUsage | null = null;
-  /** Bytes of the database's pages that hold data; null until the writer reports them. */
+  /** Size of the database pages that are in use, or null until the writer reports it. */
   #usedBytes: number | null = null;
   #isFull = false;
-  /** Why there is no writer process at the moment; null: there is one. */
+  /** Why the writer process is down, or null if it is running. */
   #writerFailure: Failure | null = null;
   #limit = NO_SPACE_LIMIT;
   #wasLow = false;
@@ -69,29 +70,30 @@ export class DiskSpace {
   constructor(parts: DiskSpaceParts) {
     this.#parts = parts;
     parts.log.onSpace = (isFull) => {
-      const message = "the log finds no space for its next segment, or too many files are open";
+      const message =
+        "cannot create the next log segment: the disk is full or too many files are open";
       if (isFull) parts.logger.warn({ dir: parts.dir }, message);
       this.#update();
     };
   }
 
-  /** Another node should lead. */
+  /** Whether this node is short of space or has no writer, so that another node should be the leader. */
   get isLow(): boolean {
     return this.#isFull || this.#parts.log.isFull || this.#writerFailure !== null;
   }
 
-  /** Time to drop what is only kept for a backup, before writes are refused. */
+  /** Whether data retained only for backups should be dropped now, before writes have to be rejected. */
   get isNearlyLow(): boolean {
     const free = this.#usage?.freeBytes ?? Number.POSITIVE_INFINITY;
     return this.isLow || free < NEARLY_LOW_FACTOR * this.#parts.minFreeBytes;
   }
 
-  /** The log should be kept short. */
+  /** Whether the log should be kept short to save space. */
   get isTight(): boolean {
     return this.#usage?.isTight === true;
   }
 
-  /** Sent to the peers with each message. */
+  /** The disk state that is sent to peers with each message. */
   get facts(): DiskFacts {
     const { log } = this.#parts;
     const capacityBytes = log.isFull ? 0 : this.#usage?.capacityBytes;
@@ -107,7 +109,7 @@ export class DiskSpace {
     const { id, dir, log, raft } = this.#parts;
     if (log.missingFile !== null) {
       const why = `${log.missingFile} was deleted, moved or replaced, or its volume was unmounted`;
-      const fix = `stop node ${id}, mount or move ${dir} back, and start it; if that is lost, ${this.#afterLoss()}`;
+      const fix = `stop node ${id}, remount ${dir} or move it back, and restart; if the data is lost, ${this.#afterLoss()}`;
       return [
         problem("DIRECTORY_MISSING", `node ${id} has stopped voting and serving: ${why}`, fix),
       ];
@@ -115,18 +117,18 @@ export class DiskSpace {
     const problems = this.#spaceProblems();
     // Writes also wait while the log has no space for its next segment.
     if (raft.status().isStalled && !log.isFull) {
-      const message = `the disk of node ${id} does not complete writes to ${dir}, so the node cannot vote, lead or acknowledge`;
+      const message = `writes to ${dir} on node ${id} are not completing, so the node cannot vote, lead or acknowledge entries`;
       const fix =
-        "check the disk or volume, and what else uses it; the node continues when its writes complete";
+        "check the disk or volume and any other processes that use it; the node resumes when its writes complete";
       problems.push(problem("DISK_STALLED", message, fix));
     }
-    // A writer that lacks space is part of DISK_FULL: the node still serves stale reads.
+    // A writer that is out of space is reported as DISK_FULL instead, because the node still serves stale reads.
     const why = this.#writerFailure;
     if (why !== null && why.code !== "NO_SPACE") problems.push(notServingProblem(id, why.message));
     return problems;
   }
 
-  /** Only a majority of the other voters can readmit a node with an empty directory. */
+  /** Describes how to recover from a lost directory. Readmitting an empty node requires a majority of the other voters. */
   #afterLoss(): string {
     const { id, raft } = this.#parts;
     const { configuration } = raft.status();
@@ -148,7 +150,7 @@ export class DiskSpace {
     return [problem("DISK_SPACE_LOW", message, FIX)];
   }
 
-  /** Checks that the log is still on disk and measures the space: now, and then regularly. */
+  /** Checks that the log is still on disk and measures free space, immediately and then periodically. */
   start(): void {
     const { disk, log, raft, environment } = this.#parts;
     if (!log.checkFiles()) return;
@@ -170,7 +172,7 @@ export class DiskSpace {
     this.#timer?.cancel();
   }
 
-  /** Each message of a peer reports its disk. */
+  /** Records the disk state that a peer includes in each message. */
   peerReported(peer: NodeId, facts: DiskFacts): void {
     const before = this.#peers.get(peer);
     this.#peers.set(peer, facts);
@@ -185,7 +187,7 @@ export class DiskSpace {
     this.#usedBytes = bytes;
   }
 
-  /** `why`: the writer process cannot run; null: it runs again. */
+  /** Called with the reason when the writer process cannot run, and with null once it is running again. */
   writerPaused(why: Failure | null): void {
     this.#writerFailure = why;
     const refusal = this.refusal();
@@ -193,7 +195,7 @@ export class DiskSpace {
     this.#update();
   }
 
-  /** @returns why this node takes no writes at all; null: the writer decides for each write. */
+  /** Returns the error to reject all writes with, or null if the writer should decide for each write. */
   refusal(): Failure | null {
     const why = this.#writerFailure;
     if (why?.code !== "NO_SPACE") return why;
@@ -201,27 +203,28 @@ export class DiskSpace {
   }
 
   /**
-   * Whether this node may start an election after the death of `dead`. With a full disk it may not while another voter
-   * may have space. The election timeout does not ask: then any leader is better than none.
+   * Whether this node may start an election after the leader `dead` has died. A node with a full disk defers to any voter that
+   * may have space. Elections triggered by the timeout skip this check, because any leader is better than none.
    */
   mayLead(dead: NodeId): boolean {
     if (!this.isLow) return true;
-    const { id, raft, fits } = this.#parts;
+    const { id, raft, runsClusterVersion } = this.#parts;
     return !raft
       .status()
       .configuration.voters.some(
-        (voter) => voter !== id && voter !== dead && this.hasSpace(voter) && fits(voter),
+        (voter) =>
+          voter !== id && voter !== dead && this.hasSpace(voter) && runsClusterVersion(voter),
       );
   }
 
-  /** Whether the usable space, with the database's free pages, is below this multiple of the minimum. */
+  /** Whether the usable space, including the database's free pages, is below this multiple of the minimum. */
   #isBelow(factor: number): boolean {
     if (this.#usage === null) return false;
     const { freeBytes, missingBytes } = this.#usage;
     return freeBytes - missingBytes + this.#freePageBytes() < factor * this.#parts.minFreeBytes;
   }
 
-  /** Negative while the WAL has pages for which the file must grow. */
+  /** Returns the size of the file's free pages. It is negative while the WAL holds pages that will make the file grow. */
   #freePageBytes(): number {
     const fileBytes = this.#usage?.fileBytes ?? 0;
     return fileBytes - (this.#usedBytes ?? fileBytes);
@@ -231,17 +234,17 @@ export class DiskSpace {
     const { id, dir } = this.#parts;
     return this.#isFull
       ? `the disk of node ${id} is full: ${this.#describeUsage()}`
-      : `node ${id} finds no space in ${dir}, or cannot open another file or start a process: see its log`;
+      : `node ${id} is out of space in ${dir}, or cannot open another file or start a process: see its log`;
   }
 
   #describeUsage(): string {
     const { dir, minFreeBytes } = this.#parts;
     const mib = (bytes: number) => `${Math.max(0, Math.floor(bytes / 2 ** 20))} MiB`;
     const free = `${mib(this.#usage?.freeBytes ?? 0)} are free in ${dir} and ${mib(this.#freePageBytes())} inside the database`;
-    return `${free}, and new data must leave ${mib(minFreeBytes)} (--min-free-bytes)`;
+    return `${free}, but at least ${mib(minFreeBytes)} must remain free (--min-free-bytes)`;
   }
 
-  /** Reports changes, and retries to hand the leadership over. */
+  /** Logs state changes and retries the leadership transfer if necessary. */
   #update(): void {
     const { logger, dir, disk } = this.#parts;
     // The entry that the writer failed on may be committed, and nothing can be deleted before it is applied.
@@ -251,9 +254,9 @@ export class DiskSpace {
     if (isLow && !this.#wasLow) {
       logger.warn(
         { dir },
-        `this node refuses writes for now: ${this.refusal()?.message ?? this.#describe()}`,
+        `this node is temporarily rejecting writes: ${this.refusal()?.message ?? this.#describe()}`,
       );
-    } else if (this.#wasLow && !isLow) logger.info({ dir }, "this node takes writes again");
+    } else if (this.#wasLow && !isLow) logger.info({ dir }, "this node is accepting writes again");
     this.#wasLow = isLow;
     if (isLow) this.#handOver();
   }
@@ -271,7 +274,10 @@ export class DiskSpace {
     return `the disk of node ${this.#parts.id} is full, or the node cannot open another file`;
   }
 
-  /** The most that the followers of some majority can store. Followers keep it too, for their first writes as leaders. */
+  /**
+   * Returns the largest size that enough followers can store to form a majority. Followers also track this limit, so that it
+   * applies to their first writes as leader.
+   */
   #majorityLimit(): SpaceLimit {
     const { id, raft, isConnected } = this.#parts;
     const { configuration } = raft.status();
@@ -289,18 +295,18 @@ export class DiskSpace {
       full.length === 1
         ? `the disk of node ${full[0]} is`
         : `the disks of nodes ${full.join(" and ")} are`;
-    return { bytes, reason: `${disks} full, so that no majority can store it` };
+    return { bytes, reason: `${disks} full, so a majority cannot store the write` };
   }
 
   #handOver(): void {
-    const { raft, environment, electionMs, logger, fits } = this.#parts;
+    const { raft, environment, electionMs, logger, runsClusterVersion } = this.#parts;
     const nowMs = environment.monotonicMs();
     if (nowMs - this.#transferAtMs < 2 * electionMs) return;
-    const passes = (peer: NodeId) => this.hasSpace(peer) && fits(peer);
+    const passes = (peer: NodeId) => this.hasSpace(peer) && runsClusterVersion(peer);
     const to = bestSuccessor(raft.status(), raft.progress(), passes);
     if (to === NO_NODE) return;
     this.#transferAtMs = nowMs;
-    logger.info({ to }, "handing the leadership to a node that can take writes");
+    logger.info({ to }, "transferring leadership to a node that can accept writes");
     raft.step({ kind: "transferLeadership", to });
   }
 }

@@ -1,14 +1,14 @@
-/** How reads, writes and transactions describe themselves for `activity.ts`. */
+/** The interface through which `activity.ts` inspects reads, writes and transactions. */
 
 import type { ActiveRequest } from "../ports/activity.ts";
 
 export interface Listable {
-  /** Called only on demand. */
+  /** Describes the request. This is called on demand, not for every request. */
   describe(): RequestFacts;
 }
 
 export interface RequestFacts extends Pick<ActiveRequest, "kind" | "sql" | "cancel"> {
   readonly sender: { readonly user?: string; readonly clientAddress?: string | undefined };
-  /** Monotonic time of its arrival. */
+  /** The monotonic time at which the request arrived. */
   readonly startedAtMs: number;
 }

@@ -1,4 +1,4 @@
-/** Counts and durations of a node's requests, for monitoring. Updated for each request, so they are plain numbers. */
+/** Request counts and durations for monitoring. They are plain numbers because they are updated on every request. */
 
 import type { Failure } from "../model/errors.ts";
 import type { Consistency } from "../model/statement.ts";
@@ -14,7 +14,7 @@ export interface SlowRequest extends EncodedSql {
   readonly durationMs: number;
 }
 
-/** Why writer processes are replaced, as shown in the metrics. After `leadership` and `long_write` nothing is wrong. */
+/** The reasons for a writer restart, as shown in the metrics. `leadership` and `long_write` are part of normal operation. */
 const WRITER_RESTARTS = [
   "leadership",
   "long_write",
@@ -26,9 +26,9 @@ const WRITER_RESTARTS = [
 ] as const;
 export type WriterRestart = (typeof WRITER_RESTARTS)[number];
 
-/** Shorter requests are never reported as slow. */
+/** Requests faster than this are never reported as slow. */
 const SLOW_MS = 10;
-/** Failures of requests that were stopped because they took too long. */
+/** Error codes of requests that were stopped because they took too long. */
 const STOPPED: ReadonlySet<string> = new Set([
   "DEADLINE_EXCEEDED",
   "CANCELLED",
@@ -36,9 +36,9 @@ const STOPPED: ReadonlySet<string> = new Set([
 ]);
 
 export class NodeMetrics {
-  /** Called for each request that took 10 ms or more, unless it failed for another reason than time or a cancellation. */
+  /** Called for each request that took 10 ms or more and either succeeded, timed out or was cancelled. */
   onSlow: (request: SlowRequest) => void = () => {};
-  /** From the arrival of a request to its answer. */
+  /** Time from the arrival of a request to its response. */
   readonly durations: { readonly [of in Consistency | "write" | "transaction"]: Histogram } = {
     write: new Histogram(),
     transaction: new Histogram(),
@@ -47,13 +47,13 @@ export class NodeMetrics {
     stale: new Histogram(),
   };
   readonly succeeded = { write: 0, read: 0, transaction: 0 };
-  /** By error code. */
+  /** Failed requests, counted by error code. */
   readonly failed: { readonly [kind in RequestKind]: EventCounter } = {
     write: new EventCounter(),
     read: new EventCounter(),
     transaction: new EventCounter(),
   };
-  /** From the proposal of a write until a majority has stored it. */
+  /** Time from the proposal of a write until a majority has stored it. */
   readonly commits = new Histogram();
   readonly writerRestarts = new EventCounter(WRITER_RESTARTS);
   digestMismatches = 0;
@@ -63,12 +63,12 @@ export class NodeMetrics {
     this.#clock = new CachedClock(environment);
   }
 
-  /** Monotonic time at some moment of this turn of the event loop. */
+  /** Returns the monotonic time, cached for the current turn of the event loop. */
   nowMs(): number {
     return this.#clock.nowMs();
   }
 
-  /** `batch`: absent if the request has no statements. */
+  /** Records a finished write. `batch` is omitted if the request has no statements. */
   wrote(startedAtMs: number, why: Failure | null, batch?: Uint8Array): void {
     const durationMs = this.nowMs() - startedAtMs;
     this.durations.write.observe(durationMs);
@@ -83,7 +83,7 @@ export class NodeMetrics {
     if (durationMs >= SLOW_MS) this.#slow("statement", statement, durationMs, why);
   }
 
-  /** A step of a transaction has its answer. */
+  /** Records a finished transaction step. */
   stepped(startedAtMs: number, why: Failure | null, batch: Uint8Array): void {
     const durationMs = this.nowMs() - startedAtMs;
     if (durationMs >= SLOW_MS) this.#slow("batch", batch, durationMs, why);
@@ -112,6 +112,6 @@ export class NodeMetrics {
 
 export interface NodeGauges {
   readonly pending: AdmissionControl["pending"];
-  /** This node's clock minus a majority's or the leader's; NaN: unknown. */
+  /** This node's clock minus the majority's (or the leader's, on a follower), or NaN if the offset is unknown. */
   readonly clockOffsetMs: number;
 }

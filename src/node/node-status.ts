@@ -1,4 +1,4 @@
-/** Builds a node's status from the state of its parts. */
+/** Builds a node's status from the state of its components. */
 
 import { type Problem, problem } from "../model/problems.ts";
 import { type ClusterSettings, changedSwitches } from "../model/settings.ts";
@@ -18,7 +18,7 @@ export interface NodeState {
   readonly config: NodeConfig;
   readonly identity: Identity;
   readonly raft: RaftStatus;
-  /** `waiting`: Raft has not started yet. */
+  /** The phase is `waiting` until Raft has started. */
   readonly phase: "waiting" | "running" | "halted";
   readonly appliedIndex: LogIndex;
   readonly lagMs: number;
@@ -44,7 +44,7 @@ export function describeNode(state: NodeState): LocalStatus {
     appliedIndex,
     lagMs,
     databaseBytes,
-    // It may still change while the cluster forms, and clients keep the first one that they see.
+    // The id can still change while the cluster is forming, and clients pin the first id they see.
     clusterId: identity.phase === "forming" ? "" : identity.clusterId,
     address: config.advertise,
     members: membersOf(state),
@@ -57,11 +57,11 @@ export function describeNode(state: NodeState): LocalStatus {
 }
 
 export function notServingProblem(id: NodeId, reason: string): Problem {
-  const fix = `do what the reason says, or wait while node ${id} repairs itself`;
-  return problem("NOT_SERVING", `node ${id} does not serve: ${reason}`, fix);
+  const fix = `follow the instructions in the message, or wait for node ${id} to repair itself`;
+  return problem("NOT_SERVING", `node ${id} is not serving: ${reason}`, fix);
 }
 
-/** How a node introduces itself to its peers. */
+/** Builds the hello message that identifies this node to its peers. */
 export function helloOf(config: NodeConfig, identity: Identity, known: KnownLogs): PeerHello {
   const { id, members, advertise, engineVersion, limits } = config;
   const { clusterId, phase, incarnation, seed, votesFrom } = identity;
@@ -84,7 +84,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       address: peers.addressOf(id) ?? "",
       role: isIn ? "voter" : isVoter(configuration, id) ? "leaving" : "learner",
       awaitsVote: records.find((record) => record.id === id)?.awaitsVote === true,
-      // The peers of a new cluster are not formed either.
+      // While a new cluster is forming, count peers as connected even though they are not formed yet.
       connected:
         id === config.id || (phase === "waiting" ? peers.view(id) !== null : peers.isConnected(id)),
       matchIndex: peer?.matchIndex ?? 0,
@@ -101,7 +101,7 @@ function roleOf({ phase, identity, raft }: NodeState): LocalStatus["role"] {
   return raft.role === "preCandidate" ? "candidate" : raft.role;
 }
 
-/** Raft's status before it has started. */
+/** Returns the status to report before Raft has started. */
 export function idleStatus(id: NodeId, members: readonly NodeId[]): RaftStatus {
   return {
     id,
@@ -119,13 +119,13 @@ export function idleStatus(id: NodeId, members: readonly NodeId[]): RaftStatus {
 
 /**
  * Measures how far a follower lags behind its leader, for the status.
- * It assumes that messages are fast, so no read relies on it: reads use the read gate.
+ * The estimate ignores message latency, so reads rely on the read gate instead.
  */
 export class ReplicaLag {
   /** When the last append or heartbeat arrived. */
   receivedAtMs = Number.NEGATIVE_INFINITY;
   #caughtUpAtMs = Number.NEGATIVE_INFINITY;
-  /** What the leader had committed at that time, and this node has not applied yet. */
+  /** The earliest reported leader commit index that this node has not applied yet, and when it was reported. */
   #behind: { index: LogIndex; atMs: number } | null = null;
 
   received(message: Message, applied: LogIndex, nowMs: number): void {
@@ -133,7 +133,7 @@ export class ReplicaLag {
     this.receivedAtMs = nowMs;
     const { leaderCommit } = message;
     if (leaderCommit > applied) this.#behind ??= { index: leaderCommit, atMs: nowMs };
-    // A leader that does not know yet how much of the log this node has sends a lower index than it has committed.
+    // Until the leader knows how much of the log this node has, it sends an index below its actual commit index.
     else if (leaderCommit === applied) this.#caughtUpAtMs = nowMs;
   }
 
@@ -143,7 +143,7 @@ export class ReplicaLag {
     this.#behind = null;
   }
 
-  /** Milliseconds; -1: it was never up to date. */
+  /** Returns the lag in milliseconds, or -1 if this node has never been up to date. */
   lagMs(nowMs: number): number {
     const lagMs = nowMs - this.#caughtUpAtMs;
     return Number.isFinite(lagMs) ? Math.round(lagMs) : -1;
@@ -152,12 +152,15 @@ export class ReplicaLag {
 
 const STUCK_MS = 5_000;
 
-/** Finds followers that lack entries and store none. Their lag does not show it: heartbeats name only entries that they have. */
+/**
+ * Detects followers that are missing entries and making no progress. Their lag does not reveal this, because heartbeats only
+ * refer to entries that the follower already has.
+ */
 export class StuckFollowers {
   #waiting = new Map<NodeId, { readonly matchIndex: LogIndex; readonly sinceMs: number }>();
   #nowMs = 0;
 
-  /** Call it regularly. `progress` is empty unless this node leads. */
+  /** Must be called periodically. `progress` is empty unless this node is the leader. */
   observe(progress: readonly ProgressView[], commitIndex: LogIndex, nowMs: number): void {
     const before = this.#waiting;
     this.#waiting = new Map();

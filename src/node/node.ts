@@ -1,4 +1,4 @@
-/** One node of the cluster: creates and connects its parts (see README.md here), and offers `NodeService`. */
+/** A cluster node. It creates and connects the components described in README.md and implements `NodeService`. */
 
 import type { Failure } from "../model/errors.ts";
 import { failure } from "../model/errors.ts";
@@ -55,7 +55,7 @@ import { WriterDriver } from "./writer-driver/writer-driver.ts";
 const SWEEP_MS = 100;
 
 export class Node implements NodeService {
-  /** Called when the node has stopped by itself: a broken invariant, a failed disk. Set it before start(). */
+  /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
   onHalt: (error: Error) => void = () => {};
 
   readonly metrics: NodeMetrics;
@@ -94,13 +94,13 @@ export class Node implements NodeService {
   readonly #stuck = new StuckFollowers();
   readonly #subscribers = new Set<(status: LocalStatus) => void>();
   #identity: Identity;
-  /** The database as of the writer's first start; null before. */
+  /** The state of the database when the writer first started, or null until then. */
   #engineState: EngineState | null = null;
-  /** Null until the database is open. */
+  /** The cluster settings, or null until the database is open. */
   #settings: ClusterSettings | null = null;
-  /** The term in which this node leads; null while it does not. */
+  /** The term in which this node is the leader, or null if it is not the leader. */
   #leadingTerm: number | null = null;
-  /** Role, leader and term at the last notification of the subscribers. */
+  /** The role, leader and term when subscribers were last notified. */
   #leadership: string | null = null;
   /** Why this node is not serving, or null if it is. */
   #unavailableReason: string | null = null;
@@ -108,7 +108,7 @@ export class Node implements NodeService {
   #withdrawnReason: string | null = null;
   #halted = false;
   #stopped = false;
-  /** By the function that they repeat. */
+  /** Periodic timers, keyed by their callback. */
   readonly #timers = new Map<() => void, Timer>();
 
   constructor(config: NodeConfig, parts: NodeParts) {
@@ -180,7 +180,7 @@ export class Node implements NodeService {
     this.#contentCheck = this.#createContentCheck();
   }
 
-  // --- the parts --------------------------------------------------------------------------------------------------
+  // --- components -------------------------------------------------------------------------------------------------
 
   #createWriterDriver(): WriterDriver {
     const { log, engine, environment, logger } = this.#parts;
@@ -207,7 +207,7 @@ export class Node implements NodeService {
         settings: (settings) => {
           const before = this.#settings?.users;
           this.#settings = settings;
-          // Calls of a removed user must end before any read sees later data.
+          // A removed user's calls must be terminated before any read can see newer data.
           if (settings.users !== before) this.#notify();
           this.#versions.applied(settings.engineVersion || null);
         },
@@ -303,7 +303,7 @@ export class Node implements NodeService {
       raft: this.#raft,
       writes: this.#writes,
       handOver: (to) => {
-        if (!this.#handover.isUnderWay) this.#handover.to(to, electionMs, () => {});
+        if (!this.#handover.isInProgress) this.#handover.to(to, electionMs, () => {});
       },
     });
   }
@@ -323,7 +323,7 @@ export class Node implements NodeService {
       raft: this.#raft,
       isConnected: (peer) => this.#peers.isConnected(peer),
       limit: (limit) => this.#driver.limitSpace(limit),
-      fits: (peer) => this.#versions.fits(peer),
+      runsClusterVersion: (peer) => this.#versions.runsClusterVersion(peer),
       refuse: (why) => this.#driver.leader.rejectWaiting(why),
     });
   }
@@ -335,7 +335,7 @@ export class Node implements NodeService {
       writer: this.#driver.leader,
       notLeader: () => this.#notLeader(),
       hasSpace: (peer) => this.#disk.hasSpace(peer),
-      fits: (peer) => this.#versions.fits(peer),
+      runsClusterVersion: (peer) => this.#versions.runsClusterVersion(peer),
     });
   }
 
@@ -413,7 +413,7 @@ export class Node implements NodeService {
   #createContentCheck(): ContentCheck {
     const { environment, logger, engine, transport, contentReader } = this.#parts;
     const { id, contentCheckMs } = this.#config;
-    const fits = (voter: NodeId) => this.#versions.fits(voter);
+    const runsClusterVersion = (voter: NodeId) => this.#versions.runsClusterVersion(voter);
     return new ContentCheck({
       id,
       contentCheckMs,
@@ -428,7 +428,7 @@ export class Node implements NodeService {
       mayBegin: () =>
         this.#refuseWrite() === null &&
         !this.#disk.isLow &&
-        voterIds(this.#raft.status().configuration).every(fits),
+        voterIds(this.#raft.status().configuration).every(runsClusterVersion),
       resumeApplying: () => this.#driver.applicable(this.#driver.applicableIndex),
       differs: (at, sources) => {
         this.metrics.digestMismatches += 1;
@@ -521,7 +521,7 @@ export class Node implements NodeService {
     this.#notify();
   }
 
-  /** Runs until the node stops. */
+  /** Calls `run` periodically until the node stops. */
   #repeat(intervalMs: number, run: () => void): void {
     const timer = this.#parts.environment.after(intervalMs, () => {
       this.#repeat(intervalMs, run);
@@ -544,7 +544,7 @@ export class Node implements NodeService {
     this.#rollbacks.sweep();
   }
 
-  // --- changes of Raft's status -----------------------------------------------------------------------------------
+  // --- Raft status changes ----------------------------------------------------------------------------------------
 
   /** Called for each commit, and when the role, the term or the configuration changes. */
   #raftChanged(status: RaftStatus): void {
@@ -595,7 +595,7 @@ export class Node implements NodeService {
   readonly overloaded: NodeService["overloaded"] = (kind, user) => {
     const isRefused = kind === "write" && (this.#leadingTerm === null || this.#refuseWrite());
     const full = isRefused ? null : this.#admission.full(kind, user);
-    // The caller refuses the request, which does not reach the node.
+    // The caller rejects the request before it reaches the node, so count it here.
     if (full !== null) this.metrics.answered(kind, full);
     return full;
   };
@@ -608,14 +608,14 @@ export class Node implements NodeService {
     return address === advertise ? null : address;
   };
 
-  /** @returns why this node takes no writes now; null: it does */
+  /** Returns the error to reject writes with, or null if this node is accepting writes. */
   #refuseWrite(): Failure | null {
     if (this.#isOutOfService) return this.#notServing();
     if (this.#leadingTerm === null && !this.#handover.isUndecided) return this.#notLeader();
     return this.#versions.refusal() ?? this.#disk.refusal();
   }
 
-  /** @returns why this node serves no reads now; null: it does */
+  /** Returns the error to reject reads with, or null if this node is serving reads. */
   #refuseRead(): Failure | null {
     if (this.#isOutOfService || this.#membership.isRemoved) return this.#notServing();
     return this.#raft.isStarted ? null : notReady(this.#unavailableReason, this.status());
@@ -689,7 +689,7 @@ export class Node implements NodeService {
     return this.#membership.isRemoved;
   }
 
-  /** The entry as of which this node last fetched its database from another one; 0: never. */
+  /** The log index at which this node last fetched its database from another node, or 0 if it never has. */
   get originIndex(): number {
     return this.#repair.originIndex;
   }
@@ -699,7 +699,7 @@ export class Node implements NodeService {
     return memberIds(this.#raft.status().configuration).includes(id);
   }
 
-  /** Values for monitoring that the status does not have. */
+  /** Returns the monitoring values that are not part of the status. */
   gauges(): NodeGauges {
     const nowMs = this.#parts.environment.monotonicMs();
     return { pending: this.#admission.pending, clockOffsetMs: this.#clock.offsetMs(nowMs) };
@@ -737,7 +737,7 @@ export class Node implements NodeService {
     this.#proposals.abandon(why.code === "CLOSED" ? "CLOSED" : "NOT_SERVING", why.message);
   }
 
-  /** Leaves Raft and stops serving. The process stays to report the reason, and the files stay as they are. */
+  /** Leaves Raft and stops serving. The process keeps running to report the reason, and the files are left untouched. */
   readonly #withdraw = (reason: string): void => {
     if (this.#stopped || this.#withdrawnReason !== null) return;
     this.#withdrawnReason = reason;
@@ -758,7 +758,8 @@ export class Node implements NodeService {
     this.#setUnavailable(reason);
     this.#refuseAll(failure("NOT_SERVING", reason));
     if (this.#parts.log.missingFile !== null) {
-      // The process stays, to report the problem. A writer that closes would write into whatever is at its path now.
+      // The process keeps running to report the problem. Kill the writer, because a clean shutdown would write to whatever file
+      // is now at the database path.
       this.#driver.kill();
       this.#parts.transport.stop(() => {});
     }
@@ -773,7 +774,7 @@ export class Node implements NodeService {
     for (const timer of this.#timers.values()) timer.cancel();
   }
 
-  /** Hands the leadership over, fails what waits, says goodbye to the peers, and closes machine and log. */
+  /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */
   stop(done: () => void): void {
     if (this.#stopped || this.#withdrawnReason !== null) this.#end(done);
     else this.#handover.start(() => this.#end(done));
@@ -791,7 +792,7 @@ export class Node implements NodeService {
       if (running === 0) beforeLogCloses(() => log.close(done));
     };
     transport.stop(() => {
-      // Together: while a reader is open, the writer cannot copy all of its WAL into the file.
+      // Close both concurrently, because the writer cannot checkpoint the entire WAL while a reader is open.
       engine.readers.close(ended);
       this.#driver.stop(ended);
     });

@@ -24,7 +24,7 @@ export function waitingText({
   const isFormed = clusterId !== "";
   const voters = members.filter(({ role }) => role === "voter");
   if (!isFormed && voters.length === 0) {
-    return `waiting until a cluster adds it: run balsa member add --id ${id} --address ${address}`;
+    return `waiting to be added to a cluster: run balsa member add --id ${id} --address ${address}`;
   }
   const missing = voters.filter(({ connected }) => !connected);
   if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return null;
@@ -46,36 +46,37 @@ export function notLeader(
   addressOf: (id: NodeId) => string | null,
 ): Failure {
   if (leader === NO_NODE || leader === id) {
-    return failure("NO_LEADER", "no leader is known to this node at the moment");
+    return failure("NO_LEADER", "this node currently has no known leader");
   }
   const address = addressOf(leader) ?? "";
   const facts = { leader: address, leaderId: String(leader) };
-  const message = `node ${leader} at ${address} leads, not this one`;
+  const message = `this node is not the leader; the leader is node ${leader} at ${address}`;
   return failure("NOT_LEADER", message, "not-applied", facts);
 }
 
-/** @returns why this node's database cannot be compacted, during which it applies nothing; null: it can */
+/** Returns the reason that this node cannot be vacuumed, or null if it can. A node applies no entries during a vacuum. */
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
-    const way = "stop it, make a compact file with balsa export --dir, and begin with that";
-    return failure("REFUSED", `cannot vacuum a single-node cluster while it is running: ${way}`);
+    const remedy =
+      "stop it, create a compact file with balsa export --dir, and import that file into a new cluster";
+    return failure("REFUSED", `cannot vacuum a single-node cluster while it is running: ${remedy}`);
   }
   if (role !== "leader") return null;
-  return failure("REFUSED", "this node leads: hand the leadership over first (balsa transfer)");
+  return failure("REFUSED", "cannot vacuum the leader: transfer leadership first (balsa transfer)");
 }
 
-/** Why a node that was removed from the cluster does not serve. */
+/** Explains why a node that was removed from the cluster is not serving. */
 export function removedText(index: LogIndex): string {
   return (
-    `this node is no member since log entry ${index}: it was removed from the cluster, or its directory was replaced ` +
-    "by another one. It has no vote and serves nothing; stop it, and keep or delete its directory"
+    `this node is no longer a member as of log entry ${index}: it was removed from the cluster, or its directory was ` +
+    "replaced. It cannot vote or serve requests. Stop it, and then keep or delete its directory"
   );
 }
 
 export function notHandedOver(to: NodeId, end: "none" | "late"): Failure {
-  const silent = to === NO_NODE ? "no other voter answers" : `node ${to} does not answer`;
+  const silent = to === NO_NODE ? "no other voter is responding" : `node ${to} is not responding`;
   const why = end === "none" ? silent : "no node took over in time";
-  return failure("UNAVAILABLE", `${why}; the leadership stays here`);
+  return failure("UNAVAILABLE", `${why}; this node remains the leader`);
 }
 
 export function noSpace(message: string, facts: Failure["facts"] = {}): Failure {

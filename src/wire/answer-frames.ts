@@ -1,34 +1,34 @@
-/** Collects a stream's responses into frames. Each is encoded in place, without a later copy. */
+/** Collects a stream's responses into frames. Each response is encoded in place to avoid a copy. */
 
 import { MessageWriter } from "./message-writer.ts";
 import { type ResponseBody, responseSize, writeResponse } from "./sql-codec.ts";
 
-/** A frame is closed before it grows larger; a single larger response travels alone. */
+/** Maximum frame size. A response that exceeds it is sent in a frame of its own. */
 const FRAME_BYTES = 900_000;
-/** First size of a frame's buffer; larger if the previous frame was larger. */
-const ROOM_MIN = 512;
-const ROOM_MAX = 64 * 1024;
+/** Bounds on the initial size of a frame's buffer, which depends on the size of the previous frame. */
+const CAPACITY_MIN = 512;
+const CAPACITY_MAX = 64 * 1024;
 
 export class AnswerFrames {
   #closed: Buffer[] = [];
   #open: MessageWriter | null = null;
-  #room = ROOM_MIN;
+  #capacity = CAPACITY_MIN;
 
   get isEmpty(): boolean {
     return this.#open === null && this.#closed.length === 0;
   }
 
-  /** @returns the bytes that it takes */
+  /** Adds a response and returns its size in bytes. */
   add(id: number, body: ResponseBody): number {
     const size = responseSize(body);
     if (this.#open !== null && this.#open.length + size > FRAME_BYTES) this.#close();
-    this.#open ??= new MessageWriter(Buffer.allocUnsafe(Math.max(size, this.#room)));
+    this.#open ??= new MessageWriter(Buffer.allocUnsafe(Math.max(size, this.#capacity)));
     const before = this.#open.length;
     writeResponse(this.#open, id, body);
     return this.#open.length - before;
   }
 
-  /** All that was added since the last call, in order. They are not written to again. */
+  /** Returns the frames built since the last call, in order. Their buffers are never modified afterwards. */
   take(): Buffer[] {
     this.#close();
     const frames = this.#closed;
@@ -40,7 +40,7 @@ export class AnswerFrames {
     if (this.#open === null) return;
     const frame = this.#open.detach();
     this.#closed.push(frame);
-    this.#room = Math.min(ROOM_MAX, Math.max(ROOM_MIN, Math.ceil(1.25 * frame.length)));
+    this.#capacity = Math.min(CAPACITY_MAX, Math.max(CAPACITY_MIN, Math.ceil(1.25 * frame.length)));
     this.#open = null;
   }
 }

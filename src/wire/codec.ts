@@ -1,4 +1,4 @@
-/** The codec of a message, and the errors that the decoders in generated/codecs.ts throw. */
+/** The message codec class and the errors thrown by the decoders in generated/codecs.ts. */
 
 import type { BalsaError } from "../model/errors.ts";
 import { MessageReader, malformed } from "./message-reader.ts";
@@ -9,7 +9,7 @@ const writer = new MessageWriter();
 export class Codec<T> {
   /** Appends the message's fields, without a tag or length. */
   readonly write: (message: T, target: MessageWriter) => void;
-  /** Reads a message of `length` bytes; by default, up to the reader's end. @throws BalsaError PROTOCOL */
+  /** Reads a message of `length` bytes, or the rest of the input if `length` is omitted. @throws BalsaError PROTOCOL */
   readonly read: (reader: MessageReader, length?: number) => T;
 
   constructor(write: Codec<T>["write"], read: Codec<T>["read"]) {
@@ -22,7 +22,7 @@ export class Codec<T> {
     return writer.finish();
   };
 
-  /** Absent fields have their default value, and bytes are views of the input. @throws BalsaError PROTOCOL */
+  /** Decodes a message. Absent fields get their defaults, and byte fields are views of the input. @throws BalsaError PROTOCOL */
   readonly decode = (bytes: Uint8Array): T => this.read(new MessageReader(bytes));
 }
 
@@ -42,5 +42,5 @@ export function missing(field: string): BalsaError {
 }
 
 export function unknownValue(type: string): never {
-  throw malformed(`an unknown value of ${type}`);
+  throw malformed(`unknown ${type} value`);
 }

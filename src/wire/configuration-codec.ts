@@ -1,6 +1,6 @@
 /**
- * Configurations as JSON: in the database file, in snapshots, and between a node and its writer. Rarely written, and
- * readable for people.
+ * Encodes configurations as JSON for the database file, snapshots and messages to the writer.
+ * Configurations are rarely written, so a human-readable format costs little.
  */
 
 import type { Configuration, MemberRecord } from "../raft/entry.ts";
@@ -12,13 +12,13 @@ export function encodeConfiguration(configuration: Configuration): string {
   return JSON.stringify(configuration);
 }
 
-/** Fields that an older version did not have get the value that they had then. @throws BalsaError PROTOCOL */
+/** Decodes a configuration, filling in defaults for fields that older versions did not write. @throws BalsaError PROTOCOL */
 export function decodeConfiguration(text: string): Configuration {
   let value: unknown;
   try {
     value = JSON.parse(text);
   } catch {
-    throw malformed("a configuration that is no JSON");
+    throw malformed("the configuration is not valid JSON");
   }
   return checkConfiguration(value);
 }

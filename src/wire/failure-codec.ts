@@ -1,9 +1,9 @@
-/** Failures as balsa.v1.Failure. An unknown code becomes INTERNAL, with the code in the facts. */
+/** Encodes and decodes balsa.v1.Failure. An unknown code is decoded as INTERNAL, with the original code in the facts. */
 
 import { type Failure, isBalsaCode } from "../model/errors.ts";
 import { FailureCodec } from "./generated/codecs.ts";
 
-/** Encoded bytes of frequent failures. */
+/** Cached encodings of frequently sent failures. */
 const kept = new WeakMap<Failure, Buffer>();
 
 /** Caches the encoding of a failure that is sent many times. */

@@ -1,4 +1,4 @@
-/** Payload of a log entry of kind "command": balsa.v1.Command. A client's batch is stored as received, not re-encoded. */
+/** Codec for balsa.v1.Command, the payload of a "command" log entry. A client's batch is stored as received, not re-encoded. */
 
 import { BalsaError } from "../model/errors.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
@@ -20,7 +20,7 @@ export type NodeAction = Extract<LoggedAction, { readonly kind: "content" | "ver
 
 const writer = new MessageWriter();
 
-/** Encodes a command; one without a `version` gets the base version. Equal commands have equal bytes. */
+/** Encodes a command deterministically. A command without a `version` gets the base version. */
 export function encodeCommand(command: Command): Buffer {
   writer.start();
   if (command.version === undefined) writer.uint32(COMMAND.version).uint32(COMMAND_VERSION_BASE);
@@ -28,10 +28,11 @@ export function encodeCommand(command: Command): Buffer {
   return writer.finish();
 }
 
-/** @throws BalsaError PROTOCOL if it is malformed, or has a version or an action that this program does not know */
+/** @throws BalsaError PROTOCOL if the command is malformed, or if its version or action is unknown to this build */
 export function decodeCommand(bytes: Uint8Array): Command {
   const version = bytes[0] === COMMAND.version ? (bytes[1] ?? 0) : 0;
-  if (version < COMMAND_VERSION_BASE) throw malformed(`a log entry of format version ${version}`);
+  if (version < COMMAND_VERSION_BASE)
+    throw malformed(`unsupported log entry format version ${version}`);
   if (version > COMMAND_VERSION_MAX) {
     throw new BalsaError("PROTOCOL", upgradeAdvice(`format version ${version}`));
   }
@@ -48,24 +49,28 @@ export function encodeNodeAction(action: NodeAction): Buffer {
   return encodeCommand({ ...numbers, acknowledgedThrough: 0, user: "", digest: 0, action });
 }
 
-/** Null for other commands; nearly all are recognised without decoding, by their log time. @throws BalsaError PROTOCOL */
+/**
+ * Decodes a node action, or returns null for any other command. Nearly all other commands have a log time, so they are ruled out
+ * without being decoded.
+ * @throws BalsaError PROTOCOL
+ */
 export function decodeNodeAction(payload: Uint8Array): NodeAction | null {
   if (hasLogTime(payload)) return null;
   const { action } = decodeCommand(payload);
   return action.kind === "verdict" || action.kind === "content" ? action : null;
 }
 
-/** Log time at which the leader committed the command, in milliseconds since 1970. No later entry has an earlier time. */
+/** Returns the log time at which the leader committed the command, in Unix milliseconds. It never decreases along the log. */
 export function commitTimeOf({ timeMs, commitMs = timeMs }: Command): number {
   return commitMs;
 }
 
-/** The commit time of an encoded command; 0: it has none. @throws BalsaError PROTOCOL */
+/** Returns the commit time of an encoded command, or 0 if it has none. @throws BalsaError PROTOCOL */
 export function readCommitTime(payload: Uint8Array): number {
   return hasLogTime(payload) ? commitTimeOf(decodeCommand(payload)) : 0;
 }
 
-/** The log time follows the version, which has one byte. */
+/** Checks for the log time field, which directly follows the one-byte version. */
 function hasLogTime(payload: Uint8Array): boolean {
   return payload[0] === COMMAND.version && payload[2] === COMMAND.timeMs;
 }

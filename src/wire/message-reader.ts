@@ -1,16 +1,16 @@
 /**
- * Reads protobuf messages without copying. All lengths are checked; malformed input is a PROTOCOL error.
- * It has the members of protobufjs's Reader that the generated decoders use.
+ * Reads protobuf messages without copying. All lengths are checked, and malformed input raises a PROTOCOL error.
+ * It implements the subset of protobufjs's Reader that the generated decoders use.
  */
 
-// The global of this name is a getter, which costs time at each use.
+// The global `Buffer` is a getter, which adds overhead to every access.
 import { Buffer } from "node:buffer";
 import { BalsaError } from "../model/errors.ts";
 import type { TextCache } from "./text-cache.ts";
 
 const TWO_32 = 2 ** 32;
 const HIGH_LIMIT = 2 ** 21;
-/** Text shorter than this is put together in JavaScript if it is ASCII: cheaper than a call into C++. */
+/** ASCII strings shorter than this are decoded in JavaScript, which is cheaper than a call into C++. */
 const SHORT_TEXT = 16;
 
 const WIRE_VARINT = 0;
@@ -44,16 +44,16 @@ export class MessageReader {
       return tag;
     }
     const long = this.uint64();
-    if (long < 8 || long >= TWO_32) throw malformed("a field without a number");
+    if (long < 8 || long >= TWO_32) throw malformed("invalid field number");
     return long;
   }
 
-  /** Whether the end of the message is reached: packed lists have no tags. */
+  /** Whether the end of the message has been reached. This is needed for packed lists, which have no tags. */
   get done(): boolean {
     return this.pos >= this.len;
   }
 
-  /** Enters a nested message; give what it returns to `leave`. */
+  /** Enters a nested message. Pass the return value to `leave`. */
   enter(): number {
     const length = this.#length();
     const outer = this.len;
@@ -73,9 +73,9 @@ export class MessageReader {
     return message;
   }
 
-  /** A safe integer; anything larger is malformed for us. */
+  /** Reads a uint64. Values beyond the safe integer range are rejected as malformed. */
   uint64(): number {
-    // Nearly all are of one byte or two.
+    // Fast path: nearly all values are one or two bytes long.
     const first = this.#buffer[this.pos] ?? 0;
     const rest = this.len - this.pos;
     if (first < 0x80 && rest > 0) {
@@ -88,11 +88,11 @@ export class MessageReader {
       return (first & 0x7f) | (second << 7);
     }
     this.#varint();
-    if (this.#high >= HIGH_LIMIT) throw malformed("a number beyond 2^53");
+    if (this.#high >= HIGH_LIMIT) throw malformed("a number exceeds 2^53");
     return this.#high * TWO_32 + this.#low;
   }
 
-  /** Reads a uint32, without bits beyond the 32nd. */
+  /** Reads a uint32, discarding any higher bits. */
   uint32(): number {
     this.#varint();
     return this.#low;
@@ -103,7 +103,7 @@ export class MessageReader {
     return this.#low !== 0 || this.#high !== 0;
   }
 
-  /** A number when safe, else a bigint. */
+  /** Reads an int64 as a number if it is a safe integer, and as a bigint otherwise. */
   int64(): number | bigint {
     this.#varint();
     const high = this.#high | 0;
@@ -146,21 +146,21 @@ export class MessageReader {
     return text;
   }
 
-  /** The same as `string`, with a cache for texts that repeat. */
+  /** Reads a string, using a cache to avoid decoding repeated values. */
   knownString(cache: TextCache): string {
     const length = this.#length();
     const start = this.#advance(length);
     return cache.text(this.#buffer, start, start + length);
   }
 
-  /** A view of the message. */
+  /** Reads a bytes field as a view of the input, without copying it. */
   bytes(): Buffer {
     const length = this.#length();
     const start = this.#advance(length);
     return this.#buffer.subarray(start, start + length);
   }
 
-  /** Passes over a field that this version does not know. */
+  /** Skips a field that is unknown to this version. */
   skip(tag: number): void {
     this.skipType(tag & 7);
   }
@@ -180,29 +180,29 @@ export class MessageReader {
         this.#advance(4);
         return;
       default:
-        throw malformed(`wire type ${wireType}`);
+        throw malformed(`unsupported wire type ${wireType}`);
     }
   }
 
   #length(): number {
     const length = this.uint64();
-    if (length > this.len - this.pos) throw malformed("a field longer than its message");
+    if (length > this.len - this.pos) throw malformed("a field is longer than its message");
     return length;
   }
 
   #advance(count: number): number {
     const at = this.pos;
-    if (count > this.len - at) throw malformed("it ends inside a field");
+    if (count > this.len - at) throw malformed("the input ends inside a field");
     this.pos = at + count;
     return at;
   }
 
-  /** Leaves 64 bits in #low and #high, both unsigned. */
+  /** Reads a 64-bit varint into #low and #high, both unsigned. */
   #varint(): void {
     let low = 0;
     let high = 0;
     for (let shift = 0; shift < 70; shift += 7) {
-      if (this.pos >= this.len) throw malformed("it ends inside a number");
+      if (this.pos >= this.len) throw malformed("the input ends inside a number");
       const byte = this.#buffer[this.pos++] ?? 0;
       const bits = byte & 0x7f;
       if (shift < 28) low |= bits << shift;
@@ -216,7 +216,7 @@ export class MessageReader {
         return;
       }
     }
-    throw malformed("a number of more than ten bytes");
+    throw malformed("a varint is longer than ten bytes");
   }
 }
 

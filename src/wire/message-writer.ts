@@ -1,24 +1,24 @@
 /**
  * Writes protobuf messages of unknown size into a growing buffer; lengths of nested messages are inserted afterwards.
- * Reusable; finished messages are never overwritten.
+ * The writer is reusable and never overwrites a finished message.
  *
- * It has the methods of protobufjs's Writer that the generated encoders use: a field is `uint32(tag)`, then its value.
+ * It implements the subset of protobufjs's Writer that the generated encoders use: they call `uint32(tag)`, then write the value.
  */
 
-// The global of this name is a getter, which costs time at each use.
+// The global `Buffer` is a getter, which adds overhead to every access.
 import { Buffer } from "node:buffer";
 
 const TWO_32 = 2 ** 32;
-/** A buffer that has grown beyond this is let go after the message. */
+/** A buffer that has grown beyond this size is released when the message is finished. */
 const KEEP_BYTES = 1024 * 1024;
 const START_BYTES = 16 * 1024;
-/** A string of this many UTF-16 units has a one-byte length however it is encoded (3 × 42 = 126). */
+/** A string of up to this many UTF-16 code units always has a one-byte length prefix (3 × 42 = 126). */
 const SHORT_STRING = 42;
 
-/** Up to here room is reserved for the worst case: to ask for the size of its UTF-8 costs as much as to write it. */
+/** For strings up to this length, reserve the worst-case size, because measuring the UTF-8 costs as much as writing it. */
 const MIDDLE_STRING = 127;
 
-/** Up to here a message is handed out where it lies, and the next one begins after it; a longer one is copied. */
+/** Messages up to this size are returned as views, and the next message starts after them. Longer messages are copied. */
 const SHORT_MESSAGE = 2 * 1024;
 
 const float64 = new Float64Array(1);
@@ -26,17 +26,17 @@ const float64Bytes = new Uint8Array(float64.buffer);
 
 export class MessageWriter {
   #buffer: Buffer;
-  /** Where the message begins: what lies before was handed out. */
+  /** The offset of the current message. The bytes before it belong to messages that were already returned. */
   #begin = 0;
   #position = 0;
-  /** For each open `fork`: where the message begins, and its `atLeast`. */
+  /** The start offset and the `atLeast` value of each open `fork`. */
   readonly #forks: number[] = [];
 
   constructor(buffer: Buffer = Buffer.allocUnsafeSlow(START_BYTES)) {
     this.#buffer = buffer;
   }
 
-  /** Forgets whatever an earlier message, perhaps a failed one, left. */
+  /** Starts a new message, discarding any partial output from an earlier one. */
   start(): this {
     this.#position = this.#begin;
     if (this.#forks.length > 0) this.#forks.length = 0;
@@ -48,12 +48,12 @@ export class MessageWriter {
     return this.#position - this.#begin;
   }
 
-  /** Takes back everything written after `length` bytes. */
+  /** Discards everything written after the first `length` bytes. */
   truncate(length: number): void {
     this.#position = this.#begin + length;
   }
 
-  /** Its bytes are never written again. */
+  /** Returns the finished message. Its bytes are never overwritten. */
   finish(): Buffer {
     const [begin, end] = [this.#begin, this.#position];
     if (end - begin > SHORT_MESSAGE) return this.#copy(begin, end);
@@ -63,7 +63,7 @@ export class MessageWriter {
     return bytes;
   }
 
-  /** The message where it lies, without a copy. It is valid until the next `start`. */
+  /** Returns a view of the message without copying it. The view is valid until the next `start`. */
   detach(): Buffer {
     return this.#buffer.subarray(this.#begin, this.#position);
   }
@@ -83,8 +83,8 @@ export class MessageWriter {
   }
 
   /**
-   * Starts a nested message; give what it returns to `endMessage`, and the same `atLeast`: bytes that it will have at least,
-   * so that a long one need not be moved to make room for its length.
+   * Starts a nested message. Pass the return value and the same `atLeast` to `endMessage`.
+   * `atLeast` is a lower bound on the message's size, which avoids moving a long message to make room for its length prefix.
    */
   beginMessage(tag: number, atLeast = 0): number {
     this.#reserve(16);
@@ -107,7 +107,7 @@ export class MessageWriter {
     this.#position = end;
   }
 
-  /** Starts a nested message after its tag; `ldelim` ends it. `atLeast`: see `beginMessage`. */
+  /** Starts a nested message whose tag is already written. End it with `ldelim`. See `beginMessage` for `atLeast`. */
   fork(atLeast = 0): this {
     this.#reserve(8);
     this.#position += varintSize(atLeast);
@@ -122,7 +122,7 @@ export class MessageWriter {
   }
 
   uint32(value: number): this {
-    // Nearly all tags have one byte.
+    // Fast path: nearly all tags are one byte long.
     if (value >>> 7 === 0 && this.#position < this.#buffer.length) {
       this.#buffer[this.#position++] = value;
       return this;
@@ -132,7 +132,7 @@ export class MessageWriter {
     return this;
   }
 
-  /** A safe integer that is not negative. */
+  /** Writes a non-negative safe integer. */
   uint64(value: number): this {
     this.#reserve(16);
     if (value < TWO_32) this.#varint32(value);
@@ -170,7 +170,7 @@ export class MessageWriter {
     return this;
   }
 
-  /** Lone surrogates become U+FFFD. */
+  /** Writes a string as UTF-8. Lone surrogates become U+FFFD. */
   string(value: string): this {
     const units = value.length;
     if (units > MIDDLE_STRING) {
@@ -184,7 +184,7 @@ export class MessageWriter {
     const begin = ++this.#position;
     const buffer = this.#buffer;
     if (units > SHORT_STRING) {
-      // As if it had a length of one byte: it nearly always has.
+      // Assume a one-byte length prefix, which is nearly always correct.
       this.#position += buffer.write(value, begin);
       this.endMessage(begin);
       return this;
@@ -212,7 +212,7 @@ export class MessageWriter {
     return this;
   }
 
-  /** Fields that were encoded before. */
+  /** Appends fields that are already encoded. */
   encoded(fields: Uint8Array): void {
     this.#reserve(fields.length);
     this.#buffer.set(fields, this.#position);
@@ -244,7 +244,7 @@ export class MessageWriter {
     if (needed <= this.#buffer.length) return;
     const begin = this.#begin;
     const grown = Buffer.allocUnsafeSlow(Math.max(needed, this.#buffer.length * 2));
-    // At the same position, because open nested messages refer to it.
+    // Keep the same offsets, because open nested messages refer to them.
     this.#buffer.copy(grown, begin, begin, this.#position);
     this.#buffer = grown;
   }

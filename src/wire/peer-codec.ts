@@ -1,7 +1,7 @@
 /**
- * Messages between nodes: balsa.v1.PeerFrame after its length, a big-endian number of four bytes.
+ * Codec for messages between nodes. Each is a balsa.v1.PeerFrame preceded by its length as a four-byte big-endian integer.
  *
- * The node that connects sends PEER_MAGIC before its first frame, so that one port serves peers and gRPC.
+ * The connecting node sends PEER_MAGIC before its first frame, so that a single port can serve both peers and gRPC.
  */
 
 import type { FormRequest } from "../ports/transport.ts";
@@ -13,16 +13,16 @@ import { PEER_FRAME } from "./generated/tags.ts";
 import { MessageReader, malformed } from "./message-reader.ts";
 import { type RaftBatch, type SenderFacts, toRaftBatch, writeRaftBatch } from "./raft-codec.ts";
 
-/** First on every connection that a node opens to another. Its first byte begins neither HTTP nor TLS. */
+/** The first bytes of every peer connection. Neither HTTP nor TLS can start with a zero byte. */
 export const PEER_MAGIC: Buffer = Buffer.from("\0balsa\r\n", "latin1");
 
-/** Version of the frames below. Nodes of different versions refuse each other. */
+/** The peer protocol version. Nodes with different versions reject each other's connections. */
 export const PEER_VERSION = 2;
 
-/** Largest frame that is accepted: a log entry is below 8 MiB, and senders cut at 1 MB where they can. */
+/** Maximum accepted frame size. Log entries are smaller than 8 MiB, and senders split frames at 1 MB where possible. */
 export const FRAME_BYTES_MAX: number = 16 * 1024 * 1024;
 
-/** The frames other than Raft's messages. */
+/** All frames other than Raft messages. */
 type ControlMessage =
   | Exclude<PeerFrame["body"], { readonly kind: "raft" | "form" }>
   | { readonly kind: "form"; readonly form: FormRequest };
@@ -30,7 +30,7 @@ type ControlMessage =
 export type PeerMessage =
   | ControlMessage
   | { readonly kind: "raft"; readonly raft: RaftBatch }
-  /** A frame of a later version, which is skipped. */
+  /** A frame from a newer version, which is skipped. */
   | { readonly kind?: never };
 
 type Content<K> = Extract<ControlMessage, { kind: K }> extends infer M ? M[K & keyof M] : never;
@@ -47,7 +47,7 @@ export function encodePeerFrame<K extends ControlMessage["kind"]>(
 
 export interface RaftFrame {
   readonly frame: Buffer;
-  /** Messages in it. */
+  /** The number of messages in the frame. */
   readonly count: number;
 }
 
@@ -71,18 +71,19 @@ export function encodeRaftFrames(
   return frames;
 }
 
-/** @param bytes one frame, without its length. @throws BalsaError PROTOCOL if it is none. */
+/** Decodes a frame without its length prefix. @throws BalsaError PROTOCOL if the frame is malformed */
 export function decodePeerFrame(bytes: Uint8Array): PeerMessage {
   if (isUnknown(bytes)) return {};
   const { body } = PeerFrameCodec.decode(bytes);
   if (body.kind === "raft") return { kind: "raft", raft: toRaftBatch(body.raft) };
   if (body.kind !== "form") return body;
   const { phase } = body.form;
-  if (phase !== "forming" && phase !== "formed") throw malformed(`a form in the phase ${phase}`);
+  if (phase !== "forming" && phase !== "formed")
+    throw malformed(`invalid phase ${phase} in a Form message`);
   return { kind: "form", form: { ...body.form, phase } };
 }
 
-/** Whether the frame has no field that this version knows. */
+/** Whether all of the frame's fields are unknown to this version. */
 function isUnknown(bytes: Uint8Array): boolean {
   const reader = new MessageReader(bytes);
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {

@@ -1,6 +1,6 @@
 /**
- * Fast decoder for the most frequent batch: one statement with positional values. Creates no object for each part.
- * Any other batch is left to decodeBatch.
+ * Fast path for decoding the most common batch, a single statement with positional parameters. It avoids intermediate objects.
+ * All other batches are handled by decodeBatch.
  */
 
 import { BalsaError } from "../model/errors.ts";
@@ -11,14 +11,14 @@ import { readSqliteValue, type SqliteValue } from "./value-codec.ts";
 
 export class PlainBatchReader {
   readonly #texts = new TextCache();
-  /** Text of the batch that was read last. */
+  /** The SQL text of the most recently read batch. */
   sql = "";
-  /** Values of that batch, as SQLite binds them; the same array each time. A blob is a view. */
+  /** The parameters of the most recent batch, ready for binding. The array is reused, and blobs are views of the input. */
   readonly values: SqliteValue[] = [];
-  /** That batch has the state of a connection, which is not decoded. */
+  /** Whether the most recent batch includes connection state, which this class does not decode. */
   hasConnection = false;
 
-  /** @returns false for another kind of batch, and for a malformed one */
+  /** Decodes a batch. Returns false if it is malformed or not eligible for the fast path. */
   read(batch: Uint8Array): boolean {
     try {
       return this.#read(new MessageReader(batch));

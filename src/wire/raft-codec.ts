@@ -1,4 +1,4 @@
-/** Converts between the messages of the Raft core and balsa.v1.RaftMessage, which has the fields of all kinds. */
+/** Converts between the Raft core's messages and balsa.v1.RaftMessage, which combines the fields of all message kinds. */
 
 import type { Entry } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
@@ -10,24 +10,24 @@ import type { MessageWriter } from "./message-writer.ts";
 
 /** State of the sender, sent with each batch. */
 export interface SenderFacts {
-  /** Its wall clock, ms since 1970. */
+  /** The sender's wall clock, in milliseconds since the Unix epoch. */
   readonly clockMs: number;
-  /** Its disk is full, or nearly. */
+  /** Whether the sender's disk is full or nearly full. */
   readonly lowSpace: boolean;
-  /** See RaftMessages for these two. */
+  /** These two fields are documented in RaftMessages. */
   readonly logWrites?: number | undefined;
   readonly capacityBytes?: number | undefined;
 }
 
 export interface RaftBatch extends SenderFacts {
-  /** Which database; 0 is main. */
+  /** The database that the messages belong to. The main database is 0. */
   readonly group: number;
   readonly messages: readonly Message[];
 }
 
 const NO_ENTRIES: readonly Entry[] = [];
 
-/** Payloads of the entries are views of the received bytes. */
+/** Converts a decoded batch. Entry payloads remain views of the received bytes. */
 export function toRaftBatch(batch: RaftMessages): RaftBatch {
   return { ...batch, messages: batch.messages.map(fromFields) };
 }
@@ -157,7 +157,7 @@ function toFields(message: Message): RaftMessage {
   }
 }
 
-/** Bytes that a message has at least. */
+/** Returns a lower bound on the encoded size of a message. */
 function payloadBytes(message: Message): number {
   if (message.kind !== "AppendEntries") return 0;
   let bytes = 0;
@@ -166,8 +166,8 @@ function payloadBytes(message: Message): number {
 }
 
 /**
- * Writes the fields of RaftMessages, with messages from `from` on until they have `bytesMax`.
- * @returns how many it wrote: at least one, because a single message may be larger
+ * Writes the fields of RaftMessages, adding messages from index `from` until they reach `bytesMax`.
+ * @returns the number of messages written, which is at least one even if that message exceeds the limit
  */
 export function writeRaftBatch(
   writer: MessageWriter,

@@ -1,6 +1,6 @@
 /**
- * Optimistic transactions: balsa.v1.Replay, which repeats one from its beginning, and its result. They travel inside a Batch and
- * a BatchResult, so nodes forward, queue and deduplicate them as any other write.
+ * Codec for optimistic transactions: balsa.v1.Replay, which re-executes a transaction from the start, and its result.
+ * They are wrapped in a Batch and a BatchResult, so nodes forward, queue and deduplicate them like any other write.
  */
 
 import type { Failure } from "../model/errors.ts";
@@ -13,7 +13,7 @@ import { MessageReader, malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 import type { Rowid } from "./result-codec.ts";
 
-/** The time that the steps of a transaction see, and their random seed. They are the same in each replay. */
+/** The time and random seed that a transaction's steps use. Both stay the same in every replay. */
 export type ReplayContext = Pick<Replay, "timeMs" | "seed">;
 
 /** balsa.v1.ReplayAnswer with its failure decoded. */
@@ -35,7 +35,7 @@ export function encodeReplay(replay: Replay): Buffer {
   return writer.ldelim().finish();
 }
 
-/** @returns null for any other batch @throws BalsaError PROTOCOL */
+/** Decodes a replay, or returns null for any other kind of batch. @throws BalsaError PROTOCOL */
 export function decodeReplay(batch: Uint8Array): Replay | null {
   if (batch[0] !== BATCH.replay) return null;
   const reader = new MessageReader(batch);
@@ -57,7 +57,7 @@ export function encodeReplayResult(result: DecodedReplayResult): Buffer {
 /** @throws BalsaError PROTOCOL */
 export function decodeReplayResult(bytes: Uint8Array): DecodedReplayResult {
   const reader = new MessageReader(bytes);
-  if (reader.tag() !== BATCH_RESULT.replay) throw malformed("a result without the transaction's");
+  if (reader.tag() !== BATCH_RESULT.replay) throw malformed("the transaction's result is missing");
   const result = ReplayResultCodec.read(reader, reader.uint64());
   const answers = result.answers.map((answer) => {
     const failure = answer.failure.length === 0 ? null : decodeFailure(answer.failure);

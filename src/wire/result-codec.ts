@@ -1,6 +1,6 @@
 /**
- * Results as balsa.v1.BatchResult and RowChunk. Written by the machine's processes and read by clients; nodes forward
- * the bytes.
+ * Codec for balsa.v1.BatchResult and RowChunk. The engine's processes encode results and clients decode them, while nodes only
+ * forward the bytes.
  */
 
 import { Buffer } from "node:buffer";
@@ -8,7 +8,7 @@ import type { Failure } from "../model/errors.ts";
 import type { StatementResult } from "../model/result.ts";
 import type { IntegerMode, Row, Value } from "../model/value.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
-// The global of this name is a getter, which costs time at each use.
+// The global `Buffer` is a getter, which adds overhead to every access.
 import { BATCH_RESULT, ROW, ROW_CHUNK, STATEMENT_RESULT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
@@ -16,14 +16,14 @@ import { TextCache } from "./text-cache.ts";
 import { readValue, type SqliteValue, toInteger, writeSqliteValue } from "./value-codec.ts";
 
 export interface RowChunk {
-  /** Empty but in the first chunk of a query. */
+  /** The column names, which are sent only in the first chunk of a query. */
   readonly columns: readonly string[];
   readonly rows: readonly (readonly Value[])[];
 }
 
 const NO_COLUMNS = new Uint8Array(0);
 
-/** Encodes the names and declared types of columns. A StatementResult and a RowChunk have them in the same fields. */
+/** Encodes the column names and declared types. StatementResult and RowChunk use the same fields for them. */
 export function encodeHeader(
   columns: readonly { readonly name: string; readonly type: string | null }[],
 ): Uint8Array {
@@ -32,7 +32,7 @@ export function encodeHeader(
   if (columns.some(({ type }) => type)) {
     for (const { type } of columns) headerWriter.uint32(ROW_CHUNK.types).string(type ?? "");
   }
-  // A copy, because a statement keeps it, and a view would keep the writer's whole buffer.
+  // Make a copy, because the statement retains the header and a view would keep the writer's entire buffer alive.
   return new Uint8Array(headerWriter.finish());
 }
 
@@ -43,7 +43,7 @@ export class BatchResultWriter {
   readonly #writer = new MessageWriter();
   #result = 0;
 
-  /** Bytes so far. */
+  /** The number of bytes written so far. */
   get length(): number {
     return this.#writer.length;
   }
@@ -57,7 +57,7 @@ export class BatchResultWriter {
     this.#writer.truncate(length);
   }
 
-  /** @param header from `encodeHeader` */
+  /** @param header the output of `encodeHeader` */
   beginResult(header: Uint8Array = NO_COLUMNS): void {
     this.#result = this.#writer.beginMessage(BATCH_RESULT.results);
     if (header.length > 0) this.#writer.encoded(header);
@@ -67,7 +67,7 @@ export class BatchResultWriter {
     writeRow(this.#writer, STATEMENT_RESULT.rows, values);
   }
 
-  /** Null: the statement does not set changes(); the request has not set last_insert_rowid(). */
+  /** Ends a result. Pass null if the statement does not set changes(), or if the request has not set last_insert_rowid(). */
   endResult(changes: number | bigint | null, lastInsertRowid: Rowid | null): void {
     if (changes !== null) this.#writer.uint32(STATEMENT_RESULT.changes).int64(changes);
     if (lastInsertRowid !== null) {
@@ -76,7 +76,7 @@ export class BatchResultWriter {
     this.#writer.endMessage(this.#result);
   }
 
-  /** Adds the failure of a statement, in a batch that continues. */
+  /** Adds a failed statement's error, for batches that continue on error. */
   failed(failure: Failure): void {
     const result = this.#writer.beginMessage(BATCH_RESULT.results);
     this.#writer.uint32(STATEMENT_RESULT.failure).bytes(encodeFailure(failure));
@@ -88,9 +88,9 @@ export class BatchResultWriter {
   }
 }
 
-/** No result without rows has more bytes. */
+/** Maximum encoded size of a result without rows. */
 const PLAIN_BYTES_MAX = 32;
-/** Results are handed out where they are written, one after the other. */
+/** Results are written consecutively into a shared buffer of this size and returned as views. */
 const PLAIN_BUFFER_BYTES = 8 * 1024;
 let plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
 let plainBegin = 0;
@@ -113,7 +113,7 @@ export function encodePlainResult(changes: number, rowid: Rowid | null): Buffer 
   return plainBuffer.subarray(begin, end);
 }
 
-/** A safe integer, not negative. Returns where it ends. */
+/** Writes a non-negative safe integer field and returns the offset after it. */
 function putPlain(tag: number, value: number, from: number): number {
   const target = plainBuffer;
   let at = from;
@@ -135,17 +135,17 @@ function putExact(tag: number, value: bigint, from: number): number {
   return at;
 }
 
-/** Result of a query for a transaction's outcome: it was not applied, and never will be. */
+/** The response to an outcome query for a transaction that was not applied and never will be. */
 export const NOT_APPLIED: Uint8Array = Uint8Array.of(BATCH_RESULT.notApplied, 1);
 
 export function isNotApplied(result: Uint8Array): boolean {
   return Buffer.from(NOT_APPLIED).equals(result);
 }
 
-/** The result of a setting: of one statement, without rows or changes. */
+/** The result of changing a setting, encoded as a single statement without rows or changes. */
 export const SETTING_DONE: Uint8Array = Uint8Array.of(BATCH_RESULT.results, 0);
 
-/** Collects the rows of one chunk after another. */
+/** Encodes rows into successive chunks. */
 export class RowChunkWriter {
   readonly #writer = new MessageWriter();
 
@@ -153,7 +153,7 @@ export class RowChunkWriter {
     return this.#writer.length;
   }
 
-  /** @param header from `encodeHeader`, for the first chunk */
+  /** @param header the output of `encodeHeader`, passed only for the first chunk */
   start(header: Uint8Array = NO_COLUMNS): void {
     this.#writer.start();
     if (header.length > 0) this.#writer.encoded(header);
@@ -174,12 +174,12 @@ function writeRow(writer: MessageWriter, tag: number, values: readonly SqliteVal
   writer.endMessage(begin);
 }
 
-/** A statement's result, and why it has none if it failed in a batch that goes on. */
+/** A statement's result, or its error if it failed in a batch that continues on error. */
 export interface DecodedResult extends StatementResult {
   readonly failure?: Failure;
 }
 
-/** `rowidBefore`: `lastInsertRowid` until the request has inserted a row. */
+/** Decodes a BatchResult. `rowidBefore` is reported as `lastInsertRowid` until the request inserts a row. */
 export function decodeBatchResult(
   bytes: Uint8Array,
   integers: IntegerMode,
@@ -230,7 +230,7 @@ function readStatementResult(
   return failure === null ? result : { ...result, failure };
 }
 
-/** Interned column names: property names that V8 need not hash again. */
+/** Column names are interned so that V8 does not have to rehash them as property names. */
 const names = new TextCache();
 
 export function decodeRowChunk(bytes: Uint8Array, integers: IntegerMode): RowChunk {
@@ -245,7 +245,7 @@ export function decodeRowChunk(bytes: Uint8Array, integers: IntegerMode): RowChu
   return { columns, rows };
 }
 
-/** The declared types in the first chunk of a query. Decoded separately, because most reads do not use them. */
+/** Decodes the declared types in a query's first chunk. This is a separate step because most reads do not use them. */
 export function decodeChunkTypes(bytes: Uint8Array): (string | null)[] {
   const reader = new MessageReader(bytes);
   const types: (string | null)[] = [];
@@ -271,8 +271,8 @@ function readRow(reader: MessageReader, integers: IntegerMode): Value[] {
 }
 
 /**
- * Rows as objects; of columns with the same name the last one is kept. With `raw`, the arrays of values unchanged: the
- * caller has declared that type.
+ * Converts rows to objects. If several columns share a name, the last one wins.
+ * With `raw`, the value arrays are returned unchanged, and the caller is responsible for declaring that type.
  */
 export function toRows(
   columns: readonly string[],
@@ -304,10 +304,10 @@ function defineCell(row: Row, column: string, value: Value): void {
   });
 }
 
-/** A bigint only where a number is not exact. */
+/** A rowid, which is a bigint only if a number cannot represent it exactly. */
 export type Rowid = number | bigint;
 
-/** last_insert_rowid() and changes() after an encoded BatchResult. Null: its request has not set that one. */
+/** Returns last_insert_rowid() and changes() from an encoded BatchResult. Each is null if the request did not set it. */
 export function lastValuesOf(result: Uint8Array): { rowid: Rowid | null; changes: number | null } {
   const reader = new MessageReader(result);
   let rowid: Rowid | null = null;
@@ -330,9 +330,9 @@ export function lastValuesOf(result: Uint8Array): { rowid: Rowid | null; changes
 
 /** Separates the values of last_insert_rowid() from the rest of an encoded BatchResult. */
 export function splitRowids(result: Uint8Array): {
-  /** Everything else. */
+  /** The result without the rowids. */
   readonly content: Uint8Array;
-  /** One for each statement. */
+  /** One rowid per statement. */
   readonly rowids: readonly Rowid[];
 } {
   const reader = new MessageReader(result);
@@ -348,7 +348,7 @@ export function splitRowids(result: Uint8Array): {
     let end = begin;
     let rowid: Rowid = 0;
     for (let field = reader.tag(); field !== 0; field = reader.tag()) {
-      // The last field.
+      // The rowid is always the last field.
       if (field === STATEMENT_RESULT.lastInsertRowid) rowid = reader.int64();
       else {
         reader.skip(field);
@@ -356,7 +356,7 @@ export function splitRowids(result: Uint8Array): {
       }
     }
     reader.leave(outer);
-    // No field begins with 0: it marks the end of the statement's part.
+    // No field starts with a zero byte, so it can separate the statements.
     if (pieces.length > 0) pieces.push(SEPARATOR);
     pieces.push(result.subarray(begin, end));
     rowids.push(rowid);

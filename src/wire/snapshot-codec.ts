@@ -1,4 +1,4 @@
-/** Messages of a connection that transfers a snapshot: balsa.v1.SnapshotFrame after its length. */
+/** Codec for snapshot transfers. Each message is a balsa.v1.SnapshotFrame preceded by its length. */
 
 import type { SnapshotManifest } from "../ports/snapshot.ts";
 import { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";
@@ -8,11 +8,11 @@ import type { SnapshotFrame } from "./generated/messages.ts";
 import { malformed } from "./message-reader.ts";
 import { PAGES_IN_CHUNK, SNAPSHOT_CHUNK_BYTES } from "./snapshot-sizes.ts";
 
-/** First on a connection for a snapshot, as PEER_MAGIC is on one between peers. */
+/** The first bytes of a snapshot connection, analogous to PEER_MAGIC. */
 export const SNAPSHOT_MAGIC: Buffer = Buffer.from("\0bsnap\r\n", "latin1");
 export const SNAPSHOT_VERSION = 2;
 
-/** Largest frame: the manifest of a very large database. */
+/** Maximum frame size, which must accommodate the manifest of a very large database. */
 export const SNAPSHOT_FRAME_BYTES_MAX: number = 16 * SNAPSHOT_CHUNK_BYTES;
 
 /** The body of a frame, with the configuration of a manifest decoded. */
@@ -31,7 +31,7 @@ function bodyOf(message: SnapshotMessage): SnapshotFrame["body"] {
   return { kind: "manifest", manifest: { ...message.manifest, configuration: text } };
 }
 
-/** Decodes a frame without its length. @throws BalsaError PROTOCOL */
+/** Decodes a frame without its length prefix. @throws BalsaError PROTOCOL */
 export function decodeSnapshotFrame(bytes: Uint8Array): SnapshotMessage {
   const frame = SnapshotFrameCodec.decode(bytes).body;
   if (frame.kind === "getPages") checkPages(frame.getPages.pages);
@@ -40,16 +40,19 @@ export function decodeSnapshotFrame(bytes: Uint8Array): SnapshotMessage {
   const text = manifest.configuration;
   const configuration = text === "" ? null : decodeConfiguration(text);
   if (manifest.chunks.length !== Math.ceil(manifest.bytes / SNAPSHOT_CHUNK_BYTES)) {
-    throw malformed(`a snapshot of ${manifest.bytes} bytes in ${manifest.chunks.length} chunks`);
+    throw malformed(
+      `a snapshot of ${manifest.bytes} bytes cannot have ${manifest.chunks.length} chunks`,
+    );
   }
   return { kind: "manifest", manifest: { ...manifest, configuration } };
 }
 
-/** Each page at most once, so that the response is no larger than a chunk. */
+/** Checks that no page is requested twice, so that the response cannot be larger than a chunk. */
 function checkPages(pages: readonly number[]): void {
   let last = -1;
   for (const page of pages) {
-    if (page <= last || page >= PAGES_IN_CHUNK) throw malformed(`page ${page} of a chunk`);
+    if (page <= last || page >= PAGES_IN_CHUNK)
+      throw malformed(`page ${page} is out of order or outside the chunk`);
     last = page;
   }
 }

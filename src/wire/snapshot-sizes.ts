@@ -1,8 +1,8 @@
-/** Sizes of the parts of a snapshot. Apart from snapshot-codec.ts, because child processes need no protobufjs. */
+/** Snapshot chunk and page sizes. They are separate from snapshot-codec.ts so that child processes need not load the codecs. */
 
-/** Bytes of a snapshot that are requested, checked and stored at once; the last chunk may be shorter. */
+/** The unit in which a snapshot is requested, verified and stored. The last chunk may be shorter. */
 export const SNAPSHOT_CHUNK_BYTES: number = 1024 * 1024;
-/** What is compared and sent; SQLite's pages may have another size. */
+/** The unit in which data is compared and sent. It is independent of SQLite's page size. */
 export const SNAPSHOT_PAGE_BYTES = 4096;
 export const PAGE_HASH_BYTES = 8;
 export const PAGES_IN_CHUNK: number = SNAPSHOT_CHUNK_BYTES / SNAPSHOT_PAGE_BYTES;

@@ -1,4 +1,4 @@
-/** The frames of a client's stream (Sql.Connect). Batches, statements, results and row chunks inside them stay encoded. */
+/** Codec for the frames of a client stream (Sql.Connect). Nested batches, statements, results and row chunks stay encoded. */
 
 import type { Failure } from "../model/errors.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
@@ -15,7 +15,7 @@ export type ResponseBody =
   | Exclude<Response["body"], { readonly kind: "failure" }>
   | { readonly kind: "failure"; readonly failure: Failure };
 
-/** One answer of a stream; `id` is the request's. */
+/** A response on a stream. `id` identifies the request. */
 export interface ServerResponse {
   readonly id: number;
   readonly body: ResponseBody;
@@ -24,27 +24,27 @@ export interface ServerResponse {
 /** The `lagMs` of a node that has not been up to date since its start. */
 export const LAG_NEVER: number = Number.MAX_SAFE_INTEGER;
 
-/** Converts a node's lag to the field `lagMs`. Negative: unknown. */
+/** Converts a node's lag to the `lagMs` field. A negative input means that the lag is unknown. */
 export function lagOnWire(lagMs: number): number {
   return lagMs < 0 ? LAG_NEVER : Math.round(lagMs);
 }
 
-/** More than an envelope without its bytes takes. */
+/** An upper bound on the size of an envelope, excluding its payload. */
 const ENVELOPE_BYTES = 64;
 const writer = new MessageWriter();
 
-/** Bytes of a response in a frame, at most, except for a failure. */
+/** Returns an upper bound on the encoded size of a response. The bound does not hold for failures. */
 export function responseSize(body: ResponseBody): number {
   return encodedBytes(body) + ENVELOPE_BYTES;
 }
 
-/** Bytes of the result or the rows in it. */
+/** Returns the size of the response's result or rows. */
 function encodedBytes(body: ResponseBody): number {
   if (body.kind === "execute" || body.kind === "begin") return body.result.length;
   return body.kind === "query" ? body.chunk.length : 0;
 }
 
-/** Approximate bytes of a request in a frame. */
+/** Returns the approximate encoded size of a request. */
 export function requestSize(body: RequestBody): number {
   if ("batch" in body) return body.batch.length + ENVELOPE_BYTES;
   if (body.kind === "query") return body.statement.length + ENVELOPE_BYTES;
@@ -70,7 +70,7 @@ export class ClientFrameReader {
     this.#reader = new MessageReader(bytes);
   }
 
-  /** Null at the end. @throws BalsaError PROTOCOL. */
+  /** Returns the next request, or null at the end of the frame. @throws BalsaError PROTOCOL */
   next(): Request | null {
     const reader = this.#reader;
     for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {

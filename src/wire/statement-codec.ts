@@ -1,6 +1,6 @@
 /**
- * Statements and batches as balsa.v1.Statement and Batch. Written by clients and read by the machine's processes;
- * nodes forward the bytes.
+ * Codec for balsa.v1.Statement and Batch. Clients encode them and the engine's processes decode them, while nodes only forward
+ * the bytes.
  */
 
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
@@ -27,7 +27,7 @@ import { MessageWriter } from "./message-writer.ts";
 import { TextCache } from "./text-cache.ts";
 import { readSqliteValue, type SqliteValue, writeBindValue } from "./value-codec.ts";
 
-/** Parameters as SQLite binds them; by name without its prefix. */
+/** Parameters in the form that SQLite binds. Named parameters are keyed by name, without the prefix. */
 export type BoundArgs =
   | { readonly kind: "positional"; readonly values: readonly SqliteValue[] }
   | { readonly kind: "named"; readonly values: { readonly [name: string]: SqliteValue } };
@@ -40,7 +40,7 @@ export interface BoundStatement {
 
 export interface BoundBatch {
   readonly statements: readonly BoundStatement[];
-  /** The one statement is a script of several, without parameters. */
+  /** Whether the batch's only element is a multi-statement script without parameters. */
   readonly script: boolean;
   readonly onError: OnError;
   readonly connection?: ConnectionState | undefined;
@@ -60,7 +60,7 @@ export function encodeStatement(
   return writer.finish();
 }
 
-/** @throws as encodeStatement. */
+/** Encodes a batch. It throws the same errors as `encodeStatement`. */
 export function encodeBatch(
   statements: readonly StatementInput[],
   limits: Limits = DEFAULT_LIMITS,
@@ -83,7 +83,7 @@ export function encodeBatch(
   return writer.finish();
 }
 
-/** A script: several statements in one text, without parameters. @throws as encodeStatement. */
+/** Encodes a multi-statement script without parameters. It throws the same errors as `encodeStatement`. */
 export function encodeScript(sql: string, limits: Limits = DEFAULT_LIMITS): Buffer {
   writer.start();
   const begin = writer.beginMessage(BATCH.statements);
@@ -94,7 +94,7 @@ export function encodeScript(sql: string, limits: Limits = DEFAULT_LIMITS): Buff
   return writer.finish();
 }
 
-/** Adds the state of its connection to an encoded statement or batch. */
+/** Adds connection state to an encoded statement or batch. */
 export function withConnection(
   bytes: Uint8Array,
   kind: "statement" | "batch",
@@ -154,7 +154,7 @@ export function peekStatement(bytes: Uint8Array): string {
   return readText(new MessageReader(bytes));
 }
 
-/** The text of the first statement of a batch, and the number of statements. Skips the parameters. */
+/** Returns the text of a batch's first statement and the number of statements, without decoding the parameters. */
 export function peekBatch(bytes: Uint8Array): { readonly sql: string; readonly count: number } {
   const reader = new MessageReader(bytes);
   let sql = "";
@@ -167,7 +167,7 @@ export function peekBatch(bytes: Uint8Array): { readonly sql: string; readonly c
   return { sql, count };
 }
 
-/** Splits an encoded batch into the text of its first statement and the bytes after it; null if it has no statement. */
+/** Splits an encoded batch into its first statement's text and the remaining bytes. Returns null if the batch is empty. */
 export function splitBatch(
   batch: Uint8Array,
 ): { readonly sql: Uint8Array; readonly rest: Uint8Array } | null {
@@ -181,7 +181,7 @@ export function splitBatch(
 function writeStatement(statement: StatementWithArgs, limits: Limits): void {
   const { sql, args } = (statement ?? {}) as StatementWithArgs;
   if (typeof sql !== "string") {
-    throw new BalsaError("INVALID_ARGUMENT", `a statement is text, not ${typeof sql}`);
+    throw new BalsaError("INVALID_ARGUMENT", `a statement must be a string, not ${typeof sql}`);
   }
   if (sql.length > limits.statementBytes || sql.length * 3 > limits.statementBytes) {
     checkStatementText(sql, limits.statementBytes);
@@ -244,13 +244,13 @@ function readStatement(reader: MessageReader): BoundStatement {
     else if (tag === STATEMENT.args) positional.push(readSqliteValue(reader));
     else if (tag === STATEMENT.connection) connection = reader.inside(readConnection);
     else if (tag === STATEMENT.named) {
-      // No prototype: a parameter may be called "constructor".
+      // Use a null prototype, because a parameter may be named "constructor".
       named ??= Object.create(null) as { [name: string]: SqliteValue };
       readNamed(reader, named);
     } else reader.skip(tag);
   }
   if (named !== null && positional.length > 0) {
-    throw new BalsaError("INVALID_ARGUMENT", "parameters both by position and by name");
+    throw new BalsaError("INVALID_ARGUMENT", "cannot mix positional and named parameters");
   }
   const args: BoundArgs =
     named === null ? { kind: "positional", values: positional } : { kind: "named", values: named };

@@ -1,4 +1,4 @@
-/** The SQL text of an encoded request. Operators see it without parameters, literals and comments. */
+/** Extracts the SQL text of an encoded request. Parameters, literals and comments are removed before operators see it. */
 
 import { BalsaError } from "../model/errors.ts";
 import { splitStatements, tokenize } from "../model/tokenizer.ts";
@@ -6,10 +6,13 @@ import type { EncodedSql } from "../ports/activity.ts";
 import { decodeReplay } from "./replay-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
 
-/** Characters that are kept of each text. */
+/** Maximum number of characters kept from each statement. */
 const LENGTH_MAX = 1_000;
 
-/** Of an optimistic transaction: its latest statement. Empty if there is none, or if it cannot be separated from its values. */
+/**
+ * Returns a request's redacted SQL, using the latest statement for an optimistic transaction.
+ * The result is empty if there is no statement or it cannot be redacted safely.
+ */
 export function textOf({ kind, bytes }: EncodedSql): string {
   try {
     if (kind === "statement") return withoutValues(peekStatement(bytes));
@@ -23,21 +26,21 @@ export function textOf({ kind, bytes }: EncodedSql): string {
   }
 }
 
-/** The whole text of one statement of an encoded batch or script. */
+/** Returns the full text of one statement in an encoded batch or script. */
 export function statementAt(batch: Uint8Array, index: number): string | undefined {
   const { statements, script } = decodeBatch(batch);
   if (!script) return statements[index]?.sql;
   return splitStatements(statements[0]?.sql ?? "")[index]?.text;
 }
 
-/** The start of an SQL text, with `?` in place of each literal, and without comments. */
+/** Returns the beginning of the SQL text, with comments removed and each literal replaced by `?`. */
 export function withoutValues(sql: string, length = LENGTH_MAX): string {
   const start = sql.slice(0, length);
   const isCut = start.length < sql.length;
   let text = "";
   let end = 0;
   for (const token of tokenize(start)) {
-    // An unclosed quote: other parts of the text may be values.
+    // After an unclosed quote, literals can no longer be told apart from the rest of the text.
     if (token.kind === "illegal" && !isCut) return "";
     const isValue = ["string", "blob", "number", "illegal"].includes(token.kind);
     if (text !== "" && token.start > end) text += " ";

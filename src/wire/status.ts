@@ -1,6 +1,6 @@
 /**
- * Maps failures to gRPC statuses and back, for unary calls. The complete failure is in the trailing metadata; other
- * clients use the status code for their retry rules.
+ * Maps failures to and from gRPC statuses for unary calls. The complete failure is sent in the trailing metadata, while generic
+ * gRPC clients use the status code to decide whether to retry.
  */
 
 import { status as Code, Metadata } from "@grpc/grpc-js";
@@ -19,24 +19,24 @@ import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 export const FAILURE_KEY = "balsa-failure-bin";
 
 /**
- * Metadata of a call: the id of the cluster that it is meant for. In the initial metadata of a stream: the id of the node's
- * cluster, once it is formed.
+ * Metadata key for a cluster id. In a request, it identifies the intended cluster. In a stream's initial metadata, it identifies
+ * the node's cluster once that has formed.
  */
 export const CLUSTER_ID_KEY = "balsa-cluster-id";
 
-/** Initial metadata of a stream: the HOST:PORT that the node advertises. */
+/** Key of a stream's initial metadata that holds the node's advertised HOST:PORT. */
 export const ADDRESS_KEY = "balsa-address";
 
 /**
- * Metadata of a call: the node that must answer, as an id, `leader` or `any`. In the initial metadata of a stream: the id of the
- * node that serves it, after that of the node that relays it, as in `2,3`.
+ * Metadata key for a node. In a request, it selects the node that must respond: an id, `leader` or `any`. In a stream's initial
+ * metadata, it holds the id of the serving node, preceded by the id of any relaying node, as in `2,3`.
  */
 export const NODE_KEY = "balsa-node";
 
-/** Metadata of a relayed call: HOST:PORT of the client. */
+/** Metadata key for the original client's HOST:PORT in a relayed call. */
 export const RELAYED_FOR_KEY = "balsa-relayed-for";
 
-/** Metadata of a call that this node of this cluster must answer; undefined or empty: any. */
+/** Builds the metadata that directs a call to a specific node and cluster. An empty or omitted value matches any. */
 export function metadataFor(node: number | string = "", cluster = ""): Metadata {
   const metadata = new Metadata();
   if (node !== "") metadata.set(NODE_KEY, String(node));
@@ -45,8 +45,8 @@ export function metadataFor(node: number | string = "", cluster = ""): Metadata 
 }
 
 /**
- * UNAVAILABLE is what generic clients repeat by themselves: only where nothing has happened and another try, perhaps
- * elsewhere, may succeed.
+ * The gRPC status for each error code. Generic clients retry UNAVAILABLE automatically, so it is used only when the request had
+ * no effect and a retry, possibly on another node, may succeed.
  */
 export const GRPC_STATUS: Record<BalsaCode, Code> = {
   INVALID_ARGUMENT: Code.INVALID_ARGUMENT,
@@ -78,21 +78,22 @@ export const GRPC_STATUS: Record<BalsaCode, Code> = {
   INTERNAL: Code.INTERNAL,
 };
 
-/** SQLite errors about the file or the machine, not about the statement. */
-const SQLITE_SICK = /^SQLITE_(IOERR|CORRUPT|FULL|NOMEM|NOTADB|CANTOPEN|READONLY|PROTOCOL|INTERNAL)/;
+/** SQLite errors that are caused by the file or the machine rather than by the statement. */
+const SQLITE_SYSTEM_ERRORS =
+  /^SQLITE_(IOERR|CORRUPT|FULL|NOMEM|NOTADB|CANTOPEN|READONLY|PROTOCOL|INTERNAL)/;
 
-/** Headers have bounds in every implementation, most of them 8 KiB. */
+/** Every gRPC implementation limits the size of headers, typically to 8 KiB. */
 const TEXT_MAX = 1000;
 
-/** Of SQLite's codes: a constraint depends on the data, anything else on the statement. */
+/** Returns the gRPC status for a failure. SQLite constraint errors are attributed to the data rather than the statement. */
 export function grpcStatus(failure: Failure): Code {
   const { code, outcome } = failure;
   if (!isBalsaCode(code)) {
     if (code.startsWith("SQLITE_CONSTRAINT")) return Code.FAILED_PRECONDITION;
-    return SQLITE_SICK.test(code) ? Code.INTERNAL : Code.INVALID_ARGUMENT;
+    return SQLITE_SYSTEM_ERRORS.test(code) ? Code.INTERNAL : Code.INVALID_ARGUMENT;
   }
   const found = GRPC_STATUS[code];
-  // Never repeated unasked: it may have happened.
+  // The request may have taken effect, so it must not be retried automatically.
   return found === Code.UNAVAILABLE && outcome !== "not-applied" ? Code.ABORTED : found;
 }
 
@@ -102,7 +103,7 @@ export interface GrpcStatus {
   readonly metadata: Metadata;
 }
 
-/** What grpc-js takes as the error of a call. */
+/** Converts a failure to the error object that grpc-js expects. */
 export function toGrpc(failure: Failure): GrpcStatus {
   const message = headerText(failure.message);
   const facts = Object.entries(failure.facts).map(([name, fact]) => [name, headerText(fact)]);
@@ -112,13 +113,13 @@ export function toGrpc(failure: Failure): GrpcStatus {
   return { code: grpcStatus(failure), details: `${failure.code}: ${message}`, metadata };
 }
 
-/** Well-formed, and short enough for a header. */
+/** Returns the text as well-formed Unicode, truncated to fit in a header. */
 function headerText(text: string): string {
   const short = text.length > TEXT_MAX ? `${text.slice(0, TEXT_MAX)}…` : text;
   return Buffer.from(short).toString();
 }
 
-/** Statuses that did not come from a Balsa node's failure: from gRPC itself, or from something else that listens. */
+/** Error codes for statuses that come from gRPC itself, or from a server that is not a Balsa node. */
 const FROM_GRPC: { readonly [code: number]: BalsaCode } = {
   [Code.CANCELLED]: "CANCELLED",
   [Code.INVALID_ARGUMENT]: "PROTOCOL",
@@ -129,15 +130,15 @@ const FROM_GRPC: { readonly [code: number]: BalsaCode } = {
   [Code.UNAVAILABLE]: "UNAVAILABLE",
 };
 
-/** The failure that a node has sent with the status of a call; null if the status has another origin. */
+/** Returns the failure that a node sent with a call's status, or null if the status did not come from a node. */
 export function sentFailure(error: { readonly metadata?: Metadata }): Failure | null {
   const [bytes] = error.metadata?.get(FAILURE_KEY) ?? [];
   return bytes instanceof Buffer ? decodeFailure(bytes) : null;
 }
 
 /**
- * The failure of a unary call.
- * @param outcome of a write for which the node gave none: `unknown` once it may have been sent.
+ * Converts the error from a unary call to a failure.
+ * @param outcome the outcome to assume if the node reported none. Pass `unknown` if a write may have been sent.
  */
 export function fromGrpc(
   error: { readonly code: number; readonly details: string; readonly metadata?: Metadata },
@@ -155,12 +156,12 @@ export function fromGrpc(
 /** Extracts the network error from what grpc-js reports for a failed connection. */
 export function connectionError(details: string): string {
   const reason = /Last error: (?:Error: )?(.*?)\. Resolution note/.exec(details)?.[1] ?? details;
-  // What grpc-js reports if the connection failed before this call.
+  // grpc-js reports "null" if the connection failed before this call.
   if (reason === "null") return "no connection";
   return reason.startsWith("connect ECONNREFUSED") ? "connection refused" : reason;
 }
 
-/** Why TLS with a node failed; null for an error of another kind. */
+/** Explains why the TLS handshake with a node failed, or returns null for any other kind of error. */
 export function tlsError(error: {
   readonly code: number;
   readonly details: string;
@@ -169,12 +170,12 @@ export function tlsError(error: {
   return error.code === Code.UNAVAILABLE ? explainConnection(connectionError(error.details)) : null;
 }
 
-/** An error of grpc-js. */
+/** Whether this error came from grpc-js. */
 export function isServiceError(error: unknown): error is { code: number; details: string } {
   return isError(error) && "details" in error && "code" in error;
 }
 
-/** Serializer of messages that are encoded already. */
+/** A pass-through serializer for messages that are already encoded. */
 export function same(bytes: Buffer): Buffer {
   return bytes;
 }

@@ -1,12 +1,12 @@
 /**
- * Cache of decoded strings by their bytes: repeated statements are not decoded again, and their strings keep their
- * hash. Limited in number and length.
+ * A cache of decoded strings, keyed by their bytes. Repeated statements are decoded only once, and V8 can reuse their hashes.
+ * Both the number of entries and their length are bounded.
  */
 
-/** Longer texts are decoded each time. */
+/** Longer strings are not cached. */
 const TEXT_BYTES_MAX = 1024;
-/** Two texts that meet at one place push each other out, which costs time and nothing else. */
-const PLACES = 256;
+/** The number of cache slots. Strings that collide evict each other, which affects only performance. */
+const SLOTS = 256;
 
 interface Known {
   readonly bytes: Uint8Array;
@@ -14,11 +14,11 @@ interface Known {
 }
 
 export class TextCache {
-  readonly #places: (Known | undefined)[] = new Array<Known | undefined>(PLACES).fill(undefined);
-  /** The one found last: often it is the next as well. */
+  readonly #slots: (Known | undefined)[] = new Array<Known | undefined>(SLOTS).fill(undefined);
+  /** The most recent hit, which is often the next one too. */
   #last: Known = { bytes: new Uint8Array(0), text: "" };
 
-  /** The text of source[start .. end), which is UTF-8. */
+  /** Decodes the UTF-8 bytes in source[start .. end). */
   text(source: Buffer, start: number, end: number): string {
     const length = end - start;
     if (length > TEXT_BYTES_MAX) return source.toString("utf8", start, end);
@@ -26,13 +26,13 @@ export class TextCache {
     let hash = length;
     for (let at = start; at < end; at += 1)
       hash = (Math.imul(hash, 31) + (source[at] as number)) | 0;
-    const place = (hash ^ (hash >>> 8) ^ (hash >>> 16)) & (PLACES - 1);
-    const known = this.#places[place];
+    const slot = (hash ^ (hash >>> 8) ^ (hash >>> 16)) & (SLOTS - 1);
+    const known = this.#slots[slot];
     if (known !== undefined && isSame(known.bytes, source, start, length)) this.#last = known;
     else {
       const text = source.toString("utf8", start, end);
       this.#last = { bytes: new Uint8Array(source.subarray(start, end)), text };
-      this.#places[place] = this.#last;
+      this.#slots[slot] = this.#last;
     }
     return this.#last.text;
   }

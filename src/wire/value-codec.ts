@@ -1,6 +1,6 @@
 /**
- * Values as balsa.v1.Value, with two representations: for callers (an integer is a number if it is safe) and for
- * SQLite (INTEGER is always a bigint, REAL always a number).
+ * Codec for balsa.v1.Value, which has two representations in memory. For callers, a safe integer is a number. For SQLite, an
+ * INTEGER is always a bigint and a REAL is always a number.
  */
 
 import { Buffer } from "node:buffer";
@@ -12,18 +12,18 @@ import { VALUE } from "./generated/tags.ts";
 import type { MessageReader } from "./message-reader.ts";
 import type { MessageWriter } from "./message-writer.ts";
 
-/** A value of better-sqlite3 with safe integers on: bigint is INTEGER, number is REAL. */
+/** A better-sqlite3 value with safe integers enabled: a bigint is an INTEGER, and a number is a REAL. */
 export type SqliteValue = null | bigint | number | string | Uint8Array;
 
-// Local constants are faster than properties of an import, and each value needs them.
+// These are used for every value, and local constants are faster than properties of an import.
 const { integer: INTEGER, real: REAL, text: TEXT, blob: BLOB } = VALUE;
 
 const INT64_MIN = -(2n ** 63n);
 const INT64_MAX = 2n ** 63n - 1n;
 
 /**
- * Writes a parameter. An integral number becomes an INTEGER, any other a REAL (also −0 and ±Infinity); NaN becomes
- * NULL, as in SQLite. `name` identifies the parameter in errors.
+ * Writes a parameter. An integral number becomes an INTEGER, and any other number (including −0 and ±Infinity) becomes a REAL.
+ * NaN becomes NULL, as in SQLite. `name` identifies the parameter in errors.
  */
 export function writeBindValue(
   writer: MessageWriter,
@@ -44,7 +44,7 @@ export function writeBindValue(
       break;
     case "bigint":
       if (value < INT64_MIN || value > INT64_MAX) {
-        throw invalid(name, "is a bigint beyond 64 bits; store it as text");
+        throw invalid(name, "is a bigint that does not fit in 64 bits; store it as text");
       }
       writer.uint32(INTEGER).int64(value);
       break;
@@ -55,7 +55,7 @@ export function writeBindValue(
       if (value !== null) writeObject(writer, value, name);
       break;
     case "undefined":
-      throw invalid(name, "is undefined; for NULL give null");
+      throw invalid(name, "is undefined; pass null for SQL NULL");
     default:
       throw invalid(name, `is a ${typeof value}`);
   }
@@ -64,7 +64,7 @@ export function writeBindValue(
   writer.endMessage(begin);
 }
 
-/** An integral number beyond 2^53 is an INTEGER if it fits into 64 bits, else a REAL. */
+/** An integral number beyond 2^53 is written as an INTEGER if it fits in 64 bits, and as a REAL otherwise. */
 function writeNumber(writer: MessageWriter, value: number): void {
   if (Number.isInteger(value) && Math.abs(value) < 2 ** 63 && value !== 0) {
     writer.uint32(INTEGER).int64(BigInt(value));
@@ -96,17 +96,17 @@ function invalid(name: string | number, problem: string): BalsaError {
   });
 }
 
-/** Also of values that are checked again where they arrive: the sender may not be ours. */
+/** Enforces the value size limit. Receivers check it again, because the sender may be a third-party client. */
 export function checkSize(bytes: number, bytesMax: number, name: string | number): void {
   if (bytes - 16 <= bytesMax) return;
-  const advice = "split it over several rows, or keep it elsewhere and store a reference";
+  const advice = "split it across several rows, or keep it elsewhere and store a reference";
   const facts = { parameter: String(name) };
   throw limitExceeded("valueBytes", bytesMax, `parameter ${name} (${bytes} bytes)`, advice, {
     facts,
   });
 }
 
-/** Writes what SQLite gave. */
+/** Writes a value returned by SQLite. */
 export function writeSqliteValue(writer: MessageWriter, tag: number, value: SqliteValue): void {
   const begin = writer.beginMessage(tag);
   if (typeof value === "string") writer.uint32(TEXT).string(value);
@@ -116,7 +116,7 @@ export function writeSqliteValue(writer: MessageWriter, tag: number, value: Sqli
   writer.endMessage(begin);
 }
 
-/** Reads a nested Value for binding; a blob is a view. */
+/** Reads a nested Value for binding. Blobs are views of the input. */
 export function readSqliteValue(reader: MessageReader): SqliteValue {
   const outer = reader.enter();
   let value: SqliteValue = null;
@@ -131,7 +131,7 @@ export function readSqliteValue(reader: MessageReader): SqliteValue {
   return value;
 }
 
-/** Reads a nested Value for a caller; a blob is copied. */
+/** Reads a nested Value for a caller. Blobs are copied. */
 export function readValue(reader: MessageReader, integers: IntegerMode): Value {
   const outer = reader.enter();
   let value: Value = null;
@@ -146,14 +146,14 @@ export function readValue(reader: MessageReader, integers: IntegerMode): Value {
   return value;
 }
 
-/** A Buffer, as better-sqlite3 returns; outside Node's pool, so that its `buffer` has only these bytes. */
+/** Copies a blob into a Buffer, as better-sqlite3 does. It bypasses Node's pool so that its `buffer` holds only these bytes. */
 function copyBlob(bytes: Uint8Array): Buffer {
   const blob = Buffer.allocUnsafeSlow(bytes.length);
   blob.set(bytes);
   return blob;
 }
 
-/** `number` refuses what it cannot hold exactly. */
+/** Converts an integer to the requested mode. The `number` mode rejects values that it cannot represent exactly. */
 export function toInteger(value: number | bigint, integers: IntegerMode): number | bigint {
   if (integers === "auto") return value;
   if (integers === "bigint") return BigInt(value);

@@ -85,7 +85,7 @@ describe("a node with little space", () => {
       electionMs: 500,
       raft,
       isConnected: (peer) => connected.includes(peer),
-      fits: () => true,
+      runsClusterVersion: () => true,
       limit: (changed) => {
         limit = changed;
       },

@@ -203,7 +203,7 @@ describe("a node whose effects differ", () => {
       log.terms.push(1);
     }
     expect(calls.filter((what) => what.startsWith("restore"))).toHaveLength(3);
-    expect(calls.some((what) => /halt: .*again and again/.test(what))).toBe(true);
+    expect(calls.some((what) => /halt: .*replaced repeatedly/.test(what))).toBe(true);
   });
 
   it("a node without a mismatch sends its finding, and counts as diverged if a majority found another effect", () => {
@@ -235,7 +235,7 @@ describe("a node whose effects differ", () => {
       "may not lead",
       "restore from 2,3 at 5",
     ]);
-    expect(unavailable).toContain("a majority has other content at log entry 5");
+    expect(unavailable).toContain("its content differs from the majority's at log entry 5");
     repair.replaced({ index: 9, term: 1 });
     expect(unavailable).toBe("");
     repair.contentDiffers({ index: 12, term: 1 }, []);

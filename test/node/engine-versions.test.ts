@@ -84,7 +84,7 @@ describe("a node's engine version", () => {
     expect(versions.refusal()).toMatchObject({ code: "NO_LEADER", outcome: "not-applied" });
     pass(50);
     expect(eligible).toBe(false);
-    expect([versions.fits(1), versions.fits(2)]).toEqual([false, true]);
+    expect([versions.runsClusterVersion(1), versions.runsClusterVersion(2)]).toEqual([false, true]);
   });
 
   it("a node with another engine version campaigns after some time without a leader", () => {
@@ -239,7 +239,9 @@ describe("a node's engine version", () => {
       );
       expect(upgrade("", true)).toBe("a to b");
       peers.gone(3);
-      expect(upgrade("b", true)).toMatch(/REFUSED no majority.*node 3 is not connected/);
+      expect(upgrade("b", true)).toMatch(
+        /REFUSED a majority of the voters must run.*node 3 is not connected/,
+      );
       hello(3, "c");
       expect(upgrade("", true)).toMatch(/REFUSED voters run several versions/);
     });

@@ -132,7 +132,7 @@ describe("a node whose file was changed", () => {
     respond(2, "unknown", CHANGED);
     wait(5_000);
     expect(calls.some((what) => what.startsWith("halt"))).toBe(false);
-    expect(unavailable).toMatch(/so was that of node 2; 1 of the other voters have not answered/);
+    expect(unavailable).toMatch(/also changed on node 2; 1 of the other voters have not answered/);
     respond(3, "unknown", CHANGED);
     wait(300);
     expect(calls.some((what) => what.startsWith("restore"))).toBe(false);
@@ -224,7 +224,9 @@ describe("a start with a changed file", () => {
     await expect(start(changed, true, { inspect: torn })).rejects.toThrow("is damaged");
     expect(accepted).toBe(0);
     const later = async () => ({ index: 5, term: 1 });
-    await expect(start(changed, true, { inspect: later })).rejects.toThrow("which the log lacks");
+    await expect(start(changed, true, { inspect: later })).rejects.toThrow(
+      "which is not in the log",
+    );
     expect(accepted).toBe(0);
   });
 

@@ -122,7 +122,7 @@ describe("forming a cluster", () => {
     peer.formation.taken({ address: "n2:1", incarnation: "another" });
     clock.advance(1_000);
     expect(peer.unavailable).toMatch(
-      /node 2 runs already, at n2:1.*Stop it, or start it with an unused id/,
+      /node 2 is already running at n2:1.*Stop it, or start it with an unused id/,
     );
     expect(peer.distrusted).toBe("");
   });
@@ -131,7 +131,7 @@ describe("forming a cluster", () => {
     const identity = { ...blank(2), phase: "formed", clusterId: "c", members: MEMBERS } as const;
     const peer = start(2, identity);
     peer.formation.taken({ address: "n2:1", incarnation: "2" });
-    expect(peer.distrusted).toMatch(/node 2 runs already, at n2:1.*copy of its directory/);
+    expect(peer.distrusted).toMatch(/node 2 is already running at n2:1.*copy of its directory/);
   });
 
   it("a node that becomes formed sends its new phase to all connected peers", () => {
@@ -252,7 +252,7 @@ describe("forming a cluster", () => {
       formation.hello(hello(id));
       return peers.get(3)?.unavailable;
     });
-    expect(reasons[0]).toContain("waiting until its leader admits this node");
+    expect(reasons[0]).toContain("waiting for the leader to admit this node");
     expect(reasons[1]).toBe(reasons[0]);
   });
 
@@ -332,8 +332,8 @@ describe("forming a cluster", () => {
     });
 
     it.each([
-      ["cd".repeat(32), /the file of SHA-256 (cd)+.*the file of SHA-256 (ab)+/],
-      ["", /begins with an empty database, this one with the file of SHA-256 (ab)+/],
+      ["cd".repeat(32), /the file with SHA-256 (cd)+.*the file with SHA-256 (ab)+/],
+      ["", /starts from an empty database, but this node from the file with SHA-256 (ab)+/],
     ])(
       "no cluster forms if one founder's database file is %j, and the message shows both",
       (other, message) => {
@@ -343,7 +343,7 @@ describe("forming a cluster", () => {
         clock.advance(3_000);
         expect(phases()).toEqual(["blank", "blank", "blank"]);
         expect(first.unavailable).toMatch(message);
-        expect(odd.unavailable).toMatch(/balsa import from the same file, or none was/);
+        expect(odd.unavailable).toMatch(/all founders or none were prepared by balsa import/);
         // Also when a node proposes it.
         const request = { clusterId: "c".repeat(32), phase: "forming", members: MEMBERS } as const;
         odd.formation.form(1, request);

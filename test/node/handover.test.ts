@@ -51,7 +51,7 @@ describe("handing over", () => {
       },
       notLeader,
       hasSpace: (id) => !full.includes(id),
-      fits: (id) => !others.includes(id),
+      runsClusterVersion: (id) => !others.includes(id),
     });
     handover.start(() => calls.push("done"));
   });
@@ -170,7 +170,7 @@ test("a named successor takes over although the core has just reset which peers 
     },
     notLeader: () => failure("NOT_LEADER", "another node leads"),
     hasSpace: () => true,
-    fits: () => true,
+    runsClusterVersion: () => true,
   });
   handover.to(2, 500, (end) => calls.push(end));
   expect(calls).toEqual(["transfer to 2"]);
@@ -190,7 +190,7 @@ test("a follower has nothing to hand over", () => {
     },
     notLeader: () => failure("NOT_LEADER", "node 2 leads"),
     hasSpace: () => true,
-    fits: () => true,
+    runsClusterVersion: () => true,
   });
   handover.start(() => calls.push("done"));
   clock.advance(1);

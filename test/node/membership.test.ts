@@ -382,12 +382,12 @@ describe("a change that an operator asks for", () => {
 
   test.each<[Partial<MemberStep>[], RegExp]>([
     [[], /no steps/],
-    [[{ id: 3 }], /node 3 is a member already/],
-    [[{ kind: "remove", id: 7 }], /node 7 is no member/],
-    [[{ kind: "promote", id: 7 }], /node 7 is no member/],
-    [[{ kind: "promote", id: 2 }], /node 2 has a vote already/],
+    [[{ id: 3 }], /node 3 is already a member/],
+    [[{ kind: "remove", id: 7 }], /node 7 is not a member/],
+    [[{ kind: "promote", id: 7 }], /node 7 is not a member/],
+    [[{ kind: "promote", id: 2 }], /node 2 is already a voter/],
     [[{ address: "" }], /address of node 4/],
-    [[{}, { kind: "remove", id: 4 }], /named twice/],
+    [[{}, { kind: "remove", id: 4 }], /listed twice/],
     [[1, 2, 3].map((id) => ({ kind: "remove" as const, id })), /no voter would be left/],
   ])("a change of the members is refused with a reason: %j", (given, reason) => {
     ask(given);
@@ -400,7 +400,7 @@ describe("a change that an operator asks for", () => {
     peers.gone(2);
     ask([{ kind: "remove", id: 3 }]);
     expect((outcome as Failure | null)?.message).toMatch(
-      /no quorum would be left: of the 2 voters 1, 2 only 1 can be reached, and 2 are needed/,
+      /no quorum would be left: 2 of the 2 voters \(1, 2\) must be reachable, but only 1 can be reached/,
     );
     // The dead node itself can be removed.
     ask([{ kind: "remove", id: 2 }]);
@@ -414,7 +414,7 @@ describe("a change that an operator asks for", () => {
     ask([{}], { expected: 0 });
     expect(outcome).toBeNull();
     ask([{ kind: "remove", id: 3 }]);
-    expect((outcome as Failure | null)?.message).toMatch(/another change is under way/);
+    expect((outcome as Failure | null)?.message).toMatch(/another change is in progress/);
   });
 
   test("C8: a learner that has not caught up gets no vote", () => {
@@ -452,7 +452,7 @@ describe("a change that an operator asks for", () => {
     clock.advance(6_000);
     membership.sweep();
     expect(outcome).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
-    expect((outcome as Failure | null)?.message).toMatch(/node 4 at h4:1 does not answer/);
+    expect((outcome as Failure | null)?.message).toMatch(/no response from node 4 at h4:1/);
     expect(dialed.has(4)).toBe(false);
   });
 
@@ -473,7 +473,7 @@ describe("a node that is removed", () => {
   test("a removed node reports that and does not serve until it is added again", () => {
     membership.changed({ ...status, role: "follower", configuration: without(21) });
     expect(membership.isRemoved).toBe(true);
-    expect(unavailable).toMatch(/no member since log entry 21/);
+    expect(unavailable).toMatch(/no longer a member as of log entry 21/);
     const back = { ...votersOnly([1, 2, 3]), index: 25 };
     membership.changed({ ...status, configuration: back });
     expect(membership.isRemoved).toBe(false);
@@ -493,7 +493,7 @@ describe("a node that is removed", () => {
     membership.changed({ ...status, role: "preCandidate", leader: 0 });
     membership.changed({ ...status, configuration: { ...votersOnly([1, 2, 3]), index: 25 } });
     expect(membership.isRemoved).toBe(true);
-    expect(unavailable).toMatch(/no member since log entry 30/);
+    expect(unavailable).toMatch(/no longer a member as of log entry 30/);
     membership.changed({ ...status, configuration: { ...votersOnly([1, 2, 3]), index: 31 } });
     expect(membership.isRemoved).toBe(false);
   });

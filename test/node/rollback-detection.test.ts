@@ -60,7 +60,7 @@ function witness(id = 1): Member {
 describe("the detection of older copies", () => {
   it("a node with fewer writes than a peer has seen is an older copy", () => {
     expect(witness().greets(new Member(2, 9)).detected).toEqual([
-      expect.stringContaining("its log has 9 writes, but node 1 knows of 10"),
+      expect.stringContaining("its log has 9 writes, but node 1 has seen 10"),
     ]);
   });
 

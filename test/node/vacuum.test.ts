@@ -53,7 +53,7 @@ describe("compacting the database of a node", () => {
     copied(null, { index: 7, term: 2 });
     exchanged(null);
     expect(calls).toEqual([...BEGIN, "exchange 7", "replaced 7", ...END, "done"]);
-    expect(vacuum.isUnderWay).toBe(false);
+    expect(vacuum.isInProgress).toBe(false);
   });
 
   it("a vacuum whose copy fails leaves the file unchanged, and applying continues", () => {
@@ -76,7 +76,7 @@ describe("compacting the database of a node", () => {
     vacuum.run(sink);
     calls = [];
     vacuum.run(sink);
-    expect(calls).toEqual([expect.stringMatching(/^failed: .* being compacted already/)]);
+    expect(calls).toEqual([expect.stringMatching(/^failed: .* already being compacted/)]);
   });
 
   it("another replacement of the file waits until the vacuum has ended", () => {

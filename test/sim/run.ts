@@ -249,7 +249,9 @@ class Simulation {
     const { scheduler, referee, lines, coverage, trace } = this.#world;
     const { acknowledged, reads } = this.#history;
     coverage.add("elections", referee.elections.elections);
-    const damaged = lines.filter((line) => line.includes("a majority has other content"));
+    const damaged = lines.filter((line) =>
+      line.includes("its content differs from the majority's"),
+    );
     coverage.add("contents found damaged", damaged.length);
     coverage.add("engine version changed", Math.max(0, referee.versions.changes - 1));
     trace.event("end", scheduler.steps, scheduler.nowMs, acknowledged, reads);

@@ -424,7 +424,7 @@ export class World {
   /** A node may halt only after a failed write or corruption. */
   #halted(host: Host, error: Error): void {
     // The other voters have only copies, so that an operator must decide.
-    const isDivided = error.message.includes("no majority of the voters found the same");
+    const isDivided = error.message.includes("no majority of the voters agrees (found");
     if (isDivided && this.atlas.isDataChanged(host.id)) return this.replaceByHand(host);
     const isRefused = host.faults.refusals.EIO > 0;
     const isHurt = isRefused || this.#isHurt(host);

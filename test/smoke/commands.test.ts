@@ -257,7 +257,7 @@ describe("one cluster", () => {
     await succeeds("node 4 is a voter\n", "member", "promote", "--id", "4");
     await succeeds("node 4 leads\n", "transfer", "--to", "4", "--deadline-ms", "20000");
     await succeeds(/^node 4 was removed from the cluster/, "member", "remove", "--id", "4");
-    await node.prints(/no member since log entry \d+/);
+    await node.prints(/no longer a member as of log entry \d+/);
     const { members } = JSON.parse((await run("member", "list", "--json")).out);
     expect(members.map(({ id }: { id: number }) => id)).toEqual([1, 2, 3]);
   });

@@ -61,7 +61,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   });
 
   it.each([
-    ["just before a snapshot takes the log's place", "a snapshot is here", {}],
+    ["just before a snapshot takes the log's place", "received a snapshot", {}],
     ["when it has", "the database was replaced by a snapshot", {}],
     [
       "when it has, and names survive in part",

@@ -104,7 +104,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await cluster.until("the node's disk did not fill", LIMIT_MS, async () => {
       const log = cluster.logOf(full);
       const isPausing = log.includes("the writer ran out of disk space");
-      return isPausing && log.includes("the log finds no space") ? true : null;
+      return isPausing && log.includes("cannot create the next log segment") ? true : null;
     });
     await items.write(20);
     expect(cluster.isRunning(full)).toBe(true);

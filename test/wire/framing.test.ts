@@ -22,5 +22,5 @@ test("a length-prefixed frame that is too long is rejected at its header", () =>
     () => expect.unreachable(),
   );
   parser.push(Buffer.from([0, 0]));
-  expect(() => parser.push(Buffer.from([0, 11]))).toThrow(/11 bytes, where at most 10/);
+  expect(() => parser.push(Buffer.from([0, 11]))).toThrow(/11 bytes exceeds the limit of 10/);
 });

@@ -139,12 +139,12 @@ describe("statements", () => {
   });
 
   test.each<[string, unknown, RegExp]>([
-    ["undefined", undefined, /parameter 1 is undefined; for NULL give null/],
+    ["undefined", undefined, /parameter 1 is undefined; pass null for SQL NULL/],
     ["an object", { a: 1 }, /parameter 1 is of an unsupported type \(Object\)/],
     ["an array", [1], /unsupported type \(Array\)/],
     ["a function", () => 1, /parameter 1 is a function/],
     ["a symbol", Symbol("s"), /parameter 1 is a symbol/],
-    ["a large bigint", 2n ** 63n, /beyond 64 bits/],
+    ["a large bigint", 2n ** 63n, /does not fit in 64 bits/],
     ["an invalid Date", new Date(Number.NaN), /invalid Date/],
   ])("%s cannot be bound", (_name, value, message) => {
     const encode = () => encodeStatement({ sql: "?", args: [value as BindValue] });
@@ -161,7 +161,9 @@ describe("statements", () => {
     const long = "x".repeat(10 * 1024 * 1024);
     expect(() => encodeStatement({ sql: long })).toThrow(/pass values as parameters/);
     const blob = new Uint8Array(100 * 1024 * 1024);
-    expect(() => encodeStatement({ sql: "?", args: [blob] })).toThrow(/split it over several rows/);
+    expect(() => encodeStatement({ sql: "?", args: [blob] })).toThrow(
+      /split it across several rows/,
+    );
     const part = new Uint8Array(5 * 1024 * 1024);
     expect(() =>
       encodeBatch([

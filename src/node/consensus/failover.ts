@@ -1,8 +1,8 @@
 /**
- * Starts an election at once when the leader's process dies, instead of after the election timeout.
- * The kernel closes the connections of a dead process: then followers forget the leader and start a pre-vote after a
- * short, staggered delay. If the leader is alive after all, its followers refuse the pre-vote.
- * Partitions and hangs are left to the election timeout.
+ * Starts an election as soon as the leader's process dies, instead of waiting for the election timeout.
+ * When the kernel closes the dead process's connections, followers forget the leader and start a pre-vote after a short,
+ * staggered delay. If the leader turns out to be alive, its followers reject the pre-vote.
+ * Partitions and hangs are handled by the election timeout.
  */
 
 import type { Environment, Timer } from "../../ports/environment.ts";
@@ -14,19 +14,19 @@ export interface FailoverParts {
   readonly id: NodeId;
   readonly environment: Environment;
   readonly raft: Pick<RaftLoop, "status" | "step">;
-  /** False while this node could not serve as leader, or a node other than `dead` is a better candidate. */
+  /** Returns false if this node could not serve as leader, or if a node other than `dead` is a better candidate. */
   mayLead(dead: NodeId): boolean;
 }
 
-/** Between the campaigns of two followers: longer than an election takes on a local network. */
+/** The delay between the campaigns of successive followers. It is longer than an election takes on a local network. */
 const STAGGER_MS = 30;
 const JITTER_MS = 10;
 
 export class Failover {
   readonly #parts: FailoverParts;
-  /** The leader that is presumed dead; a refused connection confirms it. */
+  /** The leader that is presumed dead. A refused connection confirms this. */
   #dead: NodeId = NO_NODE;
-  /** Its term. */
+  /** The term of that leader. */
   #deadTerm = 0;
   #timer: Timer | null = null;
 
@@ -34,7 +34,7 @@ export class Failover {
     this.#parts = parts;
   }
 
-  /** A connection to or from `peer` broke, or `peer` has closed it in order. */
+  /** Called when a connection to or from `peer` breaks or is closed gracefully. */
   disconnected(peer: NodeId): void {
     const { raft } = this.#parts;
     const { role, leader, currentTerm } = raft.status();
@@ -45,7 +45,7 @@ export class Failover {
     this.#plan();
   }
 
-  /** Nothing listens at the peer's address. */
+  /** Called when a connection attempt is refused because nothing is listening at the peer's address. */
   refused(peer: NodeId): void {
     if (peer === this.#dead && this.#parts.raft.status().leader === NO_NODE) this.#plan();
   }
@@ -69,7 +69,7 @@ export class Failover {
     this.#timer = environment.after(delayMs, () => {
       this.#timer = null;
       const { role, leader } = raft.status();
-      // A pre-candidate asks again: voters that still knew the dead leader have not answered.
+      // A pre-candidate retries, because voters that still recognized the dead leader ignored its first request.
       const isWaiting = role === "follower" || role === "preCandidate";
       if (isWaiting && leader === NO_NODE && !this.#hasVotedForOther()) {
         raft.step({ kind: "campaign" });
@@ -77,13 +77,13 @@ export class Failover {
     });
   }
 
-  /** Whether this node's vote may have elected a new leader already: a campaign would depose it. */
+  /** Whether this node's vote may already have elected a new leader, which a campaign would depose. */
   #hasVotedForOther(): boolean {
     const { currentTerm, votedFor } = this.#parts.raft.status();
     return currentTerm > this.#deadTerm && votedFor !== NO_NODE && votedFor !== this.#parts.id;
   }
 
-  /** Position among the followers. It changes with the term, so that no node is always first. */
+  /** Returns this node's position among the followers. The order rotates with the term, so that no node is always first. */
   #rank(): number {
     const { configuration, currentTerm } = this.#parts.raft.status();
     const others = configuration.voters.filter((voter) => voter !== this.#dead);

@@ -1,7 +1,7 @@
 /**
- * Hands the leadership to another node, on request or before this node stops.
- * This node executes no new requests, waits until the earlier ones are committed, and then has a follower take over.
- * If no follower does so in time, this node continues to lead.
+ * Transfers leadership to another node, either on request or before this node stops.
+ * The leader stops executing new requests, waits for earlier ones to commit, and then asks a follower to take over.
+ * If no follower takes over in time, this node remains the leader.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -16,18 +16,21 @@ export interface HandoverParts {
   readonly environment: Environment;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
   readonly writer: Pick<WriterLeader, "drain" | "resumeExecuting" | "rejectWaiting">;
-  /** Refers the waiting requests to the new leader. */
+  /** Returns the error that redirects waiting requests to the new leader. */
   notLeader(): Failure;
   /** Whether this peer's disk has free space. */
   hasSpace(peer: NodeId): boolean;
   /** Whether this peer runs the cluster's engine version. */
-  fits(peer: NodeId): boolean;
+  runsClusterVersion(peer: NodeId): boolean;
 }
 
-/** `none`: no node could take over. `late`: none did in time. */
+/** The outcome of a handover: `none` means that no node was eligible, and `late` means that no node took over in time. */
 export type HandoverEnd = "done" | "none" | "late";
 
-/** The reachable voter with the longest log among those that pass; NO_NODE if this node does not lead. */
+/**
+ * Returns the reachable voter with the longest log among those that satisfy `passes`, or NO_NODE if there is none or this node is
+ * not the leader.
+ */
 export function bestSuccessor(
   { id, role, configuration }: RaftStatus,
   progress: readonly ProgressView[],
@@ -43,9 +46,9 @@ export function bestSuccessor(
   return best?.id ?? NO_NODE;
 }
 
-/** Draining and the election take some ten milliseconds; a slow disk must not delay a stop for long. */
+/** Draining and the election normally take tens of milliseconds. This limit keeps a slow disk from delaying shutdown. */
 const HANDOVER_MS_MAX = 1_000;
-/** On request, the transfer begins after this time even if a statement still runs: no client may block it. */
+/** A requested transfer starts after this long even if a statement is still running, so that clients cannot block it. */
 const DRAIN_MS_MAX = 1_000;
 
 export class Handover {
@@ -57,22 +60,24 @@ export class Handover {
     this.#parts = parts;
   }
 
-  get isUnderWay(): boolean {
+  get isInProgress(): boolean {
     return this.#done !== null;
   }
 
-  /** This node leads no more, and the next leader is not known yet: requests wait for it until the handover ends. */
+  /** Whether this node has stepped down but the new leader is not yet known. Requests wait until the handover ends. */
   get isUndecided(): boolean {
     return this.#done !== null && this.#parts.raft.status().leader === NO_NODE;
   }
 
-  /** `done` runs once: when another node leads, when no node could, or after a timeout. */
+  /**
+   * Starts a handover before shutdown. `done` is called once: when another node takes over, when none is eligible, or on timeout.
+   */
   start(done: () => void): void {
     this.#end("late");
     this.#begin(NO_NODE, HANDOVER_MS_MAX, () => done());
   }
 
-  /** Hands over to this voter, or to the best one (NO_NODE). Must not be called while a handover is under way. */
+  /** Transfers leadership to `target`, or to the best voter if it is NO_NODE. Must not be called during another handover. */
   to(target: NodeId, timeoutMs: number, done: (end: HandoverEnd) => void): void {
     this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX + DRAIN_MS_MAX), (end) => {
       drainTimer.cancel();
@@ -80,7 +85,7 @@ export class Handover {
       done(end);
     });
     const drainTimer = this.#parts.environment.after(DRAIN_MS_MAX, () => {
-      if (this.isUnderWay && this.#parts.raft.status().role === "leader") this.#transfer(target);
+      if (this.isInProgress && this.#parts.raft.status().role === "leader") this.#transfer(target);
     });
   }
 
@@ -95,7 +100,7 @@ export class Handover {
   }
 
   #transfer(target: NodeId): void {
-    // A named target was reachable when the handover began.
+    // An explicit target was already found to be reachable when the handover began.
     const to = target === NO_NODE ? this.#best(NO_NODE) : target;
     if (to === NO_NODE) this.#end("none");
     else this.#parts.raft.step({ kind: "transferLeadership", to });
@@ -105,11 +110,15 @@ export class Handover {
     if (status.role !== "leader" && status.leader !== NO_NODE) this.#end("done");
   }
 
-  /** The target if it can lead; without a target the best voter, preferably one with free disk space. */
+  /** Returns the target if it is eligible. Without a target, picks the best voter, preferring those with free disk space. */
   #best(target: NodeId): NodeId {
-    const { raft, hasSpace, fits } = this.#parts;
+    const { raft, hasSpace, runsClusterVersion } = this.#parts;
     const among = (passes: (peer: NodeId) => boolean) =>
-      bestSuccessor(raft.status(), raft.progress(), (peer) => fits(peer) && passes(peer));
+      bestSuccessor(
+        raft.status(),
+        raft.progress(),
+        (peer) => runsClusterVersion(peer) && passes(peer),
+      );
     if (target !== NO_NODE) return among((peer) => peer === target);
     const best = among(hasSpace);
     return best === NO_NODE ? among(() => true) : best;

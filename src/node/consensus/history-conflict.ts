@@ -1,6 +1,6 @@
 /**
- * Detects that a leader has committed other entries than this node (docs/decisions/membership.md).
- * Raft excludes that unless a voter has forgotten entries, and its core would reject that leader's appends forever.
+ * Detects when the leader's committed entries conflict with this node's (docs/decisions/membership.md).
+ * Raft rules this out unless a voter has lost entries, in which case the core would reject the leader's appends forever.
  */
 
 import type { Log } from "../../ports/log.ts";
@@ -12,8 +12,8 @@ type Terms = Pick<Log, "firstIndex" | "lastIndex" | "term">;
 /**
  * Compares only entries that both nodes have committed, so the message may be of any term and any age.
  *
- * @param committed this node's entries up to here are committed and stored
- * @returns an index at which the two logs differ; 0: the message shows none
+ * @param committed the index up to which this node's entries are committed and stored
+ * @returns an index at which the two logs differ, or 0 if the message reveals no conflict
  */
 export function conflictIndex(message: Message, log: Terms, committed: LogIndex): LogIndex {
   if (message.kind === "InstallSnapshot") {
@@ -31,9 +31,9 @@ export function conflictIndex(message: Message, log: Terms, committed: LogIndex)
 
 export function conflictReason(leader: number, index: LogIndex): string {
   return (
-    `its committed entry ${index} conflicts with that of the leader, node ${leader}: the other nodes have lost writes, ` +
-    "probably because one started on an older copy of its directory. Stop this node, move its directory away, " +
-    "and start it with an empty one. Keep the old directory: it may be the only one with these writes"
+    `its committed entry ${index} conflicts with the log of the leader, node ${leader}: the other nodes have lost writes, ` +
+    "probably because one of them was started from an older copy of its directory. Stop this node, move its directory aside, " +
+    "and restart it with an empty one. Keep the old directory, which may hold the only copy of these writes"
   );
 }
 

@@ -1,4 +1,4 @@
-/** Inspects the messages of peers before Raft receives them: for the lag, the peers' disks and clocks, and conflicts. */
+/** Inspects peer messages before Raft receives them, to track lag, disk space and clocks and to detect log conflicts. */
 
 import type { NodeId } from "../../raft/entry.ts";
 import type { NodeParts } from "../config.ts";

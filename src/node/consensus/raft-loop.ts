@@ -1,6 +1,6 @@
 /**
- * Runs the Raft core: feeds it inputs, performs its effects, reports their completion.
- * Until `start` it answers like a follower that knows no leader.
+ * Drives the Raft core by feeding it inputs, performing its effects and reporting their completion.
+ * Until `start` is called, it behaves like a follower with no known leader.
  */
 
 import type { Environment, Timer } from "../../ports/environment.ts";
@@ -25,29 +25,29 @@ export interface RaftLoopParts {
   readonly log: Log;
   readonly transport: Pick<Transport, "send">;
   readonly environment: Environment;
-  /** The status until the core is started. */
+  /** Returns the status to report until the core has started. */
   idleStatus(): RaftStatus;
-  /** Sent to the peers with each message. */
+  /** Returns the disk state that is sent to peers with each message. */
   diskFacts(): DiskFacts;
 }
 
 export interface RaftEvents {
-  /** Entries up to here are committed and locally durable. */
+  /** Called when the entries up to `index` are committed and locally durable. */
   applicable(index: LogIndex): void;
   readStates(states: readonly ReadState[]): void;
   readsDropped(contexts: readonly number[]): void;
   changed(status: RaftStatus): void;
   /** The leader no longer has the entries that this node needs. */
   fetchSnapshot(request: SnapshotRequest): void;
-  /** Restarts the log after this fetched snapshot. */
+  /** Resets the log to start after the fetched snapshot. */
   install(snapshot: SnapshotMark): void;
-  /** An invariant is broken: the node must halt. */
+  /** Called when an invariant is violated. The node must halt. */
   broken(error: unknown): void;
 }
 
-/** Delay before followers receive a commit index that no entry carries to them. */
+/** Delay before a new commit index is broadcast to followers, if no entry has carried it to them by then. */
 const COMMIT_BROADCAST_MS = 2;
-/** More rounds of effects than this without a new input are a bug. */
+/** More than this many rounds of effects without new input indicates a bug. */
 const ROUNDS_MAX = 1000;
 const NOT_RUNNING: ProposalResult = { kind: "refused", reason: "notLeader" };
 
@@ -57,7 +57,7 @@ export class RaftLoop {
   #events: RaftEvents | null = null;
   #scheduled = false;
   #stopped = false;
-  /** Since when followers lack the commit index; null: they have it. */
+  /** When the commit index became due for a broadcast, or null if the followers already have it. */
   #commitUnsentSinceMs: number | null = null;
   #broadcast: Timer | null = null;
 
@@ -78,7 +78,7 @@ export class RaftLoop {
     return this.#raft?.status() ?? this.#parts.idleStatus();
   }
 
-  /** How much of the log each member has; empty while this node does not lead. */
+  /** Returns each member's replication progress, or an empty list if this node is not the leader. */
   progress(): readonly ProgressView[] {
     return this.#raft?.progress() ?? [];
   }
@@ -139,13 +139,13 @@ export class RaftLoop {
         if (effects === null) return this.#planBroadcast();
         this.#perform(effects);
       }
-      throw new Error("the core never comes to rest");
+      throw new Error("the Raft core keeps producing effects without new input");
     } catch (error) {
       this.#break(error);
     }
   }
 
-  /** Keeps one timer: usually the next entry carries the commit index before it fires. */
+  /** Schedules a commit broadcast. A single timer is reused, since the next entry usually carries the index before it fires. */
   #planBroadcast(): void {
     if (this.#stopped || this.#raft?.needsCommitBroadcast() !== true) {
       this.#commitUnsentSinceMs = null;
@@ -175,7 +175,7 @@ export class RaftLoop {
     const events = this.#events;
     if (events === null) return;
     const { persist } = effects;
-    // Sent before the local write, which takes less time. What must be durable first is in `thenSend`.
+    // Send first, because the local write is faster than replication. Messages that depend on the write are in `thenSend`.
     this.#send(effects.send);
     if (persist !== null) {
       const { seq, snapshot, hardState, entries, last, term, thenSend } = persist;
@@ -193,7 +193,7 @@ export class RaftLoop {
     if (effects.readStates.length > 0) events.readStates(effects.readStates);
   }
 
-  /** Moves the index only: the writer driver reads the entries from the log when it is ready. */
+  /** Only advances the index. The writer driver reads the entries from the log when it is ready. */
   #apply(entries: readonly Entry[], events: RaftEvents): void {
     const last = entries[entries.length - 1];
     if (last === undefined) return;

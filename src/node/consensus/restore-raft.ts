@@ -14,7 +14,7 @@ export function tickMs(config: NodeConfig): number {
   return config.heartbeatMs / TICKS_PER_HEARTBEAT;
 }
 
-/** True if the log holds this entry, or if it is the last one that the log has dropped. */
+/** Whether the log contains this entry, or the entry is the last one that was truncated. */
 export function holdsEntry(log: Log, { index, term }: EntryId): boolean {
   const isKnown = index >= log.firstIndex() - 1 && index <= log.lastIndex();
   return isKnown && log.term(index) === term;
@@ -24,9 +24,9 @@ export function holdsEntry(log: Log, { index, term }: EntryId): boolean {
 export function demandMatchingLog(log: Log, { appliedIndex, appliedTerm }: EngineState): void {
   if (holdsEntry(log, { index: appliedIndex, term: appliedTerm })) return;
   throw new Error(
-    `the database file stands at log index ${appliedIndex} of term ${appliedTerm}, but the log ` +
-      `holds entries up to ${log.lastIndex()}: they do not belong together. Restore the node's ` +
-      "directory as a whole, or, if a majority of the nodes is left, empty it: the leader then readmits the node",
+    `the database file is at log index ${appliedIndex} of term ${appliedTerm}, but the log ` +
+      `holds entries up to ${log.lastIndex()}: they do not belong together. Restore the node's entire ` +
+      "directory or, if a majority of the nodes is intact, empty it so that the leader readmits the node",
   );
 }
 

@@ -1,4 +1,4 @@
-/** Checks and carries out requests of operators: change members, hand the leadership over, upgrade, set a setting. */
+/** Validates and executes operator requests: membership changes, leadership transfers, upgrades and setting changes. */
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
@@ -33,11 +33,11 @@ export interface AdminRequestsParts {
   readonly handover: Handover;
   readonly versions: EngineVersions;
   readonly writes: Pick<Writes, "set">;
-  /** @returns why this node takes no such requests: it does not run, or does not lead; null: it does */
+  /** Returns the error to reject operator requests with if this node is not serving or not the leader, and null otherwise. */
   refusal(): Failure | null;
 }
 
-const NOT_BY_SETTING = failure("REFUSED", "balsa upgrade sets the engine version");
+const NOT_BY_SETTING = failure("REFUSED", "only balsa upgrade can set the engine version");
 
 export class AdminRequests {
   readonly #parts: AdminRequestsParts;
@@ -48,15 +48,15 @@ export class AdminRequests {
 
   changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void {
     const { environment, membership, refusal } = this.#parts;
-    const no = refusal();
-    if (no === null) membership.change(call, sink);
-    else environment.defer(() => sink.failed(no));
+    const error = refusal();
+    if (error === null) membership.change(call, sink);
+    else environment.defer(() => sink.failed(error));
   }
 
   transferLeadership({ to, timeoutMs }: TransferLeadershipRequest, sink: TransferSink): void {
     const { id, environment, handover, raft, refusal } = this.#parts;
-    const no = refusal() ?? this.#transferProblem(to);
-    if (no !== null) return environment.defer(() => sink.failed(no));
+    const error = refusal() ?? this.#transferProblem(to);
+    if (error !== null) return environment.defer(() => sink.failed(error));
     if (to === id) return environment.defer(() => sink.done(to));
     handover.to(to, timeoutMs, (end) => {
       if (end === "done") sink.done(raft.status().leader);
@@ -66,27 +66,29 @@ export class AdminRequests {
 
   upgrade(call: UpgradeCall, sink: UpgradeSink): void {
     const { environment, versions, refusal } = this.#parts;
-    const no = refusal();
-    if (no === null) versions.upgrade(call, sink);
-    else environment.defer(() => sink.failed(no));
+    const error = refusal();
+    if (error === null) versions.upgrade(call, sink);
+    else environment.defer(() => sink.failed(error));
   }
 
   set(call: SetCall, sink: ExecuteSink): void {
     const { environment, writes, refusal } = this.#parts;
-    const no = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
-    if (no === null) writes.set(call, sink);
-    else environment.defer(() => sink.failed(no));
+    const error = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
+    if (error === null) writes.set(call, sink);
+    else environment.defer(() => sink.failed(error));
   }
 
   #transferProblem(to: NodeId): Failure | null {
     const { raft, handover, versions } = this.#parts;
-    if (handover.isUnderWay) return failure("REFUSED", "a handover is under way already");
+    if (handover.isInProgress)
+      return failure("REFUSED", "a leadership transfer is already in progress");
     if (to === NO_NODE) return null;
     if (!isVoter(raft.status().configuration, to)) {
-      return failure("REFUSED", `node ${to} has no vote, so it cannot lead`);
+      return failure("REFUSED", `node ${to} is not a voter, so it cannot lead`);
     }
-    if (versions.fits(to)) return null;
-    const why = "it runs another engine version than the cluster (balsa status, balsa upgrade)";
+    if (versions.runsClusterVersion(to)) return null;
+    const why =
+      "its engine version differs from the cluster's (see balsa status and balsa upgrade)";
     return failure("REFUSED", `node ${to} cannot lead: ${why}`);
   }
 }

@@ -1,8 +1,9 @@
 /**
- * Decides which nodes may lead during a rolling upgrade (docs/decisions/settings-and-upgrades.md).
- * The database holds the cluster's engine version, which a logged command raises. A node with another version votes and
- * applies, but does not campaign while a node with the cluster's version could lead. If it leads anyway, it executes nothing
- * and hands over as soon as possible. It raises the version itself only if no other node could ever lead.
+ * Determines which nodes may become leader during a rolling upgrade (docs/decisions/settings-and-upgrades.md).
+ * The cluster's engine version is stored in the database and raised by a logged command. A node with a different version votes
+ * and applies entries, but does not campaign while a node with the cluster's version could lead. If it is elected anyway, it
+ * executes no requests and transfers leadership as soon as possible. It raises the version itself only if no other node could
+ * ever lead.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -27,18 +28,20 @@ export interface EngineVersionsParts {
   readonly peers: PeerDirectory;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
   readonly writes: Pick<Writes, "set">;
-  /** Hands the leadership to this peer. */
+  /** Transfers leadership to this peer. */
   handOver(to: NodeId): void;
 }
 
-/** All in election timeouts. Without a leader for this long, a node with another version campaigns as well. */
+/**
+ * A node with a different version campaigns after this many election timeouts without a leader. The next four use the same unit.
+ */
 const CAMPAIGN_AFTER = 4;
-/** Without a leader of the cluster's version for this long, the version is raised: if no such node is there, or if one is. */
+/** How long to wait for a leader with the cluster's version before raising it, without and with a possible successor. */
 const RAISE_AFTER = 10;
 const RAISE_DESPITE_SUCCESSOR_AFTER = 24;
-/** A new leader waits this long for the first answers of its followers. */
+/** How long a new leader waits for the first responses from its followers. */
 const FIRST_ANSWERS_AFTER = 0.4;
-/** Between two attempts to hand over. */
+/** Interval between handover attempts. */
 const RETRY_AFTER = 2;
 const RAISE_MS_MAX = 10_000;
 
@@ -47,9 +50,9 @@ export class EngineVersions {
   /** The cluster's version as this node has applied it, or null if none has been set. */
   #cluster: string | null = null;
   #isEligible = true;
-  /** Since when no leader of the cluster's version is known; null: one is known. */
-  #unledSinceMs: number | null = null;
-  /** Time of the last attempt to hand over, by node. */
+  /** When this node started waiting for a leader with the cluster's version, or null if it is not waiting. */
+  #waitingSinceMs: number | null = null;
+  /** The time of the last handover attempt to each node. */
   readonly #triedAtMs = new Map<NodeId, number>();
   #isLeader = false;
   #retryAtMs = Number.NEGATIVE_INFINITY;
@@ -59,45 +62,47 @@ export class EngineVersions {
     this.#parts = parts;
   }
 
-  /** The cluster's version as the database has it. */
+  /** Records the cluster's version as stored in the database. */
   applied(version: string | null): void {
     if (version === this.#cluster) return;
     this.#cluster = version;
     const { logger, engineVersion: own } = this.#parts;
     const facts = { cluster: version, own };
-    if (this.#isFit) logger.info(facts, "the cluster's engine version is this node's");
-    else logger.warn(facts, "the cluster runs another engine version: this node does not lead");
+    if (this.#hasClusterVersion) logger.info(facts, "this node runs the cluster's engine version");
+    else
+      logger.warn(facts, "the cluster runs a different engine version, so this node will not lead");
     this.sweep();
   }
 
   /** Whether `peer` runs the cluster's version. */
-  fits(peer: NodeId): boolean {
+  runsClusterVersion(peer: NodeId): boolean {
     return this.#cluster === null || this.#versionOf(peer) === this.#cluster;
   }
 
-  /** Whether this node may start an election at once when a leader dies. */
+  /** Whether this node may start an election immediately when the leader dies. */
   mayLead(): boolean {
-    return this.#isFit || this.#isUnanimous(this.#parts.engineVersion);
+    return this.#hasClusterVersion || this.#isUnanimous(this.#parts.engineVersion);
   }
 
-  /** @returns why this node executes no requests; null: it does */
+  /** Returns the error to reject requests with, or null if this node can execute them. */
   refusal(): Failure | null {
-    if (this.#cluster === null || this.#isFit) return null;
+    if (this.#cluster === null || this.#hasClusterVersion) return null;
     return failure("NO_LEADER", otherEngineText(this.#parts.engineVersion, this.#cluster));
   }
 
-  /** Called regularly, and when Raft's status or a version has changed. */
+  /** Called periodically and whenever Raft's status or a version changes. */
   sweep(): void {
     const { raft, environment, electionMs } = this.#parts;
     const { role, leader, configuration } = raft.status();
     const nowMs = environment.monotonicMs();
-    if (this.#isFit || (leader !== NO_NODE && this.fits(leader))) this.#unledSinceMs = null;
-    else this.#unledSinceMs ??= nowMs;
+    if (this.#hasClusterVersion || (leader !== NO_NODE && this.runsClusterVersion(leader)))
+      this.#waitingSinceMs = null;
+    else this.#waitingSinceMs ??= nowMs;
     if ((role === "leader") !== this.#isLeader) {
       this.#isLeader = role === "leader";
       this.#retryAtMs = Math.max(this.#retryAtMs, nowMs + FIRST_ANSWERS_AFTER * electionMs);
     }
-    const waited = (nowMs - (this.#unledSinceMs ?? nowMs)) / electionMs;
+    const waited = (nowMs - (this.#waitingSinceMs ?? nowMs)) / electionMs;
     const isEligible = this.mayLead() || waited >= CAMPAIGN_AFTER;
     if (isEligible !== this.#isEligible) {
       this.#isEligible = isEligible;
@@ -105,23 +110,23 @@ export class EngineVersions {
     }
     if (role !== "leader") return;
     if (this.#cluster === null) this.#setFirst(configuration);
-    else if (!this.#isFit) this.#leadUnfit(nowMs, waited);
+    else if (!this.#hasClusterVersion) this.#leadWithOtherVersion(nowMs, waited);
   }
 
-  /** Raft has started. */
+  /** Called when Raft has started. */
   started(): void {
     this.#parts.raft.step({ kind: "eligible", mayLead: this.#isEligible });
     this.sweep();
   }
 
-  /** Sets the first version once all voters have reported theirs: older programs could not apply that entry. */
+  /** Sets the initial version once all voters have reported theirs, because older builds could not apply that entry. */
   #setFirst({ voters, outgoing }: Configuration): void {
     const isKnown = [...voters, ...outgoing].every((id) => this.#versionOf(id) !== null);
     if (isKnown) this.#raise();
   }
 
-  /** This leader has another version than the cluster. `waited`: since when, in election timeouts. */
-  #leadUnfit(nowMs: number, waited: number): void {
+  /** Hands over or raises the version when this leader's version differs from the cluster's. `waited` is in election timeouts. */
+  #leadWithOtherVersion(nowMs: number, waited: number): void {
     const { electionMs, engineVersion: own, handOver } = this.#parts;
     const to = this.#successor();
     const isHopeless = waited >= (to === NO_NODE ? RAISE_AFTER : RAISE_DESPITE_SUCCESSOR_AFTER);
@@ -132,18 +137,18 @@ export class EngineVersions {
     handOver(to);
   }
 
-  /** The least recently tried node: a node that this one reaches may still not reach a majority. */
+  /** Picks the least recently tried node, because a node that is reachable from here may still be unable to reach a majority. */
   #successor(): NodeId {
     const { raft } = this.#parts;
     const status = raft.status();
     const triedAt = (peer: NodeId) => this.#triedAtMs.get(peer) ?? Number.NEGATIVE_INFINITY;
-    const fitting = raft.progress().filter(({ id }) => this.fits(id));
-    const oldest = fitting.reduce((first, { id, isReachable }) => {
+    const compatible = raft.progress().filter(({ id }) => this.runsClusterVersion(id));
+    const oldest = compatible.reduce((first, { id, isReachable }) => {
       return isReachable && isVoter(status.configuration, id)
         ? Math.min(first, triedAt(id))
         : first;
     }, Number.POSITIVE_INFINITY);
-    return bestSuccessor(status, fitting, (peer) => triedAt(peer) <= oldest);
+    return bestSuccessor(status, compatible, (peer) => triedAt(peer) <= oldest);
   }
 
   #raise(): void {
@@ -160,9 +165,9 @@ export class EngineVersions {
     );
   }
 
-  // --- requests of operators --------------------------------------------------------------------------------------
+  // --- operator requests ------------------------------------------------------------------------------------------
 
-  /** Only on the leader. */
+  /** Sets the cluster's engine version. Must be called on the leader. */
   upgrade({ version, majority, timeoutMs, user, token }: UpgradeCall, sink: UpgradeSink): void {
     const { environment, writes, logger } = this.#parts;
     const chosen = version === "" ? this.#candidate() : version;
@@ -171,7 +176,10 @@ export class EngineVersions {
     if (problem !== null) return environment.defer(() => sink.failed(problem));
     const before = this.#cluster ?? "";
     if (chosen === before) return environment.defer(() => sink.done(chosen, before));
-    logger.info({ from: before, to: chosen }, "an operator sets the cluster's engine version");
+    logger.info(
+      { from: before, to: chosen },
+      "setting the cluster's engine version at an operator's request",
+    );
     writes.set(
       { name: ENGINE_VERSION, value: chosen, timeoutMs, user, token },
       {
@@ -181,7 +189,10 @@ export class EngineVersions {
     );
   }
 
-  /** @returns the one version that voters run and the cluster does not have; the cluster's if all run that */
+  /**
+   * Returns the single new version that voters are running, or the cluster's version if there is none. Fails if there are
+   * several.
+   */
   #candidate(): string | Failure {
     const others = new Set(
       this.#voters().flatMap((id) => {
@@ -190,32 +201,33 @@ export class EngineVersions {
       }),
     );
     const [first = this.#cluster, second] = others;
-    if (first === null) return failure("REFUSED", `no voter reports its version: ${this.#list()}`);
+    if (first === null)
+      return failure("REFUSED", `no voter has reported its version: ${this.#list()}`);
     if (second === undefined) return first;
-    return failure("REFUSED", `voters run several versions: ${this.#list()}; name one with --to`);
+    return failure("REFUSED", `voters run several versions: ${this.#list()}; choose one with --to`);
   }
 
   #upgradeProblem(version: string, majority: boolean): Failure | null {
     const isMet = this.#voters().every((id) => this.#connectedVersion(id) === version);
     if (isMet || (majority && this.#isMajority(version))) return null;
-    const lacking = majority ? "no majority of the voters runs" : "not every voter runs";
-    const wayOut = majority
-      ? "start more voters with it first"
-      : "start the others with it first, or, if a majority has it, give --majority";
-    return failure("REFUSED", `${lacking} ${version}: ${this.#list()}; ${wayOut}`);
+    const lacking = majority ? "a majority of the voters must run" : "not every voter runs";
+    const remedy = majority
+      ? "restart more voters with that version first"
+      : "restart the others with that version first, or pass --majority if a majority already runs it";
+    return failure("REFUSED", `${lacking} ${version}: ${this.#list()}; ${remedy}`);
   }
 
   #list(): string {
     const voters = this.#voters().map((id) => {
-      const version = this.#versionOf(id) ?? "a program that reports no version";
+      const version = this.#versionOf(id) ?? "an unknown version";
       return this.#isConnected(id) ? `node ${id} runs ${version}` : `node ${id} is not connected`;
     });
     return voters.join(", ");
   }
 
-  // --- versions of the nodes --------------------------------------------------------------------------------------
+  // --- node versions ----------------------------------------------------------------------------------------------
 
-  get #isFit(): boolean {
+  get #hasClusterVersion(): boolean {
     const own = this.#parts.engineVersion;
     return this.#cluster === null || this.#cluster === own;
   }

@@ -1,9 +1,9 @@
 /**
- * Forms a new cluster from blank nodes, once (docs/decisions/membership.md).
+ * Bootstraps a new cluster from blank nodes (docs/decisions/membership.md).
  * When all listed peers are blank, the node with the lowest id proposes a cluster id. Each peer stores it as `forming` and
- * answers; after the last answer the proposer becomes `formed` and notifies the others. Nodes vote only when they are
- * formed. So a blank node that meets a formed one is new, or has lost its disk: it waits until that cluster admits it
- * (docs/decisions/membership.md).
+ * acknowledges it. After the last acknowledgment, the proposer becomes `formed` and notifies the others.
+ * Only formed nodes vote. A blank node that connects to a formed one is either new or has lost its disk, so it waits until the
+ * cluster admits it.
  */
 
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
@@ -16,24 +16,24 @@ import type { Admission, FormResult, Taken } from "../../wire/generated/messages
 export interface FormationParts {
   readonly environment: Environment;
   readonly logger: Logger;
-  /** Founding members; empty for a node that waits to be added. */
+  /** The founding members, or empty if the node is waiting to be added to a cluster. */
   readonly members: readonly NodeId[];
   identity(): Identity;
   store(identity: Identity, done: () => void): void;
   readonly transport: Pick<Transport, "sendForm" | "sendFormResult">;
   configuration(): Configuration;
-  /** This node is formed, and Raft can start. Called once. */
+  /** Called once, when this node is formed and Raft can start. */
   formed(): void;
-  /** `reason`: why this node cannot take part; empty: it can. */
+  /** Sets the reason that this node cannot participate in the cluster. Null clears it. */
   setUnavailable(reason: string | null): void;
   readonly log: Pick<Log, "distrust">;
 }
 
-/** A peer as of its last message. */
+/** A peer's state as of its last message. */
 interface PeerView {
   readonly phase: Phase;
   readonly clusterId: string;
-  /** It has the same founding members, and the same first state of the database. */
+  /** Whether the peer has the same founding members and the same initial database. */
   readonly agrees: boolean;
 }
 
@@ -94,13 +94,13 @@ export class Formation {
     }
   }
 
-  /** The cluster has made this node a member. It votes once it has the committed entries up to `votesFrom`. */
+  /** Handles this node's admission to the cluster. The node votes once it has the committed entries up to `votesFrom`. */
   #admitted(from: NodeId, request: FormRequest, { incarnation, votesFrom }: Admission): void {
     const identity = this.#parts.identity();
     const { clusterId, members } = request;
     const isOther = identity.clusterId !== "" && identity.clusterId !== clusterId;
     if (incarnation !== identity.incarnation || identity.phase === "forming" || isOther) return;
-    // It was prepared with a database that is not this cluster's.
+    // This node was seeded with a database that does not belong to this cluster.
     if (identity.phase === "blank" && identity.seed !== "") return;
     this.#become({ ...identity, clusterId, phase: "formed", members, votesFrom }, () =>
       this.#answer(from),
@@ -126,38 +126,40 @@ export class Formation {
   }
 
   /**
-   * Another running process has this node's id. If it has the same incarnation as well, one of the two directories is a copy.
-   * This one's log may lack entries that the other process has acknowledged since, so it must never be used.
+   * Handles a report that another running process has this node's id. If the incarnation also matches, one of the two directories
+   * is a copy. This node's log may then lack entries that the other process has acknowledged, so it must never be used.
    */
   taken({ address, incarnation }: Taken): void {
     const identity = this.#parts.identity();
     const { nodeId: id } = identity;
-    const what = `node ${id} runs already, at ${address}: this second process with the id ${id}`;
+    const what = `node ${id} is already running at ${address}: this second process with the id ${id}`;
     if (incarnation !== identity.incarnation) {
-      const way = "Stop it, or start it with an unused id and --join";
+      const remedy = "Stop it, or start it with an unused id and --join";
       return this.#reportOtherCluster(
-        `${what} is refused. ${way}; it gets the place of the other one if that is gone`,
+        `${what} is refused. ${remedy}. If the other process goes away, this one will replace it`,
       );
     }
-    const way =
-      "Delete the copy. If it is to replace the other one, stop that one first and start this one again";
-    this.#parts.log.distrust(`${what} has a copy of its directory. ${way}: the leader readmits it`);
+    const remedy =
+      "Delete the copy. To replace the other process instead, stop it first and then restart this one";
+    this.#parts.log.distrust(
+      `${what} has a copy of its directory. ${remedy}, and the leader will readmit it`,
+    );
   }
 
-  /** Reports why this node cannot take part in the peer's cluster, and what to do. */
+  /** Reports why this node cannot join the peer's cluster and how to fix the problem. */
   #explain(peer: PeerHello, membersAgree: boolean): void {
     const { clusterId, phase, seed } = this.#parts.identity();
     const sender = `node ${peer.id} at ${peer.address}`;
-    // The first two reasons do not name the peer: each peer gives them, and they are logged once.
+    // The first two messages omit the peer's name so that they are logged only once, rather than once per peer.
     if (phase === "blank" && peer.phase === "formed" && seed !== "") {
       this.#parts.setUnavailable(
         "this node's directory was prepared by balsa import, but the other nodes belong to the formed cluster " +
-          `${peer.clusterId}: a file can only begin a new cluster. To join this one, start with an empty directory`,
+          `${peer.clusterId}: an imported file can only seed a new cluster. To join this one, start with an empty directory`,
       );
     } else if (phase === "blank" && peer.phase === "formed") {
       this.#parts.setUnavailable(
         `this node's directory is empty, and the other nodes belong to the formed cluster ${peer.clusterId}: waiting ` +
-          "until its leader admits this node, by itself if the node was a member, else by balsa member add",
+          "for the leader to admit this node, which is automatic for an existing member and otherwise requires balsa member add",
       );
     } else if (
       phase === "lost" &&
@@ -165,28 +167,28 @@ export class Formation {
       ["", peer.clusterId].includes(clusterId)
     ) {
       this.#parts.setUnavailable(
-        "this node's log was set aside: waiting until the leader readmits it",
+        "this node's log was set aside: waiting for the leader to readmit the node",
       );
     } else if (phase === "formed" && peer.clusterId !== "" && peer.clusterId !== clusterId) {
       this.#reportOtherCluster(
-        `WRONG_CLUSTER: this directory belongs to cluster ${clusterId}, but ${sender} to ${peer.clusterId}. ` +
-          "Check --dir and --peers of both",
+        `WRONG_CLUSTER: this directory belongs to cluster ${clusterId}, but ${sender} belongs to ${peer.clusterId}. ` +
+          "Check --dir and --peers on both nodes",
       );
     } else if (this.#mayForm && peer.phase !== "formed" && !membersAgree) {
       this.#parts.setUnavailable(
-        `${sender} was started with --peers ${peer.members.join(",")}, this one with ` +
+        `${sender} was started with --peers ${peer.members.join(",")}, but this node with ` +
           `${this.#parts.members.join(",")}: a cluster forms only when all lists agree`,
       );
     } else if (this.#mayForm && peer.phase !== "formed" && peer.seed !== seed) {
       this.#parts.setUnavailable(
-        `${sender} begins with ${describeSeed(peer.seed)}, this one with ${describeSeed(seed)}: a cluster forms only when ` +
-          "all founders were prepared by balsa import from the same file, or none was. Stop the node that differs, " +
+        `${sender} starts from ${describeSeed(peer.seed)}, but this node from ${describeSeed(seed)}: a cluster forms only when ` +
+          "either all founders or none were prepared by balsa import from the same file. Stop the node that differs, " +
           "empty its directory, and prepare it like the others",
       );
     }
   }
 
-  /** With a known leader, a node of another cluster is only worth a warning. */
+  /** Reports a conflicting node. If a leader is known, this is only logged as a warning. */
   #reportOtherCluster(text: string): void {
     if (this.#hasLeader) return this.#parts.logger.warn({}, text);
     this.#hasMetOtherCluster = true;
@@ -222,14 +224,14 @@ export class Formation {
     return phase === "blank" || phase === "forming";
   }
 
-  /** A node that has met another formed cluster never forms a new one. */
+  /** Whether this node has seen another formed cluster, in which case it must never form a new one. */
   get #knowsOtherCluster(): boolean {
     const { clusterId } = this.#parts.identity();
     const views = [...this.#peers.values()];
     return views.some((peer) => peer.phase === "formed" && peer.clusterId !== clusterId);
   }
 
-  /** Creates the cluster id, as the node with the lowest id. */
+  /** Proposes a cluster id. Only the node with the lowest id does this. */
   #propose(identity: Identity, others: readonly NodeId[]): void {
     if (this.#knowsOtherCluster) return;
     const views = others.map((id) => this.#peers.get(id));
@@ -258,7 +260,7 @@ export class Formation {
     this.#send(behind, identity);
   }
 
-  /** Sends this node's identity, and repeats it until it is answered. */
+  /** Sends this node's identity and resends it until it is acknowledged. */
   #send(peers: readonly NodeId[], { clusterId, phase, members }: Identity): void {
     if (peers.length === 0 || phase === "blank" || phase === "lost") return;
     const request = { clusterId, phase, members };
@@ -284,7 +286,7 @@ export class Formation {
   #announce(): void {
     if (this.#announced) return;
     this.#announced = true;
-    // The peers still have the old phase from the hello: a leader would assume that this node lost its disk.
+    // Peers still have the old phase from the hello, so a leader would otherwise assume that this node had lost its disk.
     for (const peer of this.#peers.keys()) this.#answer(peer);
     this.#parts.setUnavailable(null);
     this.#parts.formed();
@@ -315,5 +317,5 @@ export class Formation {
 }
 
 function describeSeed(seed: string): string {
-  return seed === "" ? "an empty database" : `the file of SHA-256 ${seed}`;
+  return seed === "" ? "an empty database" : `the file with SHA-256 ${seed}`;
 }

@@ -1,7 +1,7 @@
 /**
- * Changes the members of the cluster, on its leader (docs/decisions/membership.md).
- * It readmits members that lost their disk, gives a vote to learners that have caught up, and carries out requests of
- * operators, one change at a time.
+ * Performs membership changes on the leader (docs/decisions/membership.md).
+ * It readmits members that have lost their disk, promotes learners that have caught up, and carries out operator requests, one
+ * change at a time.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -31,7 +31,7 @@ export interface MembershipParts {
   readonly driver: Pick<WriterDriver, "configure">;
   identity(): Identity;
   notLeader(): Failure;
-  /** `reason`: why this node does not serve; empty: it does. */
+  /** Sets the reason that this node is not serving. Null clears it. */
   setUnavailable(reason: string | null): void;
 }
 
@@ -40,39 +40,39 @@ interface Pending {
   readonly call: ChangeMembersRequest;
   readonly sink: ChangeSink;
   readonly deadlineAtMs: number;
-  /** null until it is proposed. */
+  /** The log index of the change, or null until it has been proposed. */
   proposed: LogIndex | null;
 }
 
-/** Between two messages that admit a node or exclude it, which are repeated until it acts on them. */
+/** Interval at which an admission or removal notice is resent until the node acts on it. */
 const NOTIFY_MS = 500;
-/** Between two proposals of a change. */
+/** Minimum interval between automatic change proposals. */
 const RETRY_MS = 300;
-/** After this many election timeouts without an answer, another directory may take a member's place. */
+/** After a member has been unresponsive for this many election timeouts, another directory may take its place. */
 const SILENT_ELECTIONS = 6;
 
 export class Membership {
   readonly #parts: MembershipParts;
   #pending: Pending | null = null;
   readonly #notifiedAtMs = new Map<NodeId, number>();
-  /** On the leader: when each member last answered it, or the leadership began. */
+  /** When each member last responded to this leader, or when this node became leader if the member has not responded yet. */
   readonly #answeredAtMs = new Map<NodeId, number>();
   #notBeforeMs = 0;
   #configuration: Configuration | null = null;
-  /** Once this entry is committed, a majority has stored that the configuration is in force. */
+  /** Once this entry is committed, a majority has durably recorded that the configuration is in effect. */
   #confirmedAt: LogIndex = 0;
-  /** This node is no member of the configuration that it knows. */
+  /** Whether this node is absent from the latest configuration it has. */
   #isOut = false;
-  /** Since this entry it is no member; 0: it is one. Only a configuration at least as new can readmit it. */
+  /** The index at which this node was removed, or 0 if it is a member. Only a configuration at least as new can readmit it. */
   #removedAt: LogIndex = 0;
 
   constructor(parts: MembershipParts) {
     this.#parts = parts;
   }
 
-  // --- the configuration in force ---------------------------------------------------------------------------------
+  // --- the current configuration ----------------------------------------------------------------------------------
 
-  /** Called at the start, and whenever Raft's status has changed. */
+  /** Called at startup and whenever Raft's status changes. */
   changed(status: RaftStatus): void {
     const { configuration, commitIndex } = status;
     const isNew = configuration !== this.#configuration;
@@ -83,7 +83,7 @@ export class Membership {
       this.#parts.peers.configure(configuration);
       this.#parts.driver.configure(configuration);
     }
-    // While a new node replays the log from before it joined, it is no member either.
+    // A new node is also absent from the configurations that it replays from before it joined.
     const isBack = this.isRemoved && !this.#isOut && configuration.index >= this.#removedAt;
     if (this.#isOut && commitIndex >= this.#parts.identity().votesFrom) {
       if (!this.isRemoved) this.#setRemoved(configuration.index, removedText(configuration.index));
@@ -92,7 +92,7 @@ export class Membership {
     if (isNew || this.#pending !== null) this.sweep();
   }
 
-  /** Another node reports that this one is no member since this entry. Ignored if this node has that configuration. */
+  /** Handles a peer's report that this node was removed at `index`. It is ignored if this node already has that configuration. */
   removed(index: LogIndex): void {
     if (this.isRemoved || index <= (this.#configuration?.index ?? 0)) return;
     this.#setRemoved(index, removedText(index));
@@ -107,14 +107,17 @@ export class Membership {
     this.#parts.setUnavailable(reason);
   }
 
-  // --- requests of operators --------------------------------------------------------------------------------------
+  // --- operator requests ------------------------------------------------------------------------------------------
 
-  /** Answers when a majority has stored that the change is in force, and no joint configuration is left (trap C10). */
+  /**
+   * Starts a membership change. The response is sent once a majority has recorded that the change is in effect and the cluster
+   * has left any joint configuration (trap C10).
+   */
   change(call: ChangeMembersRequest, sink: ChangeSink): void {
     const { environment, peers } = this.#parts;
     const refuse = (answer: Failure) => environment.defer(() => sink.failed(answer));
     if (this.#parts.raft.status().role !== "leader") return refuse(this.#parts.notLeader());
-    const reason = this.#pending === null ? this.#problem(call) : "another change is under way";
+    const reason = this.#pending === null ? this.#problem(call) : "another change is in progress";
     if (reason !== null) return refuse(refused(reason));
     const deadlineAtMs = environment.monotonicMs() + call.timeoutMs;
     this.#pending = { call, sink, deadlineAtMs, proposed: null };
@@ -122,27 +125,27 @@ export class Membership {
     this.#advance();
   }
 
-  /** @returns why the change is refused at once; null: it can be tried */
+  /** Returns the reason to reject the change immediately, or null if it can be attempted. */
   #problem({ steps, expected }: ChangeMembersRequest): string | null {
     const { configuration } = this.#parts.raft.status();
     if (steps.length === 0) return "the change has no steps";
     if (expected !== undefined && expected !== configuration.index) {
       return `the members have changed: the configuration is now ${configuration.index}, not ${expected}`;
     }
-    if (isJoint(configuration)) return "another change is under way";
-    if (new Set(steps.map(({ id }) => id)).size < steps.length) return "a node is named twice";
+    if (isJoint(configuration)) return "another change is in progress";
+    if (new Set(steps.map(({ id }) => id)).size < steps.length) return "a node is listed twice";
     const members = memberIds(configuration);
     for (const { kind, id, address } of steps) {
       const isMember = members.includes(id);
-      if (kind === "add" && isMember) return `node ${id} is a member already`;
+      if (kind === "add" && isMember) return `node ${id} is already a member`;
       if (kind === "add" && address === "") return `the address of node ${id} is missing`;
-      if (kind !== "add" && !isMember) return `node ${id} is no member`;
-      if (kind === "promote" && isVoter(configuration, id)) return `node ${id} has a vote already`;
+      if (kind !== "add" && !isMember) return `node ${id} is not a member`;
+      if (kind === "promote" && isVoter(configuration, id)) return `node ${id} is already a voter`;
     }
     return this.#quorumProblem(steps);
   }
 
-  /** A cluster whose majority does not answer would stay unavailable. */
+  /** Rejects invalid changes, and removals that would leave the cluster without a reachable majority. */
   #quorumProblem(steps: readonly MemberStep[]): string | null {
     const removes = steps.some(({ kind }) => kind === "remove");
     const problem = this.#quorumProblemOf(steps.map((step) => this.#step(step)));
@@ -160,8 +163,8 @@ export class Membership {
     const needed = Math.floor(voters.length / 2) + 1;
     if (present.length >= needed) return null;
     const text =
-      `no quorum would be left: of the ${voters.length} voters ${voters.join(", ")} only ` +
-      `${present.length === 0 ? "none" : present.join(", ")} can be reached, and ${needed} are needed`;
+      `no quorum would be left: ${needed} of the ${voters.length} voters (${voters.join(", ")}) must be reachable, but ` +
+      `${present.length === 0 ? "none" : `only ${present.join(", ")}`} can be reached`;
     return { text, isQuorum: true };
   }
 
@@ -186,9 +189,9 @@ export class Membership {
     return records.find((record) => record.id === id) ?? null;
   }
 
-  // --- regular work of the leader ---------------------------------------------------------------------------------
+  // --- periodic leader tasks --------------------------------------------------------------------------------------
 
-  /** Called regularly, and when Raft's status has changed. */
+  /** Called periodically and whenever Raft's status changes. */
   sweep(): void {
     const status = this.#parts.raft.status();
     this.#advance();
@@ -202,7 +205,7 @@ export class Membership {
     for (const id of this.#parts.peers.formerMembers(clusterId)) this.#dismiss(id, status, nowMs);
   }
 
-  /** A node that was removed or replaced while it was away does not know it. It would follow, or request votes, forever. */
+  /** Notifies a node that was removed or replaced while offline. Otherwise it would keep following or campaigning forever. */
   #dismiss(id: NodeId, { configuration }: RaftStatus, nowMs: number): void {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, votesFrom } = this.#parts.identity();
@@ -222,15 +225,15 @@ export class Membership {
     else this.#relocate(id, view, nowMs);
   }
 
-  /** A member has a new address: the configuration tells the others. */
+  /** Records a member's new address in the configuration, so that the other nodes learn it. */
   #relocate(id: NodeId, { incarnation }: PeerView, nowMs: number): void {
     const address = this.#parts.peers.movedTo(id);
     if (address === null) return;
     const record = { awaitsVote: false, ...this.#recordOf(id), address, incarnation };
-    this.#propose([{ kind: "update", id, record }], nowMs, "a member has another address");
+    this.#propose([{ kind: "update", id, record }], nowMs, "a member's address has changed");
   }
 
-  /** A member that does not answer for long counts as gone, even if it is connected. */
+  /** Marks members that have been unresponsive for too long as silent, even if they are still connected. */
   #findSilent({ role }: RaftStatus, nowMs: number): void {
     const { peers, electionMs, raft } = this.#parts;
     if (role !== "leader") this.#answeredAtMs.clear();
@@ -242,13 +245,13 @@ export class Membership {
     peers.silent = new Set(silent.map(([id]) => id));
   }
 
-  /** It holds no data of this cluster that counts. */
+  /** Whether the peer holds no usable data from this cluster. */
   #isOutside({ phase, clusterId }: PeerView): boolean {
     const own = this.#parts.identity().clusterId;
     return phase === "blank" || (phase === "lost" && (clusterId === "" || clusterId === own));
   }
 
-  /** The node has lost its votes and acknowledged entries: it becomes a learner until it has caught up. */
+  /** Demotes a node that has lost its votes and acknowledged entries to a learner until it has caught up. */
   #readmit(id: NodeId, { address, incarnation }: PeerView, nowMs: number): void {
     // A second process with this id must not replace a member that still acknowledges entries.
     if (!this.#parts.peers.silent.has(id)) return;
@@ -264,7 +267,7 @@ export class Membership {
     this.#propose(
       [step],
       nowMs,
-      "a member has lost its disk: it is a learner until it has caught up",
+      "a member has lost its disk: demoting it to a learner until it has caught up",
     );
   }
 
@@ -272,13 +275,13 @@ export class Membership {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, members } = this.#parts.identity();
     const { commitIndex } = this.#parts.raft.status();
-    // Before this entry its id may have had a vote; from here on the configuration shows that it has none.
+    // The node's id may have been a voter before this entry. From this entry on, the configuration lists it as a learner.
     const admission = { incarnation, votesFrom: commitIndex };
     this.#parts.logger.info({ id, votesFrom: commitIndex }, "admitting a node");
     this.#parts.transport.sendForm(id, { clusterId, phase: "formed", members, admission });
   }
 
-  /** Whether the node may be sent what it is to the cluster: an admission, or that it is no member. */
+  /** Throttles admission and removal notices. Returns true if one may be sent to this node now. */
   #isDue(id: NodeId, nowMs: number): boolean {
     if (nowMs - (this.#notifiedAtMs.get(id) ?? Number.NEGATIVE_INFINITY) < NOTIFY_MS) return false;
     this.#notifiedAtMs.set(id, nowMs);
@@ -289,7 +292,7 @@ export class Membership {
     const record = this.#recordOf(id);
     if (record === null || !this.#isCaughtUp(id)) return;
     const step: ChangeStep = { kind: "addVoter", id, record: { ...record, awaitsVote: false } };
-    this.#propose([step], nowMs, "a learner has caught up: it gets a vote");
+    this.#propose([step], nowMs, "a learner has caught up: promoting it to a voter");
   }
 
   /** A voter that lags far behind delays every commit that needs it (trap C8). */
@@ -307,7 +310,7 @@ export class Membership {
     this.#parts.logger.info({ id: steps[0]?.id, index: result.last.index }, what);
   }
 
-  // --- the change that an operator has requested ------------------------------------------------------------------
+  // --- the pending operator change --------------------------------------------------------------------------------
 
   #advance(): void {
     const pending = this.#pending;
@@ -320,10 +323,11 @@ export class Membership {
     }
     const outcome = proposed === null ? "not-applied" : "unknown";
     if (role !== "leader") {
-      const message = "the leader was deposed while it changed the members; look at their list";
+      const message = "the leader was deposed during the membership change; check the member list";
       this.#resolve(pending, failure("LEADERSHIP_LOST", message, outcome));
     } else if (this.#parts.environment.monotonicMs() >= pending.deadlineAtMs) {
-      const why = proposed === null ? this.#absent(pending.call) : "it is not committed yet";
+      const why =
+        proposed === null ? this.#absent(pending.call) : "the change is not committed yet";
       const message = `the deadline passed: ${why}`;
       this.#resolve(pending, failure("DEADLINE_EXCEEDED", message, outcome));
     } else if (proposed === null) this.#begin(pending);
@@ -334,8 +338,8 @@ export class Membership {
     const absent = steps.filter(({ kind, id }) => kind === "add" && peers.view(id) === null);
     const names = absent.map(({ id, address }) => `node ${id} at ${address}`);
     return names.length === 0
-      ? "another change was under way"
-      : `${names.join(" and ")} does not answer; start it with --join, and check address and id`;
+      ? "another change was in progress"
+      : `no response from ${names.join(" and ")}; start it with --join, and check its address and id`;
   }
 
   #begin(pending: Pending): void {
@@ -355,7 +359,7 @@ export class Membership {
     );
     if (lagging.length > 0) {
       const ids = lagging.map(({ id }) => id).join(", ");
-      const reason = `node ${ids} has not caught up: it gets a vote when it follows closely`;
+      const reason = `node ${ids} has not caught up with the leader and cannot be promoted yet`;
       return this.#resolve(pending, refused(reason));
     }
     const { configuration } = this.#parts.raft.status();
@@ -364,14 +368,17 @@ export class Membership {
     const result = this.#parts.raft.proposeConfiguration(change, configuration.index);
     if (result.kind === "accepted") {
       pending.proposed = result.last.index;
-      this.#parts.logger.info({ steps, index: result.last.index }, "changing the members");
+      this.#parts.logger.info(
+        { steps, index: result.last.index },
+        "changing the cluster membership",
+      );
       return;
     }
-    // These pass by themselves: the next sweep retries, until the deadline.
+    // These conditions are transient, so each sweep retries until the deadline.
     if (result.reason === "changePending" || result.reason === "configurationMoved") return;
     const reason =
       result.reason === "transferring"
-        ? "the leadership is being handed over; try again"
+        ? "a leadership transfer is in progress; try again"
         : `the change is not possible now (${result.reason})`;
     this.#resolve(pending, refused(reason));
   }
@@ -383,7 +390,7 @@ export class Membership {
     else pending.sink.failed(answer);
   }
 
-  /** Fails the pending change: the node stops. */
+  /** Fails the pending change when the node stops. */
   stop(why: Failure): void {
     if (this.#pending !== null) this.#resolve(this.#pending, why);
   }

@@ -1,6 +1,6 @@
 /**
- * Notices that a node of another cluster runs at the address of a member.
- * If `balsa recover` made that cluster from this one, this node stops serving: its writes would be lost.
+ * Detects when a node from another cluster is running at a member's address.
+ * If `balsa recover` created that cluster from this one, this node stops serving, because its writes would be lost.
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";
@@ -13,7 +13,7 @@ export interface OtherClustersParts {
   /** Returns null until this node's cluster is formed. */
   clusterId(): string | null;
   isMember(id: NodeId): boolean;
-  /** False before Raft has started: until then `isMember` names the founders, which may have been removed. */
+  /** Returns false until Raft has started. Before then, `isMember` reflects the founders, which may have been removed. */
   knowsMembers(): boolean;
   /** Called when `unavailableReason` has changed. */
   changed(): void;
@@ -21,16 +21,16 @@ export interface OtherClustersParts {
 
 export class OtherClusters {
   readonly #parts: OtherClustersParts;
-  /** The last hello of each. A successor stays after it disconnects, because it may still take writes. */
+  /** The last hello from each foreign node. A successor is kept after it disconnects, because it may still accept writes. */
   readonly #foreign = new Map<NodeId, PeerHello>();
-  /** Null unless this cluster has a successor. */
+  /** Why this node is not serving, or null if this cluster has no successor. */
   unavailableReason: string | null = null;
 
   constructor(parts: OtherClustersParts) {
     this.#parts = parts;
   }
 
-  /** Only for connections that this node has opened: a copy of a node on another machine must not stop the cluster. */
+  /** Called only for outgoing connections, so that a copy of a node on another machine cannot stop the cluster. */
   reached(peer: PeerHello): void {
     const own = this.#parts.clusterId();
     if (own === null || peer.phase !== "formed" || peer.clusterId === own) {
@@ -39,7 +39,7 @@ export class OtherClusters {
     this.sweep();
   }
 
-  /** Called when Raft starts, and regularly: only current members count. */
+  /** Forgets non-members and checks for a successor cluster. Called when Raft starts and periodically after that. */
   sweep(): void {
     const { knowsMembers, isMember } = this.#parts;
     if (!knowsMembers()) return;
@@ -48,7 +48,7 @@ export class OtherClusters {
     const reason =
       successor === undefined
         ? null
-        : `WRONG_CLUSTER: balsa recover has replaced this cluster by the one of node ${successor.id} at ` +
+        : `WRONG_CLUSTER: balsa recover has replaced this cluster with a new one that includes node ${successor.id} at ` +
           `${successor.address}. Stop this node, and restart its clients`;
     if (reason === this.unavailableReason) return;
     this.unavailableReason = reason;
@@ -68,7 +68,7 @@ export class OtherClusters {
     const { id, isMember } = this.#parts;
     const members = [...this.#foreign.values()].filter((peer) => isMember(peer.id));
     return members.map((peer) => {
-      const message = `node ${id} finds node ${peer.id} at ${peer.address} in another cluster, ${peer.clusterId}`;
+      const message = `node ${id} found that node ${peer.id} at ${peer.address} belongs to another cluster, ${peer.clusterId}`;
       const fix = "stop the nodes of the cluster that you do not want, and empty their directories";
       return problem("TWO_CLUSTERS", message, fix);
     });

@@ -1,6 +1,6 @@
 /**
- * Directory of the other nodes: identity, addresses and version of each.
- * It decides which senders are accepted, and which nodes the transport connects to.
+ * Tracks the identity, addresses and version of every other node.
+ * It determines which senders are accepted and which nodes the transport connects to.
  */
 
 import type { Identity, Phase } from "../../ports/log.ts";
@@ -28,28 +28,29 @@ export class PeerDirectory {
   readonly #options: PeerDirectoryOptions;
   readonly #setPeers: (peers: ReadonlyMap<NodeId, readonly string[]>) => void;
   readonly #views = new Map<NodeId, PeerView>();
-  /** Last known incarnation. Kept after a disconnect: a disk may be replaced meanwhile. */
+  /** Each peer's last known incarnation. It is kept after a disconnect, to detect a disk that was replaced in the meantime. */
   readonly #incarnations = new Map<NodeId, string>();
-  /** By id and incarnation: the entry from which it may vote. A peer can claim the incarnation of another one. */
+  /**
+   * The index from which each incarnation may vote. It is keyed by id first, because a peer could claim another's incarnation.
+   */
   readonly #admittedAt = new Map<NodeId, Map<string, LogIndex>>();
-  /** The highest of these for each id. */
+  /** The highest admission index for each id. */
   readonly #latest = new Map<NodeId, LogIndex>();
-  /** Memory that each allows a request. Kept after a disconnect, like the next three. */
+  /** Each peer's per-request memory limit. Like the next three maps, it is kept after a disconnect. */
   readonly #memoryBytes = new Map<NodeId, number>();
-  /** Address for clients. */
+  /** The address that each node advertises to clients. */
   readonly #addresses = new Map<NodeId, string>();
-  /** By dialed address: the address that the node there advertises. They differ behind a proxy. */
+  /** Maps each dialed address to the address that the node there advertises. The two differ behind a proxy. */
   readonly #advertisedAt = new Map<string, string>();
-  /** Engine version. */
   readonly #engineVersions = new Map<NodeId, string | null>();
-  /** Nodes that an operator adds: they are connected before they are members. */
+  /** Nodes that an operator is adding. The transport connects to them before they become members. */
   readonly #invited = new Map<NodeId, string>();
-  /** On the leader: members that no longer answer. */
+  /** Members that have stopped responding. Only the leader tracks this. */
   silent: ReadonlySet<NodeId> = new Set();
   #configuration: Configuration | null = null;
   #dialed: string | null = null;
 
-  /** `setPeers`: receives the addresses of all nodes to connect to, when they change. */
+  /** `setPeers` is called with the addresses of all nodes to connect to whenever they change. */
   constructor(
     options: PeerDirectoryOptions,
     setPeers: (peers: ReadonlyMap<NodeId, readonly string[]>) => void,
@@ -59,7 +60,10 @@ export class PeerDirectory {
     this.#addresses.set(options.id, options.advertise);
   }
 
-  /** `route`: the dialed address; absent: the peer connected to this node. @returns true for a new incarnation of this id */
+  /**
+   * Records a peer's hello. `route` is the dialed address and is omitted for an incoming connection.
+   * @returns true if the peer's incarnation has changed
+   */
   hello(peer: PeerHello, route?: string): boolean {
     if (route !== undefined) this.#advertisedAt.set(route, peer.address);
     const { phase, clusterId, incarnation, address } = peer;
@@ -82,7 +86,7 @@ export class PeerDirectory {
     this.#setAdmission(peer, view.incarnation, votesFrom);
   }
 
-  /** It has sent a Raft message, so it takes part. */
+  /** Marks a peer as formed because it has sent a Raft message. */
   takesPart(peer: NodeId, incarnation: string, clusterId: string): void {
     const view = this.#views.get(peer);
     if (view === undefined || view.phase === "formed" || view.incarnation !== incarnation) return;
@@ -94,7 +98,7 @@ export class PeerDirectory {
     this.#dial();
   }
 
-  /** @returns null while it is not connected, or if its directory was replaced */
+  /** Returns a peer's state, or null if it is not connected or its directory was replaced. */
   view(peer: NodeId): PeerView | null {
     const view = this.#views.get(peer);
     if (view === undefined || (view.phase === "formed" && this.#isReplaced(peer, view)))
@@ -102,7 +106,7 @@ export class PeerDirectory {
     return view;
   }
 
-  /** Connected nodes of this cluster that are no members any more, or whose directory was replaced. */
+  /** Returns the connected nodes of this cluster that are no longer members or whose directory was replaced. */
   formerMembers(clusterId: string): NodeId[] {
     if (this.#configuration === null) return [];
     const members = memberIds(this.#configuration);
@@ -115,12 +119,12 @@ export class PeerDirectory {
     return former.map(([id]) => id);
   }
 
-  /** It takes part, is connected, and answers. */
+  /** Whether the peer is formed, connected and responsive. */
   isConnected(peer: NodeId): boolean {
     return this.view(peer)?.phase === "formed" && !this.silent.has(peer);
   }
 
-  /** False for senders of another cluster, and for directories that were replaced under their id (trap A12). */
+  /** Returns false for senders from another cluster and for directories that have been replaced (trap A12). */
   admits(peer: NodeId, incarnation: string, { clusterId }: Identity): boolean {
     const its = this.#views.get(peer)?.clusterId ?? "";
     if (its !== "" && its !== clusterId) return false;
@@ -137,8 +141,8 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether a process may replace a connected one with the same id and the directory `other`.
-   * A replaced directory yields to its successor, and an empty one to that of a member.
+   * Whether a process may displace a connected process that has the same id and the incarnation `other`.
+   * A replaced directory yields to its successor, and an empty directory yields to a member's.
    */
   outranks({ id, phase, incarnation, votesFrom }: PeerHello, other: string): boolean {
     const isReplaced = this.#isReplaced(id, { incarnation }, votesFrom);
@@ -150,8 +154,9 @@ export class PeerDirectory {
   }
 
   /**
-   * Of two directories with one id, the one that was admitted later counts. This node's configuration may be out of date:
-   * then its successor was admitted after that configuration, and its predecessor before it.
+   * Whether this directory has been replaced. If two directories share an id, the one that was admitted later wins.
+   * This node's configuration may be out of date. A successor to the directory it lists was admitted after that configuration,
+   * whereas a predecessor was admitted before it.
    */
   #isReplaced(
     peer: NodeId,
@@ -182,7 +187,7 @@ export class PeerDirectory {
     return this.#engineVersions.get(id) ?? null;
   }
 
-  /** Memory that a request may use: the lowest limit of all members, so that each can apply what the leader executes. */
+  /** Returns the per-request memory limit. It is the lowest of all members, so that each can apply what the leader executes. */
   leastMemoryBytes(own: number): number {
     const members = this.#configuration === null ? [] : memberIds(this.#configuration);
     const limits = members.map((id) => this.#memoryBytes.get(id) ?? Number.POSITIVE_INFINITY);
@@ -201,8 +206,8 @@ export class PeerDirectory {
   }
 
   /**
-   * This node's options come first: there may be a proxy between the nodes. But the peer may have moved since, so its
-   * advertised address is tried as well, until one of the two has led to it.
+   * Returns the addresses to dial. The configured address comes first, because there may be a proxy between the nodes. The peer
+   * may have moved, so its advertised address is also tried until one of the two succeeds.
    */
   #routesTo(id: NodeId): readonly string[] {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
@@ -213,7 +218,7 @@ export class PeerDirectory {
     return proven === undefined ? routes : [proven];
   }
 
-  /** @returns its new address, if this node reaches it only there; null: it has not moved */
+  /** Returns a peer's new address if this node can reach it only there, or null if the peer has not moved. */
   movedTo(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
     const own = this.#addresses.get(id);
@@ -231,7 +236,7 @@ export class PeerDirectory {
 
   invite(id: NodeId, address: string): void {
     this.#invited.set(id, address);
-    // A removed node with this id may have had another address.
+    // A removed node with this id may have had a different address.
     if (!this.#views.has(id)) this.#addresses.delete(id);
     this.#dial();
   }
@@ -250,7 +255,7 @@ export class PeerDirectory {
       configuration === null ? this.#options.peers.keys() : memberIds(configuration),
     );
     for (const id of this.#invited.keys()) ids.add(id);
-    // This node or the peer may lag behind, and not know yet whether the peer has a vote.
+    // This node or the peer may be lagging and not yet know whether the peer is a voter.
     for (const [id, view] of this.#views) if (view.phase === "formed") ids.add(id);
     ids.delete(this.#options.id);
     const routes = [...ids].map((id) => [id, this.#routesTo(id)] as const);

@@ -25,16 +25,16 @@ export class Revocations {
     this.#parts = parts;
   }
 
-  /** This node may have missed that a removed id was added again, and that id may be the leader by now. */
+  /** Records a peer's view of the members. This node may have missed that a removed id was re-added and is now the leader. */
   peerReported(current: CurrentMembers): void {
     if (current.index > this.#reported.index) this.#reported = current;
   }
 
-  /** Called regularly. */
+  /** Updates the set of revoked certificates. Called periodically. */
   sweep(): void {
     const { transport, peers, status, identity } = this.#parts;
     const { configuration, commitIndex } = status();
-    // A new node that replays the log passes through configurations that are long out of date.
+    // A new node that is replaying the log passes through configurations that are long out of date.
     const removed = commitIndex < identity().votesFrom ? [] : configuration.removed;
     const readded = this.#reported.index > configuration.index ? this.#reported.ids : [];
     transport.revoke(removed.filter((id) => !readded.includes(id) && !peers.isInvited(id)));

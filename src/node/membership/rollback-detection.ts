@@ -1,8 +1,8 @@
 /**
  * Detects a node that runs on an older copy of its directory, such as a restored VM snapshot (docs/decisions/membership.md).
- * Each frame states how many writes the sender's log has made durable, and each hello repeats the highest known numbers.
- * A crash loses no durable write, so a node with a lower number than a member knows is a copy.
- * The node leaves Raft at once, but gives up its log only after a majority has continued without it.
+ * Every frame carries the sender's count of durable log writes, and every hello repeats the highest known counts.
+ * A crash never loses a durable write, so a node whose count is lower than one that a member has seen must be a copy.
+ * Such a node leaves Raft immediately, but discards its log only after a majority has continued without it.
  */
 
 import type { Logger } from "../../ports/environment.ts";
@@ -49,7 +49,7 @@ export class RollbackDetection {
     this.#parts = parts;
   }
 
-  /** For this node's hello. */
+  /** Returns the write counts to include in this node's hello. */
   known(): KnownLogs {
     const { identity, writes } = this.#parts.log;
     const others = this.#members().flatMap((id) => this.#known.get(id) ?? []);
@@ -58,7 +58,7 @@ export class RollbackDetection {
     };
   }
 
-  /** A peer has stated the number of its own writes. */
+  /** Records the write count that a peer reported for its own log. */
   peerReported(id: NodeId, incarnation: string, writes: number): void {
     const known = this.#known.get(id);
     if (known?.incarnation === incarnation && known.writes >= writes) return;
@@ -67,7 +67,7 @@ export class RollbackDetection {
 
   hello(peer: PeerHello): void {
     const before = this.#pending.get(peer.id);
-    // This node's number grows, so a repeated claim may no longer be noticed.
+    // Keep the earlier claim: this node's count keeps growing, so a repeated claim might no longer be detected.
     if (before?.claim && before.peer.incarnation === peer.incarnation) return;
     this.#pending.delete(peer.id);
     if (peer.clusterId !== this.#parts.log.identity.clusterId) return;
@@ -75,7 +75,7 @@ export class RollbackDetection {
     this.sweep();
   }
 
-  /** Acts on the hellos of members. Called when Raft starts, because only then the members are known, and regularly. */
+  /** Processes pending hellos from members. Called when Raft starts and the members become known, and periodically after that. */
   sweep(): void {
     for (const { peer, claim } of this.#pending.values()) {
       if (!this.#parts.peers.isMember(peer.id, peer.incarnation)) continue;
@@ -85,7 +85,9 @@ export class RollbackDetection {
     }
   }
 
-  /** Whether to drop the Raft messages of a non-member that claims this node is a copy: it may be a newer member. */
+  /**
+   * Whether to drop Raft messages from a non-member that claims this node is a copy. The sender may be a recently added member.
+   */
   ignores(peer: NodeId): boolean {
     const pending = this.#pending.get(peer);
     if (!pending?.claim) return false;
@@ -97,7 +99,9 @@ export class RollbackDetection {
     return true;
   }
 
-  /** Called with the messages of members after this node has withdrawn. A lasting leader shows a majority without it. */
+  /**
+   * Handles messages from members after this node has withdrawn. A stable leader proves that a majority exists without this node.
+   */
   received({ kind, term }: Message, nowMs: number): void {
     if (this.#proof === null || kind !== "Heartbeat") return;
     const { electionMs, log } = this.#parts;
@@ -107,7 +111,7 @@ export class RollbackDetection {
     this.#heartbeats = { term, firstMs, lastMs: nowMs };
     if (nowMs - firstMs < LEADING_ELECTIONS * electionMs) return;
     log.distrust(
-      `${this.#proof}. Start the node again: it sets this log aside, and the leader readmits it`,
+      `${this.#proof}. Restart the node: it will set this log aside, and the leader will readmit it`,
     );
   }
 
@@ -116,19 +120,19 @@ export class RollbackDetection {
     const { nodeId, incarnation } = identity;
     const own = peer.known?.logs.find((one) => one.id === nodeId);
     if (own?.incarnation !== incarnation || own.writes <= writes) return null;
-    const why = `its log has ${writes} writes, but node ${peer.id} knows of ${own.writes}`;
+    const why = `its log has ${writes} writes, but node ${peer.id} has seen ${own.writes}`;
     return `the directory of node ${nodeId} is an older copy: ${why}`;
   }
 
   #withdraw(claim: string, { id, address }: PeerHello): void {
     this.#proof = claim;
     this.#parts.withdraw(
-      `${claim}. It keeps its log until the other nodes have a leader without it. If it was restored, empty its ` +
+      `${claim}. The node keeps its log until the others have a leader without it. If it was restored, empty its ` +
         `directory. Otherwise stop node ${id} at ${address}, which may be a copy, and restart this node`,
     );
   }
 
-  /** The numbers of third nodes are adopted too, so that they survive a rolling restart. */
+  /** Adopts a peer's write counts, including those for other nodes, so that the counts survive a rolling restart. */
   #adopt(peer: PeerHello): void {
     const { log, peers } = this.#parts;
     for (const { id, incarnation, writes } of peer.known?.logs ?? []) {

@@ -1,6 +1,6 @@
 /**
- * Passes messages of peers to the part of the node that handles them.
- * Drops messages of other clusters' nodes, and of directories that were replaced, and of non-members while there is a leader.
+ * Dispatches peer messages to the components that handle them.
+ * It drops messages from other clusters and from replaced directories. While there is a leader, it also ignores non-members.
  */
 
 import type { Identity } from "../../ports/log.ts";
@@ -25,19 +25,19 @@ export interface TransportHandlersParts {
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
-  /** This node itself, or the leader that it has heard from within an election timeout; otherwise NO_NODE. */
+  /** Returns this node if it is the leader, or a leader that was active within the last election timeout, or else NO_NODE. */
   liveLeader(): NodeId;
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
-  /** Another node reports the effects that it found for a log entry. */
+  /** Called when another node reports the effects that it computed for a log entry. */
   finding(from: NodeId, finding: Finding): void;
-  /** This node is no member since this entry. */
+  /** Called when a peer reports that this node was removed at `index`. */
   removed(index: LogIndex): void;
 }
 
 export function transportHandlers(parts: TransportHandlersParts): TransportEvents {
   const { peers, formation, failover, raft } = parts;
-  // A node that lags must follow a leader that it does not know as a member yet.
+  // A lagging node must be able to follow a leader that is not yet in its configuration.
   const listensTo = (peer: NodeId): boolean =>
     peers.isMember(peer) || [NO_NODE, peer].includes(parts.liveLeader());
   return {
@@ -50,7 +50,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     messages: (from, messages, facts) => {
       const identity = parts.identity();
       if (!peers.admits(from, facts.incarnation, identity)) {
-        // The cluster may have admitted this directory, and the message about that may be lost.
+        // The cluster may have admitted this directory, and the notification may have been lost.
         if (!peers.knowsAdmission(from, facts.incarnation)) formation.ask(from);
         return;
       }
@@ -82,7 +82,8 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     },
     outranks: (peer, incarnation) => peers.outranks(peer, incarnation),
     taken: (from, holder) => {
-      // It can cost this node its log. A member repeats it with each attempt to connect.
+      // This report can invalidate the log, so a formed node accepts it only from members, which repeat it on every connection
+      // attempt.
       if (parts.identity().phase !== "formed" || peers.isMember(from)) formation.taken(holder);
     },
     revoked: ({ clusterId }) => {

@@ -1,8 +1,8 @@
 /**
- * Delays each read until this node's database is as fresh as the read requires.
- * Linearizable: a majority confirms a read index after the read arrived (Raft thesis, section 6.4); concurrent reads share
- * one round. Session: the client's highest index is applied. Stale: at once, or with a bound on the time since the last
- * confirmed read index. No clock of another node is involved.
+ * Delays each read until this node's database is as fresh as the read requires. Other nodes' clocks are never used.
+ * - A linearizable read waits for a majority to confirm a read index (Raft thesis, section 6.4). Concurrent reads share a round.
+ * - A session read waits until the highest index that the client has seen is applied.
+ * - A stale read runs immediately, unless the last confirmed read index is older than its staleness bound.
  */
 
 import type { Facts, Failure } from "../../model/errors.ts";
@@ -19,23 +19,23 @@ export interface ReadGateParts {
   /** The writer driver. */
   readonly driver: {
     readonly readable: LogIndex;
-    /** This follower's writer is applying a long write. */
+    /** Whether this follower's writer is applying a long write. */
     readonly isApplyingLongWrite: boolean;
-    /** Applies this index soon. */
+    /** Requests that the entries up to `index` be applied promptly. */
     demand(index: LogIndex): void;
-    /** Applies soon all that is committed: a round begins, and its reads will need it. */
+    /** Requests that all committed entries be applied promptly, because the reads of a new round will need them. */
     demandCommitted(): void;
-    /** A stale read took what is applied; more may follow. */
+    /** Records that a stale read used the applied state, since more such reads may follow. */
     recordStaleRead(): void;
   };
 }
 
 /** A read that waits at the gate. */
 export interface Waiter {
-  /** `lagMs`: the data is at most this old; -1: unknown. */
+  /** Lets the read proceed. `lagMs` is the maximum age of the data, or -1 if it is unknown. */
   admit(lagMs: number): void;
   refuse(failure: Failure): void;
-  /** Sends the read to the leader if that is possible, and then sets `cancelled`. */
+  /** Forwards the read to the leader if possible, and sets `cancelled` if it was forwarded. */
   forward?(): void;
   readonly deadlineAtMs: number;
   cancelled: boolean;
@@ -54,27 +54,27 @@ interface IndexGroup {
   waiters: Waiter[];
 }
 
-/** Concurrent rounds. Reads that arrive meanwhile share the next one, which costs each node a message. */
+/** Maximum concurrent rounds. Each round costs every node a message, so additional reads wait and share the next one. */
 const ROUNDS_MAX = 2;
-/** A round without an answer is repeated after this time: its messages may be lost. */
+/** An unanswered round is retried after this long, in case its messages were lost. */
 const ROUND_MS_MAX = 300;
-/** A node confirms at least this often that its data is up to date. */
+/** How often a node confirms that its data is up to date, even without reads. */
 export const CONFIRM_MS = 1_000;
-/** After this time without a leader reads are refused, so that the client can try another node. */
+/** Reads are rejected after this long without a leader, so that the client can try another node. */
 const LEADERLESS_MS_MAX = 1_500;
 const SWEEP_MS = 50;
 
 export class ReadGate {
   readonly #parts: ReadGateParts;
   #contexts = 0;
-  /** Arrived since the last round began. */
+  /** Reads that have arrived since the last round began. */
   #gathering: Waiter[] = [];
   #rounds = new Map<number, Round>();
-  /** Their index is known, and not applied yet. */
+  /** Reads whose index is known but not yet applied. */
   #applying: IndexGroup[] = [];
   #scheduled = false;
   #sweeping = false;
-  /** Start of the last round whose index is applied. */
+  /** The start time of the last round whose index has been applied. */
   #confirmedAtMs = Number.NEGATIVE_INFINITY;
   #leaderlessSinceMs: number | null = null;
   #pausedWhy: Failure | null = null;
@@ -109,21 +109,21 @@ export class ReadGate {
     this.#schedule();
   }
 
-  /** Those that are neither admitted nor cancelled. */
+  /** Returns the waiters that have been neither admitted nor cancelled. */
   waiters(): Waiter[] {
     const groups = [...this.#rounds.values(), ...this.#applying];
     const all = [...this.#gathering, ...groups.flatMap(({ waiters }) => waiters)];
     return all.filter(({ cancelled }) => !cancelled);
   }
 
-  /** Time since this node was confirmed to be up to date; Infinity: never. */
+  /** Returns the time since this node was last confirmed to be up to date, or Infinity if it never was. */
   #ageMs(): number {
     return this.#parts.environment.monotonicMs() - this.#confirmedAtMs;
   }
 
   /**
-   * Confirms that the data is up to date although no read needs it now. If the majority is lost later, stale reads with a bound
-   * are served from here until the data is too old.
+   * Confirms that the data is up to date even though no read is waiting. If quorum is lost later, this lets the node serve
+   * bounded-staleness reads until its data is too old.
    */
   confirm(): void {
     if (this.#rounds.size === 0) this.#startRound([]);
@@ -150,7 +150,7 @@ export class ReadGate {
       this.#leaderlessSinceMs = null;
       return;
     }
-    // The sweep retries.
+    // The next sweep will retry.
     this.#gathering = waiters;
     this.#leaderlessSinceMs ??= this.#parts.environment.monotonicMs();
   }
@@ -167,7 +167,7 @@ export class ReadGate {
     return true;
   }
 
-  /** Read indexes that a majority has confirmed. */
+  /** Handles read indexes that a majority has confirmed. */
   readStates(states: readonly ReadState[]): void {
     for (const { context, index } of states) {
       const round = this.#rounds.get(context);
@@ -178,7 +178,7 @@ export class ReadGate {
     if (this.#gathering.length > 0) this.#schedule();
   }
 
-  /** The leader was lost: the reads of these rounds join a new one. */
+  /** Moves the reads of these rounds to a new round after the leader was lost. */
   readsDropped(contexts: readonly number[]): void {
     for (const context of contexts) this.#retry(context);
   }
@@ -214,7 +214,8 @@ export class ReadGate {
   }
 
   /**
-   * Refuses reads of entries that are not applied while `why` lasts; null ends it. Another node may have applied them.
+   * Rejects reads that need unapplied entries while applying is paused, since another node may be able to serve them.
+   * Passing null ends the pause.
    */
   applyPaused(why: Failure | null): void {
     this.#pausedWhy = why;
@@ -249,11 +250,11 @@ export class ReadGate {
     // Entries without effects can be readable before they are applied.
     this.applied(driver.readable);
     for (const round of [...this.#rounds.values()]) {
-      round.waiters = expire(round.waiters, nowMs, "an answer of a majority", NO_LEADER);
+      round.waiters = expire(round.waiters, nowMs, "a response from a majority", NO_LEADER);
       if (nowMs - round.startedAtMs > ROUND_MS_MAX) this.#retry(round.context);
     }
     for (const group of this.#applying) {
-      // The leader has executed the write already.
+      // Forward the reads to the leader, which has already executed the write.
       if (driver.isApplyingLongWrite) {
         for (const waiter of group.waiters) if (!waiter.cancelled) waiter.forward?.();
       }
@@ -266,12 +267,12 @@ export class ReadGate {
       const waiters = this.#gathering;
       this.#gathering = [];
       this.#leaderlessSinceMs = null;
-      refuseEach(waiters, failure("NO_LEADER", "no leader is known to this node; try another"));
+      refuseEach(waiters, failure("NO_LEADER", "this node has no known leader; try another node"));
     }
     if (this.#gathering.length > 0) this.#schedule();
   }
 
-  /** Refuses all reads that wait: the node stops serving. */
+  /** Rejects all waiting reads when the node stops serving. */
   abandon(why: Failure): void {
     const groups = [...this.#rounds.values(), ...this.#applying];
     const waiters = [...this.#gathering, ...groups.flatMap((group) => group.waiters)];
@@ -286,10 +287,10 @@ function lagOf(ageMs: number): number {
   return Number.isFinite(ageMs) ? ageMs : -1;
 }
 
-/** The reason, in the same fact as if the client had given up. */
+/** Reports the cause in the same `last` fact that a client sets when it gives up. */
 const NO_LEADER: Facts = { last: "NO_LEADER" };
 
-/** Refuses the waiters whose deadline has passed. @returns the others */
+/** Rejects the waiters whose deadline has passed and returns the rest. */
 function expire(
   waiters: readonly Waiter[],
   nowMs: number,
@@ -314,5 +315,5 @@ function refuseEach(waiters: readonly Waiter[], why: Failure): void {
 
 function cannotApply(index: LogIndex, why: Failure): Failure {
   const text = `log entry ${index} cannot be applied on this node now: ${why.message}`;
-  return failure("NOT_SERVING", `${text}; another node may serve the read`);
+  return failure("NOT_SERVING", `${text}; another node may be able to serve the read`);
 }

@@ -1,6 +1,6 @@
 /**
- * A read-only transaction: waits at the read gate, then reads from one snapshot in a reader process.
- * It blocks no writer. It ends when it is idle or open for too long, or when its snapshot holds up the WAL.
+ * A read-only transaction, which waits at the read gate and then reads from a single snapshot in a reader process.
+ * It never blocks writes. It is aborted if it stays idle or open for too long, or if its snapshot pins too much of the WAL.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -31,7 +31,7 @@ export interface ReadTransactionParts {
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
   readonly totalMs: number;
-  /** Execution time of all its statements together. */
+  /** Maximum combined execution time of the transaction's statements. */
   readonly readDeadlineMs: number;
 }
 
@@ -42,7 +42,7 @@ interface Step {
 }
 
 const EMPTY = new Uint8Array(0);
-/** Counted for each request in addition to its batch. */
+/** Overhead counted for each request on top of the size of its batch. */
 const REQUEST_BYTES = 64;
 
 export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, Listable {
@@ -56,7 +56,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
   #lagMs = -1;
   #admittedIndex: LogIndex = 0;
   #end: Failure | null = null;
-  /** Steps without an answer, in order. */
+  /** Steps that are awaiting a response, in order. */
   #steps: Step[] = [];
   #lastBatch: Uint8Array = EMPTY;
   #idle: Timer | null = null;
@@ -69,18 +69,18 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     this.#parts = parts;
   }
 
-  /** Counts the transaction until it ends. @returns why it must be refused; null: it need not */
+  /** Counts the transaction as pending until it ends. Returns the error to reject it with, or null if it is admitted. */
   enter(): Failure | null {
     return this.#parts.admission.enterRead(REQUEST_BYTES, this.#parts.user);
   }
 
-  /** The node is fresh enough. */
+  /** Opens the snapshot once the node's data is fresh enough. */
   admit(lagMs: number): void {
     if (this.#state === "ended") return;
     const { readers, readDeadlineMs } = this.#parts;
     this.#lagMs = lagMs;
     this.#admittedIndex = this.#parts.driver.applied;
-    // An empty statement holds a snapshot.
+    // An empty statement makes the reader hold a snapshot.
     this.#snapshot = readers.query(
       EMPTY,
       { deadlineMs: readDeadlineMs, window: 1, user: this.#parts.user },
@@ -167,7 +167,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
       : failure("INVALID_ARGUMENT", "the transaction is not open");
   }
 
-  /** Ends the transaction, and fails its open steps. */
+  /** Ends the transaction and fails its pending steps. */
   #abort(why: Failure): void {
     if (this.#state === "ended") return;
     this.#end = why;

@@ -1,4 +1,4 @@
-/** Entry point for reads: sets their bounds, waits at the read gate, and passes them to a reader process. */
+/** Entry point for reads. It applies their limits, waits at the read gate, and passes them to a reader process. */
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
@@ -20,7 +20,7 @@ export interface ReadsParts {
   readonly gate: Pick<ReadGate, "admit">;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
-  /** @returns why this node serves no reads now; null: it does */
+  /** Returns the error to reject reads with, or null if this node is serving reads. */
   refuseRead(): Failure | null;
 }
 
@@ -35,7 +35,7 @@ export class Reads {
     const { environment, admission, gate, refuseRead } = this.#parts;
     const query = new PendingQuery(call, sink, this.#parts);
     const full = admission.enterRead(query.bytes, call.user);
-    // A reader process takes an empty statement for a request to hold a snapshot.
+    // A reader process would interpret an empty statement as a request to hold a snapshot.
     const isEmpty = call.statement.length === 0;
     const empty = isEmpty ? failure("INVALID_ARGUMENT", "the statement is empty") : null;
     const refusal = empty ?? refuseRead() ?? full;
@@ -45,14 +45,14 @@ export class Reads {
   }
 }
 
-/** A repair can replace the database by an older snapshot after a read was admitted. */
+/** A repair can replace the database with an older snapshot after a read has been admitted. */
 export const REPLACED = failure(
   "UNAVAILABLE",
-  "the node's database was replaced while the read waited; try again",
+  "the node's database was replaced while the read was waiting; try again",
 );
-const CANCELLED = failure("CANCELLED", "the caller gave up the read");
+const CANCELLED = failure("CANCELLED", "the caller cancelled the read");
 
-/** One read: waits at the gate first, then streams its rows from a reader process. */
+/** A single read, which waits at the gate and then streams its rows from a reader process. */
 export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
   readonly bytes: number;
   readonly deadlineAtMs: number;
@@ -61,7 +61,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
   readonly #deadlineMs: number;
   readonly #sink: QueryCallSink;
   readonly #parts: ReadsParts;
-  /** Chunks that the client accepts. Later fetches go to the reader. */
+  /** Number of chunks that the client can accept. Once the read has started, fetches go directly to the reader. */
   #window: number;
   #isHeld = false;
   #running: RunningQuery | null = null;
@@ -112,7 +112,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
     };
   }
 
-  /** The node is fresh enough. */
+  /** Starts the read once the node's data is fresh enough. */
   admit(lagMs: number): void {
     if (this.#ended) return;
     this.#lagMs = lagMs;

@@ -1,13 +1,13 @@
 /**
- * Daily comparison of the whole database of all nodes (docs/decisions/divergence.md).
+ * Compares the entire database across all nodes, once a day by default (docs/decisions/divergence.md).
  *
- * 1. The leader holds back writes, logs the beginning of the check, and takes a snapshot of its database.
- * 2. Each follower takes a snapshot of its own database when it comes to that entry, before it applies it.
+ * 1. The leader pauses writes, logs the start of the check, and takes a snapshot of its database.
+ * 2. Each follower takes a snapshot of its own database just before it applies that entry.
  * 3. Each node reads its snapshot in a separate process and sends the digest to the voters.
- * 4. A node whose digest differs from a majority's takes a database of that majority (divergence-repair.ts).
+ * 4. A node whose digest differs from the majority's fetches the database from one of those nodes (divergence-repair.ts).
  * 5. The leader logs the digest, so that a restored copy can be compared with it.
  *
- * Nothing of a check survives a restart: a node that restarts misses the present one.
+ * The state of a check is not persisted, so a node that restarts skips the current check.
  */
 
 import type { ContentCodec } from "../../ports/engine.ts";
@@ -33,31 +33,31 @@ export interface ContentCheckParts {
   readonly logger: Logger;
   readonly contents: ContentCodec;
   readonly transport: Pick<Transport, "sendFinding">;
-  /** undefined: this node takes no part. */
+  /** If undefined, this node does not participate in checks. */
   readonly contentReader: ContentReader | undefined;
-  /** Between two checks that this node begins as leader; 0: it begins none. */
+  /** Interval between the checks that this node starts as leader. With 0, it never starts one. */
   readonly contentCheckMs: number;
   clusterId(): string;
   readonly raft: Pick<RaftLoop, "status" | "propose">;
   readonly writes: Pick<Writes, "begin">;
-  /** This node takes writes, and all voters run the same version. */
+  /** Whether this node is accepting writes and all voters run the same version. */
   mayBegin(): boolean;
-  /** Entries that `admit` held back may be applied. */
+  /** Resumes applying the entries that `admit` held back. */
   resumeApplying(): void;
-  /** A majority has other content: `sources` are its nodes. Empty: no majority has the same content. */
+  /** Called when this node's content differs from the majority's. `sources` lists that majority, or is empty if there is none. */
   differs(at: EntryId, sources: readonly NodeId[]): void;
 }
 
-/** Time limit for taking a snapshot while writes, or a follower's applying, are held back. */
+/** Time limit for taking a snapshot, during which the leader pauses writes and followers pause applying. */
 const HOLD_MS_MAX = 2_000;
-/** A check ends without a result when so much was written while it read: reads get slower, and the disk fuller. */
+/** A check is abandoned if the WAL grows by this much while it runs, because a large WAL slows reads and fills the disk. */
 const WAL_BYTES_MAX = 1024 ** 3;
-/** Between two requests for the digests that are missing. */
+/** Interval between requests for missing digests. */
 const ASK_MS = 2_000;
-/** A check that could not begin is tried again after this part of the interval. */
-const RETRY_PART = 1 / 24;
+/** A check that could not start is retried after this fraction of the interval. */
+const RETRY_FRACTION = 1 / 24;
 
-/** An empty transaction: while it is open, no other write is executed. */
+/** An empty transaction that blocks all other writes while it is open. */
 const HOLD: BeginCall = {
   batch: new Uint8Array(0),
   session: 0,
@@ -75,20 +75,20 @@ const HOLD: BeginCall = {
 
 export class ContentCheck {
   readonly #parts: ContentCheckParts;
-  /** Monotonic; null: not scheduled yet. */
+  /** The monotonic time at which the next check is due, or null if it has not been scheduled yet. */
   #dueAtMs: number | null = null;
   /** The entry that began the last check. */
   #at: EntryId = { index: 0, term: 0 };
   #reading: RunningDigest | null = null;
-  /** Ends what holds back writes or applying until the snapshot is taken; null: nothing is held back. */
+  /** Resumes writing or applying once the snapshot has been taken. It is null if nothing is paused. */
   #release: (() => void) | null = null;
-  /** This node follows and applies nothing meanwhile. */
+  /** Whether this follower has paused applying while it takes its snapshot. */
   #isHeld = false;
-  /** The digests that this node computed last, for whichever check. Read them through `#own`. */
+  /** The most recently computed digests, which may belong to an earlier check. Read them through `#own`. */
   #digests: SnapshotDigests | null = null;
   readonly #found = new Map<NodeId, Finding>();
   #askedAtMs = 0;
-  /** A majority has the content of this node. */
+  /** Whether a majority has the same content as this node. */
   #isConfirmed = false;
   /** The last check whose digest is in the log. */
   #logged: LogIndex = 0;
@@ -102,7 +102,7 @@ export class ContentCheck {
     return this.#digests?.index === this.#at.index - 1 ? this.#digests : null;
   }
 
-  /** The database was replaced by another node's, so the digests of the old file say nothing about it. */
+  /** Discards the digests of the old file after the database has been replaced with another node's. */
   replaced(): void {
     this.#giveUp();
     this.#reading = null;
@@ -120,11 +120,11 @@ export class ContentCheck {
     if (contentCheckMs === 0) return;
     this.#dueAtMs ??= this.#nextAfter(0);
     if (nowMs < this.#dueAtMs || this.#reading !== null || !mayBegin()) return;
-    this.#dueAtMs = nowMs + contentCheckMs * RETRY_PART;
+    this.#dueAtMs = nowMs + contentCheckMs * RETRY_FRACTION;
     this.#lead();
   }
 
-  /** The cluster's hour is derived from its id, so that clusters on one machine take turns. */
+  /** Returns the time of the next check. It is derived from the cluster id, so that clusters on one machine are staggered. */
   #nextAfter(delayMs: number): number {
     const { environment, contentCheckMs: intervalMs, clusterId } = this.#parts;
     const offsetMs = (Number.parseInt(clusterId().slice(0, 8), 16) / 2 ** 32) * intervalMs;
@@ -154,8 +154,8 @@ export class ContentCheck {
   }
 
   /**
-   * How many of these entries may be applied now. What comes before the beginning of a check is applied alone; 0: the snapshot is
-   * being taken.
+   * Returns how many of these entries may be applied now, or 0 while the snapshot is being taken.
+   * Entries that precede the start of a check are applied as a separate batch.
    */
   admit(entries: readonly Entry[]): number {
     const { contents } = this.#parts;
@@ -177,7 +177,7 @@ export class ContentCheck {
   #follow(entry: Entry): void {
     const { contentReader, raft, environment, resumeApplying } = this.#parts;
     this.#began(entry);
-    // A new leader executes nothing before it has applied all.
+    // A new leader must not pause, because it cannot execute requests until it has applied every entry.
     if (contentReader === undefined || raft.status().role === "leader") return;
     this.#isHeld = true;
     const timer = environment.after(HOLD_MS_MAX, () => this.#giveUp());
@@ -197,7 +197,7 @@ export class ContentCheck {
     if (contentCheckMs > 0) this.#dueAtMs = this.#nextAfter(contentCheckMs / 2);
   }
 
-  /** `ready`: the process waits for `open`. */
+  /** Starts the digest process. `ready` is called once the process is waiting for `open`. */
   #read(ready: (digest: RunningDigest) => void): void {
     const { contentReader, logger } = this.#parts;
     this.#reading?.cancel();
@@ -220,7 +220,7 @@ export class ContentCheck {
         this.#released();
         this.#digests = digests;
         if (error === null) this.#ask();
-        else logger.warn({ reason: error.message }, "this node takes no part in the content check");
+        else logger.warn({ reason: error.message }, "this node is skipping the content check");
       },
     };
     const digest = contentReader?.digest(false, events, WAL_BYTES_MAX);
@@ -240,7 +240,7 @@ export class ContentCheck {
 
   // --- comparing --------------------------------------------------------------------------------------------------
 
-  /** Another node sends its digest. */
+  /** Handles a digest from another node. */
   received(from: NodeId, finding: Finding): void {
     this.#found.set(from, finding);
     if (finding.asks) this.#send(from, false);
@@ -252,7 +252,7 @@ export class ContentCheck {
     this.#askedAtMs = environment.monotonicMs();
     if (this.#own === null || this.#isConfirmed) return;
     for (const voter of voterIds(raft.status().configuration)) {
-      if (voter !== id && !this.#isOfThis(this.#found.get(voter))) this.#send(voter, true);
+      if (voter !== id && !this.#isForCurrentCheck(this.#found.get(voter))) this.#send(voter, true);
     }
     this.#compare();
   }
@@ -263,7 +263,7 @@ export class ContentCheck {
     this.#parts.transport.sendFinding(to, { ...this.#at, ...effect, asks });
   }
 
-  #isOfThis(finding: Finding | undefined): finding is Finding {
+  #isForCurrentCheck(finding: Finding | undefined): finding is Finding {
     return finding?.index === this.#at.index && finding.term === this.#at.term;
   }
 
@@ -272,7 +272,7 @@ export class ContentCheck {
     if (this.#own === null || this.#isConfirmed) return;
     const digests = new Map([[id, this.#own.all]]);
     for (const [node, finding] of this.#found) {
-      if (this.#isOfThis(finding)) digests.set(node, finding.detail);
+      if (this.#isForCurrentCheck(finding)) digests.set(node, finding.detail);
     }
     const vote = countVotes(raft.status().configuration, digests);
     if (vote.kind === "open") return;

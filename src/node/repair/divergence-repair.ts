@@ -1,10 +1,10 @@
 /**
- * Repairs a node whose database has diverged from the others'.
- * Causes: the effects of a log entry differ from its leader's digest (docs/decisions/divergence.md), another
- * program changed the database file, or a content check found damage.
- * The node serves nothing, does not lead, and asks the other voters. Then it restores its database from a healthy node.
- * Where a majority computed the same digest as this node, the leader had diverged: the majority's digest is logged as a
- * verdict, and replaces the leader's. Where no node can help, this one halts.
+ * Repairs a node whose database has diverged from the rest of the cluster (docs/decisions/divergence.md).
+ * Divergence is detected when the effects of a log entry do not match the leader's digest, when another program changes the
+ * database file, or when a content check finds corruption.
+ * The node stops serving, avoids leadership and queries the other voters. It then restores its database from a healthy node.
+ * If a majority computed the same digest as this node, it was the leader that diverged, and the majority's digest is logged as a
+ * verdict that overrides the leader's. If no repair is possible, the node halts.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -45,9 +45,9 @@ export interface DivergenceRepairParts {
   readonly driver: Pick<WriterDriver, "applied" | "applicableIndex" | "applyVerdict">;
   /** Fails all pending requests. */
   stopServing(): void;
-  /** Replaces the database by a copy from one of these nodes, as of `atLeast` or later. */
+  /** Replaces the database with a copy from one of these nodes, at index `atLeast` or later. */
   restore(sources: readonly NodeId[], atLeast: LogIndex): void;
-  /** `reason`: why this node does not serve; empty: it does. */
+  /** Sets the reason that this node is not serving. Null clears it. */
   setUnavailable(reason: string | null): void;
   halt(error: Error): void;
 }
@@ -56,21 +56,21 @@ interface DivergenceBase {
   readonly sinceMs: number;
   askedAtMs: number;
   leaderlessSinceMs: number | null;
-  /** This node may lead, without serving, because no other node does. */
+  /** Whether this node may become leader, without serving, because the cluster has no other leader. */
   isStandIn: boolean;
 }
 
-/** The effects of this entry differ from its leader's. */
+/** A divergence in which the effects of an entry do not match the leader's digest. */
 interface DigestDivergence extends DivergenceBase, EntryId {
   readonly kind: "digest";
-  /** This node's effects; null: they are the leader's, and a majority found others. */
+  /** This node's effects, or null if they match the leader's but differ from the majority's. */
   readonly found: EntryEffect | null;
-  /** `confirmed`: a majority found the same as this node. */
+  /** The stage is `confirmed` once a majority has reported the same effects as this node. */
   stage: "asking" | "confirmed" | "restoring";
-  /** How far the log is committed and durable here, and since when. */
+  /** The highest index that is committed and durable on this node, and when it was reached. */
   reached: LogIndex;
   reachedAtMs: number;
-  /** The log was searched for a verdict up to here. */
+  /** The index up to which the log has been searched for a verdict. */
   scanned: LogIndex;
 }
 
@@ -82,30 +82,30 @@ interface ExternalChange extends DivergenceBase {
   sources: readonly NodeId[];
 }
 
-/** This program cannot read an entry. The data is right, so no other node can help. */
+/** This build cannot decode an entry. The data is correct, so fetching it from another node would not help. */
 interface UnknownEntry extends DivergenceBase {
   readonly kind: "unknownEntry";
 }
 
 type Divergence = DigestDivergence | ExternalChange | UnknownEntry;
 
-/** Detail of a finding: the sender has none, because its database file was changed. */
+/** The detail text of a finding whose sender has no result because its database file was changed. */
 export const CHANGED = "changed from outside";
 
-/** Interval of the questions to other voters; it grows when there is no help for long. */
+/** Interval between queries to the other voters. The slower interval applies once the divergence has lasted for LONG_MS. */
 const ASK_MS = 200;
 const ASK_SLOWLY_MS = 2_000;
 const LONG_MS = 5_000;
-/** Without a leader for this many election timeouts, this node leads. Healthy nodes campaign within two. */
+/** This node may stand in after this many election timeouts without a leader. Healthy nodes campaign within two. */
 const STAND_IN_AFTER_ELECTIONS = 3;
-/** After this time without new entries the log will hold no verdict. */
+/** Stop waiting for a verdict after this long without new log entries. */
 const VERDICT_MS_MAX = 5_000;
-/** Bytes of the log that are searched at once. */
+/** Maximum bytes of log to search in one step. */
 const SCAN_BYTES_MAX = 4 * 1024 * 1024;
-/** A machine that diverges this often within an hour is broken: another copy would not help. */
+/** A machine that diverges this many times within an hour is considered faulty, and another restore would not help. */
 const RESTORES_MAX = 3;
 const RESTORES_WITHIN_MS = 3_600_000;
-/** After an external change: time for the other nodes to notice the same, as all files may have been changed at once. */
+/** How long to wait after an external change for other nodes to detect one too, in case all files were changed together. */
 const NOTICE_MS = 2_500;
 
 export class DivergenceRepair {
@@ -114,7 +114,7 @@ export class DivergenceRepair {
   /** The last finding of each voter. */
   readonly #findings = new Map<NodeId, { readonly finding: Finding; readonly atMs: number }>();
   #originIndex: LogIndex = 0;
-  #settled: Verdict | null = null;
+  #lastVerdict: Verdict | null = null;
   /** The term in which this node has proposed a verdict. */
   #proposedIn = 0;
   /** The entry of the last verdict that was applied. */
@@ -129,12 +129,12 @@ export class DivergenceRepair {
     return this.#current !== null;
   }
 
-  /** The entry as of which this node last fetched its database from another one; 0: never. */
+  /** The log index at which this node last fetched its database from another node, or 0 if it never has. */
   get originIndex(): LogIndex {
     return this.#originIndex;
   }
 
-  /** A diverged node leads only to log a verdict, or if no other node does. */
+  /** A diverged node may become leader only to log a verdict, or if the cluster has no other leader. */
   get mayLead(): boolean {
     const current = this.#current;
     if (current === null || current.isStandIn) return true;
@@ -143,21 +143,21 @@ export class DivergenceRepair {
 
   // --- causes -----------------------------------------------------------------------------------------------------
 
-  /** A writer has opened the database. */
+  /** Called when a writer has opened the database. */
   opened({ originIndex, settled, changed }: EngineState): void {
     this.#originIndex = originIndex;
-    this.#settled = settled;
+    this.#lastVerdict = settled;
     if (changed !== undefined) this.externallyChanged(changed);
   }
 
-  /** Another program changed the database file. This replaces any other cause. */
+  /** Called when another program has changed the database file. This takes precedence over any other cause. */
   externallyChanged(what: string): void {
     if (this.#current?.kind === "externalChange") return;
     const base = this.#newDivergence();
     this.#begin({ ...base, kind: "externalChange", what, sources: [] }, messages.changed(what));
   }
 
-  /** The writer has stopped before this entry. */
+  /** Called when the writer has stopped at an entry whose effects do not match or that it cannot decode. */
   diverged(mismatch: DigestMismatch): void {
     const { id, log, logger, raft } = this.#parts;
     const { index, expected, found, detail, isUnknown } = mismatch;
@@ -179,8 +179,8 @@ export class DivergenceRepair {
   }
 
   /**
-   * A content check found other content here than on a majority's nodes, `sources`. Empty: no majority has the same content, so
-   * that no node can tell which is right.
+   * Called when a content check finds that this node differs from the majority, whose nodes are in `sources`.
+   * If `sources` is empty, no majority agrees, so the correct content cannot be determined.
    */
   contentDiffers(at: EntryId, sources: readonly NodeId[]): void {
     if (this.#current !== null) return;
@@ -218,7 +218,7 @@ export class DivergenceRepair {
     this.#parts.raft.step({ kind: "abstain", isAbstaining: !mayLead });
   }
 
-  // --- findings of other nodes ------------------------------------------------------------------------------------
+  // --- findings from other nodes ----------------------------------------------------------------------------------
 
   received(from: NodeId, finding: Finding): void {
     const { environment, transport, raft } = this.#parts;
@@ -232,7 +232,7 @@ export class DivergenceRepair {
     else if (current === null && finding.kind === "differs") this.#compare({ index, term });
   }
 
-  /** This node's finding for an entry. Data that was copied from another node confirms nothing. */
+  /** Returns this node's finding for an entry. Data that was copied from another node does not count as confirmation. */
   #ownFinding(index: LogIndex): EntryEffect & Pick<Finding, "kind"> {
     const none = { digest: 0, detail: "" };
     const current = this.#current;
@@ -245,7 +245,7 @@ export class DivergenceRepair {
     }
     if (index > this.#parts.driver.applied) return { kind: "notYet", ...none };
     if (index <= this.#originIndex) return { kind: "unknown", ...none };
-    const settled = this.#settled;
+    const settled = this.#lastVerdict;
     if (settled !== null && index >= settled.index && index < settled.at) {
       const { digest, detail } = settled;
       if (index === settled.index) return { kind: "differs", digest, detail };
@@ -254,7 +254,7 @@ export class DivergenceRepair {
     return { kind: "agrees", ...none };
   }
 
-  /** What each voter found for this entry. */
+  /** Returns each voter's finding for this entry. */
   #findingsOf({ index, term }: EntryId): Map<NodeId, FindingKey> {
     const { id, raft } = this.#parts;
     const found = new Map<NodeId, FindingKey>();
@@ -268,7 +268,7 @@ export class DivergenceRepair {
     return found;
   }
 
-  /** Another node found other effects. If a majority did, this node has diverged. */
+  /** Handles another node's report of different effects. If a majority reports them, this node has diverged. */
   #compare(entry: EntryId): void {
     const { raft, logger } = this.#parts;
     const { index } = entry;
@@ -276,15 +276,15 @@ export class DivergenceRepair {
     if (own === null || own === UNKNOWN) return;
     const vote = countVotes(raft.status().configuration, this.#findingsOf(entry));
     if (vote.kind !== "majority" || vote.key === own) return;
-    logger.error({ index, found: vote.key }, "a majority found another effect of a log entry");
+    logger.error({ index, found: vote.key }, "a majority found different effects for a log entry");
     const digest = this.#digestDivergence(entry, null);
     this.#begin(digest, messages.restoring(index));
     this.#restoreFrom(digest, vote.key);
   }
 
-  // --- asking for help --------------------------------------------------------------------------------------------
+  // --- querying the other voters ----------------------------------------------------------------------------------
 
-  /** Called regularly once Raft runs. */
+  /** Called periodically once Raft is running. */
   sweep(): void {
     const current = this.#current;
     if (current?.kind === "externalChange") this.#sweepExternalChange(current);
@@ -319,8 +319,8 @@ export class DivergenceRepair {
   }
 
   /**
-   * Lets this node lead, without serving, while no other node does: the others may need entries that only this one has.
-   * `isNeeded` false: a healthy node can lead.
+   * Lets this node become leader, without serving, while there is no other leader, because the others may need entries that only
+   * this node has. `isNeeded` is false if a healthy node can lead.
    */
   #standIn(divergence: Divergence, isNeeded: boolean): void {
     const { environment, electionMs, raft } = this.#parts;
@@ -335,7 +335,7 @@ export class DivergenceRepair {
     this.#letLead(isStandIn);
   }
 
-  // --- after an external change: any healthy node can help ----------------------------------------------------------
+  // --- external changes: restore from any healthy node --------------------------------------------------------------
 
   #sweepExternalChange(change: ExternalChange): void {
     const { id, environment, raft, log, driver, halt } = this.#parts;
@@ -370,7 +370,7 @@ export class DivergenceRepair {
       const silent = others.length - changed.length;
       return setUnavailable(messages.changedAndWaiting(what, changed, silent));
     }
-    // Healthy followers first, then the leader, which has more to do; last the nodes that have not answered.
+    // Try healthy followers first, then the leader (which is busier), and finally the nodes that have not answered.
     const { leader } = raft.status();
     const rank = (voter: NodeId) => (isHealthy(voter) ? 0 : 2) + (voter === leader ? 1 : 0);
     const sources = others.filter((voter) => !changed.includes(voter));
@@ -381,7 +381,7 @@ export class DivergenceRepair {
     restore(sources, driver.applied);
   }
 
-  // --- after a different digest: the majority decides ---------------------------------------------------------------
+  // --- digest mismatches: the majority decides ----------------------------------------------------------------------
 
   #decideByMajority(digest: DigestDivergence): void {
     const { stage, found } = digest;
@@ -396,7 +396,7 @@ export class DivergenceRepair {
     } else if (this.#isLong(digest)) this.#reportWaiting(digest, findings.size);
   }
 
-  /** While the log grows, it may still bring a verdict that the other nodes have applied long ago. */
+  /** As long as the log is growing, it may still deliver a verdict that the other nodes applied long ago. */
   #mayReceiveVerdict(digest: DigestDivergence): boolean {
     const { environment, driver } = this.#parts;
     const nowMs = environment.monotonicMs();
@@ -414,13 +414,13 @@ export class DivergenceRepair {
     setUnavailable(`${reason}; ${count} of ${voters} voters have answered`);
   }
 
-  /** A majority found the same as this node: whichever of them leads logs that digest. */
+  /** Handles a majority that agrees with this node. Whichever node of that majority is the leader logs the digest. */
   #logVerdict(digest: DigestDivergence, found: EntryEffect): void {
     const { logger, setUnavailable, raft, verdicts } = this.#parts;
     const { index } = digest;
     if (digest.stage !== "confirmed") {
       digest.stage = "confirmed";
-      logger.warn({ index }, "a majority found the same: the entry's leader had diverged");
+      logger.warn({ index }, "a majority agrees with this node: the entry's leader had diverged");
       setUnavailable(messages.leaderDiverged(index));
       this.#letLead(true);
     }
@@ -432,16 +432,16 @@ export class DivergenceRepair {
     logger.warn({ index, at: result.last.index }, "logging the majority's digest");
   }
 
-  /** @returns true if the log has a verdict on this entry, and the writer continues with it */
+  /** Applies a verdict on this entry if the log contains one. Returns true if the writer has resumed with it. */
   #applyVerdict(digest: DigestDivergence): boolean {
     const { driver, logger } = this.#parts;
     const verdict = this.#scan(digest);
-    // If this node has already differed from that verdict, the majority must be asked.
+    // If this node has already failed to match that verdict, fall back to querying the other voters.
     if (verdict === null || verdict.at === this.#tried) return false;
     this.#tried = verdict.at;
-    logger.warn({ ...verdict }, "the log has the majority's digest of this entry: applying it");
+    logger.warn({ ...verdict }, "applying the majority's digest for this entry from the log");
     this.#recover();
-    this.#settled = verdict;
+    this.#lastVerdict = verdict;
     driver.applyVerdict(verdict);
     return true;
   }
@@ -466,7 +466,7 @@ export class DivergenceRepair {
     return null;
   }
 
-  /** An earlier leader may have proposed the verdict: it is then committed with this leader's first entry. */
+  /** Whether a verdict is already in the log. One proposed by an earlier leader commits with this leader's first entry. */
   #isLogged(index: LogIndex): boolean {
     const { log } = this.#parts;
     for (let from = index + 1; from <= log.lastIndex(); ) {
@@ -477,7 +477,7 @@ export class DivergenceRepair {
     return false;
   }
 
-  // --- the end ----------------------------------------------------------------------------------------------------
+  // --- restoring and halting --------------------------------------------------------------------------------------
 
   /** Restores the database from the nodes that found `key`. */
   #restoreFrom(digest: DigestDivergence, key: FindingKey): void {
@@ -502,7 +502,7 @@ export class DivergenceRepair {
     return this.#restores.length < RESTORES_MAX;
   }
 
-  /** The database was replaced by a copy from another node. */
+  /** Called after the database has been replaced with a copy from another node. */
   replaced(mark: EntryId): void {
     if (this.#current === null) return;
     const { environment, logger } = this.#parts;

@@ -1,4 +1,4 @@
-/** Counts what the voters found for one log entry, and determines whether a majority found the same. */
+/** Tallies the voters' findings for a log entry and determines whether a majority agrees. */
 
 import type { EntryEffect } from "../../ports/engine.ts";
 import type { Configuration, NodeId } from "../../raft/entry.ts";
@@ -8,19 +8,19 @@ import type { Finding } from "../../wire/generated/messages.ts";
 /** A finding as text, for comparison. */
 export type FindingKey = string;
 
-/** The effects are those that the entry names. */
+/** The effects match those recorded in the entry. */
 export const AS_LOGGED: FindingKey = "as logged";
-/** The node no longer knows them: this supports no other finding. */
+/** The node no longer knows the entry's effects, so it does not count toward any finding. */
 export const UNKNOWN: FindingKey = "unknown";
 
 export type Vote =
   | { readonly kind: "majority"; readonly key: FindingKey }
-  /** Voters that have not answered yet can decide. */
+  /** The outcome depends on voters that have not answered yet. */
   | { readonly kind: "open" }
   /** A majority has become impossible. */
   | { readonly kind: "none" };
 
-/** Without a digest the detail is compared. */
+/** Returns the comparison key for an effect. If there is no digest, the detail text is used instead. */
 export function keyOf({ digest, detail }: EntryEffect): FindingKey {
   return digest === 0 ? `nothing: ${detail}` : `digest ${digest}`;
 }
@@ -45,7 +45,7 @@ export function countVotes(
   configuration: Configuration,
   findings: ReadonlyMap<NodeId, FindingKey>,
 ): Vote {
-  // All voters that have not answered may still find something new.
+  // The voters that have not answered could all report a finding that has not been seen yet.
   const keys = new Set<FindingKey>([...findings.values(), "another"]);
   keys.delete(UNKNOWN);
   let isOpen = false;

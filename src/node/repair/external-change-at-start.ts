@@ -1,7 +1,7 @@
 /**
- * Checks at the start whether another program has changed the database file since the node closed it
- * (docs/decisions/divergence.md). With other voters the start continues, and the node restores the database
- * from one of them; else it fails, unless the operator accepts the file as it is.
+ * Checks at startup whether another program has changed the database file since the node closed it
+ * (docs/decisions/divergence.md). If there are other voters, startup continues and the node restores the database from one of
+ * them. Otherwise startup fails, unless the operator accepts the file as it is.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -21,7 +21,7 @@ export interface FileAtStartParts {
     inspectFile(): Promise<EntryId>;
     acceptFile(): void;
   };
-  /** True if the log has this entry, or if it is the last one that the log has dropped. */
+  /** Whether the log contains this entry, or the entry is the last one that was truncated. */
   holds(mark: EntryId): boolean;
 }
 
@@ -33,7 +33,7 @@ export async function checkFileAtStart(
   const { id, identity, logger, engine } = parts;
   const found = engine.checkFile();
   if (found.kind === "unreadable") {
-    logger.warn({ why: found.why }, "it is unknown whether main.db was changed from outside");
+    logger.warn({ why: found.why }, "cannot determine whether main.db was changed from outside");
   }
   if (found.kind !== "changed") return;
   const { what, state } = found;
@@ -54,7 +54,7 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
   }
   if (!holds(at)) {
     const { index, term } = at;
-    throw notAccepted(what, `it stands at log entry ${index} of term ${term}, which the log lacks`);
+    throw notAccepted(what, `it is at log entry ${index} of term ${term}, which is not in the log`);
   }
   engine.acceptFile();
   logger.warn({ what, ...at }, "accepted main.db as it is");
@@ -63,8 +63,8 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
 function notAccepted(what: string, why: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `main.db was changed from outside: ${what}. It cannot be accepted as it is: ${why}. Restore the file that the node ` +
-      "left; or, if a majority of the nodes is left, empty the directory: the leader then readmits the node; or begin a " +
-      "new cluster with a backup (balsa import)",
+    `main.db was changed from outside: ${what}. It cannot be accepted as it is: ${why}. Restore the original file. ` +
+      "Alternatively, if a majority of the nodes is intact, empty the directory so that the leader readmits the node, or " +
+      "create a new cluster from a backup (balsa import)",
   );
 }

@@ -1,6 +1,7 @@
 /**
- * Truncates the start of the log once the database file holds its entries durably.
- * A tail stays, so that a node that was away briefly needs no snapshot; a leader keeps more for followers that are behind.
+ * Truncates the start of the log once its entries are durable in the database file.
+ * A tail is retained so that a node can catch up from a brief outage without a snapshot. The leader retains additional entries
+ * for lagging followers.
  */
 
 import type { Logger } from "../../ports/environment.ts";
@@ -9,10 +10,10 @@ import type { LogIndex } from "../../raft/entry.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 export interface CompactionLimits {
-  /** Entries kept, and bytes of their payloads: whichever is less. */
+  /** The size of the retained tail, in entries and in payload bytes. The smaller limit applies. */
   readonly tailEntries: number;
   readonly tailBytes: number;
-  /** Most payload bytes that are kept for followers that are behind. */
+  /** Maximum payload bytes retained for lagging followers. */
   readonly holdBytes: number;
 }
 
@@ -21,20 +22,20 @@ export interface CompactionParts {
   readonly logger: Logger;
   readonly limits: CompactionLimits;
   readonly raft: Pick<RaftLoop, "progress">;
-  /** The disk needs the space of the tail. */
+  /** Whether disk space is so low that the tail should be shortened. */
   isDiskTight?(): boolean;
-  /** Entries that an archive still needs; null: none. */
+  /** Returns the entries that the archive still needs, or null if there are none. */
   archiveHold?(): LogHold | null;
 }
 
-/** The log may exceed its tail by this factor before it is truncated: that costs a write. */
+/** Truncation costs a write, so the log may grow to this multiple of the tail size before it is truncated. */
 const SLACK = 1.125;
 
 const TIGHT_TAIL = { tailEntries: 10_000, tailBytes: 2 * 1024 * 1024 };
 
 export class Compaction {
   readonly #parts: CompactionParts;
-  /** The database file alone holds everything up to here, durably. */
+  /** All entries up to this index are durable in the main database file. */
   #checkpoint: LogIndex = 0;
   #isBusy = false;
 
@@ -51,7 +52,7 @@ export class Compaction {
     this.#checkpoint = index;
   }
 
-  /** Called regularly. */
+  /** Truncates the log if it has grown too long. Called periodically. */
   run(): void {
     const { log, logger } = this.#parts;
     const base = log.firstIndex() - 1;
@@ -67,13 +68,13 @@ export class Compaction {
     });
   }
 
-  /** The last entry before a tail of this multiple of its size. */
+  /** Returns the index of the last entry before the tail, with the tail size scaled by `factor`. */
   #beforeTail(factor: number): LogIndex {
     const { log, limits, raft, isDiskTight } = this.#parts;
     const before = ({ tailEntries, tailBytes }: typeof TIGHT_TAIL) =>
       log.tailFrom(factor * tailEntries, factor * tailBytes) - 1;
     if (isDiskTight?.() !== true) return before(limits);
-    // A member that is away keeps the usual tail: there may be no space for the snapshot that it would need.
+    // Keep the normal tail for an offline member, since there may be no space for the snapshot it would otherwise need.
     const stored = raft.progress().map(({ matchIndex }) => matchIndex);
     return Math.max(before(limits), Math.min(before(TIGHT_TAIL), ...stored));
   }
@@ -81,8 +82,8 @@ export class Compaction {
   #keepForArchive(wanted: LogIndex): LogIndex {
     const hold = this.#parts.archiveHold?.() ?? null;
     if (hold === null || wanted < hold.from) return wanted;
-    const most = this.#parts.log.tailFrom(Number.MAX_SAFE_INTEGER, hold.bytes) - 1;
-    return Math.max(hold.from - 1, Math.min(wanted, most));
+    const limitIndex = this.#parts.log.tailFrom(Number.MAX_SAFE_INTEGER, hold.bytes) - 1;
+    return Math.max(hold.from - 1, Math.min(wanted, limitIndex));
   }
 
   /** Keeps the entries that reachable followers still need, within `holdBytes`. */
@@ -91,11 +92,11 @@ export class Compaction {
     let index = wanted;
     for (const peer of raft.progress()) {
       if (!peer.isReachable) continue;
-      // A follower that fetches a snapshot needs the entries after it, and its index is not known here.
+      // A follower that is fetching a snapshot needs the entries after it, and the snapshot's index is not known here.
       index = Math.min(index, peer.state === "snapshot" ? base : peer.matchIndex);
     }
     if (index === wanted) return wanted;
-    const most = log.tailFrom(Number.MAX_SAFE_INTEGER, limits.holdBytes) - 1;
-    return Math.max(index, Math.min(wanted, most));
+    const limitIndex = log.tailFrom(Number.MAX_SAFE_INTEGER, limits.holdBytes) - 1;
+    return Math.max(index, Math.min(wanted, limitIndex));
   }
 }

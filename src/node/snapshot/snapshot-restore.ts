@@ -1,8 +1,8 @@
 /**
- * Fetches a snapshot from another node, and replaces this node's database by it.
- * Catch-up: this node needs entries that the others have dropped from their logs; its own log restarts after the snapshot.
- * Repair: the database has diverged; the log stays, and the files are exchanged once the log holds the snapshot's entry.
- * The order of the steps makes a crash harmless (docs/decisions/snapshots.md).
+ * Fetches a snapshot from another node and replaces this node's database with it.
+ * During catch-up, this node needs entries that the others have truncated, so its log restarts after the snapshot.
+ * During a repair of a diverged database, the log is kept, and the files are swapped once it contains the snapshot's entry.
+ * The steps are ordered so that a crash at any point is safe (docs/decisions/snapshots.md).
  */
 
 import type { Engine } from "../../ports/engine.ts";
@@ -24,26 +24,26 @@ export interface SnapshotRestoreParts {
   readonly fetcher: SnapshotFetcher;
   readonly raft: Pick<RaftLoop, "status" | "step">;
   readonly driver: Pick<WriterDriver, "applicableIndex" | "suspend" | "resume">;
-  /** The database was replaced. */
+  /** Called after the database has been replaced. */
   replaced(mark: EntryId): void;
   broken(error: Error): void;
 }
 
-/** A diverged database is to be replaced by a copy from one of these nodes, as of `atLeast` or later. */
+/** A pending replacement of a diverged database with a copy from one of `sources`, at index `atLeast` or later. */
 interface Repair {
   readonly sources: readonly NodeId[];
   readonly atLeast: LogIndex;
-  /** The snapshot that was fetched for it, checked and durable. */
+  /** The fetched snapshot, once it has been verified and is durable. */
   ready: EntryId | null;
 }
 
-/** After a failure a repair waits this long. Raft repeats its requests by itself. */
+/** Delay before a failed repair is retried. Catch-up needs no such delay because Raft repeats its own requests. */
 const RETRY_MS = 500;
 
 export class SnapshotRestore {
   readonly #parts: SnapshotRestoreParts;
   #fetching: { readonly purpose: "catchUp" | "repair"; cancel(): void } | null = null;
-  /** Failed attempts since the last success: each uses another source. */
+  /** Failed attempts since the last success. Each attempt uses the next source. */
   #attempts = 0;
   #repair: Repair | null = null;
   #notBeforeMs = 0;
@@ -70,22 +70,31 @@ export class SnapshotRestore {
 
   // --- catch-up ---------------------------------------------------------------------------------------------------
 
-  /** Raft repeats the request while it needs the snapshot. This comes before a repair, which needs the same entries. */
+  /**
+   * Fetches a snapshot for Raft, which repeats the request for as long as it needs one. Catch-up takes priority over a repair,
+   * which depends on the same entries.
+   */
   catchUp({ from: leader, index }: SnapshotRequest): void {
     if (this.#stopped || this.#isReplacing || this.#fetching?.purpose === "catchUp") return;
     this.#cancelFetch();
     const { raft, logger } = this.#parts;
     const { id, configuration } = raft.status();
-    // The leader last: it has more to do.
+    // Try the leader last, because it is the busiest node.
     const followers = voterIds(configuration).filter((voter) => voter !== id && voter !== leader);
-    logger.info({ index }, "this node needs entries that are gone: fetching a snapshot");
+    logger.info(
+      { index },
+      "this node needs log entries that have been truncated: fetching a snapshot",
+    );
     this.#fetch("catchUp", [...followers, leader], index, (mark, stored) => {
       const snapshot = { ...mark, configuration: stored ?? raft.status().configuration };
       raft.step({ kind: "snapshotReady", snapshot });
     });
   }
 
-  /** Raft starts from this fetched snapshot. Once the log has restarted, a restart of the node completes the rest. */
+  /**
+   * Installs the fetched snapshot that Raft has accepted. If the node crashes after the log has been reset, startup completes the
+   * installation.
+   */
   install({ index, term }: SnapshotMark): void {
     const { log, engine } = this.#parts;
     const mark = { index, term };
@@ -94,7 +103,7 @@ export class SnapshotRestore {
 
   // --- repair -----------------------------------------------------------------------------------------------------
 
-  /** Replaces the database by one from these nodes, in this order. */
+  /** Replaces the database with a copy from one of these nodes, trying them in order. */
   repair(sources: readonly NodeId[], atLeast: LogIndex): void {
     if (this.#isReplacing) return;
     if (this.#fetching?.purpose === "repair") this.#cancelFetch();
@@ -104,7 +113,7 @@ export class SnapshotRestore {
     this.sweep();
   }
 
-  /** Called regularly: takes the next step of a repair. */
+  /** Performs the next step of a repair. Called periodically. */
   sweep(): void {
     const repair = this.#repair;
     if (repair === null || this.#isReplacing || this.#fetching !== null) return;
@@ -121,12 +130,12 @@ export class SnapshotRestore {
       if (holdsEntry(log, mark)) {
         return this.#replace(mark, (done) => engine.exchange(mark, done));
       }
-      logger.warn({ ...mark }, "the snapshot does not fit the log: another one is fetched");
+      logger.warn({ ...mark }, "the snapshot does not match the log: fetching another one");
       repair.ready = null;
     }
   }
 
-  // --- both -------------------------------------------------------------------------------------------------------
+  // --- shared -----------------------------------------------------------------------------------------------------
 
   #fetch(
     purpose: "catchUp" | "repair",
@@ -143,7 +152,7 @@ export class SnapshotRestore {
         if (this.#stopped) return;
         this.#fetching = null;
         this.#attempts = 0;
-        logger.info({ source, index, term }, "a snapshot is here");
+        logger.info({ source, index, term }, "received a snapshot");
         ready({ index, term }, configuration);
       },
       failed: (reason) => {
@@ -162,7 +171,7 @@ export class SnapshotRestore {
     if (this.#repair !== null) this.#repair.ready = null;
   }
 
-  /** No writer is open from here until the database is replaced. */
+  /** Suspends the writer, runs the steps that replace the database, and resumes the writer. */
   #replace(mark: EntryId, steps: (done: (error: Error | null) => void) => void): void {
     const { logger, driver, replaced, broken } = this.#parts;
     this.#cancelFetch();

@@ -1,6 +1,6 @@
 /**
- * Coordinates what replaces the database file or truncates the log, so that these tasks never run at the same time:
- * log compaction, catch-up and repair by a snapshot, and vacuum.
+ * Coordinates log compaction, snapshot catch-up, repair and vacuum. These tasks replace the database file or truncate the log, so
+ * they must never run at the same time.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -30,16 +30,16 @@ export interface StorageMaintenanceParts {
   readonly driver: WriterDriver;
   archiveHold(): LogHold | null;
   isDiskTight(): boolean;
-  /** A snapshot of another node has replaced the database. */
+  /** Called after a snapshot from another node has replaced the database. */
   replaced(mark: EntryId): void;
-  /** @returns why this node's database cannot be compacted now; null: it can */
+  /** Returns the reason that this node cannot be vacuumed now, or null if it can. */
   refuseVacuum(): Failure | null;
-  /** Nothing is applied for this reason, and the node must not lead; null ends it. */
+  /** Reports that applying is paused for this reason, so the node must not become leader. Null ends the pause. */
   pause(why: Failure | null): void;
   broken(error: Error): void;
 }
 
-/** Compaction takes about a millisecond, so it runs in every fifth sweep only. */
+/** Compaction takes about a millisecond, so it runs only on every fifth sweep. */
 const SWEEPS_PER_COMPACTION = 5;
 /** A fetched snapshot may still be installed this many sweeps after Raft's last request. */
 const SWEEPS_BEHIND = 50;
@@ -50,7 +50,7 @@ export class StorageMaintenance {
   readonly #restore: SnapshotRestore;
   readonly #vacuum: Vacuum;
   #sweeps = 0;
-  /** The sweep of Raft's last request for a snapshot. */
+  /** The sweep count when Raft last requested a snapshot. */
   #requestedAt = Number.NEGATIVE_INFINITY;
 
   constructor(parts: StorageMaintenanceParts) {
@@ -84,7 +84,7 @@ export class StorageMaintenance {
     });
   }
 
-  /** Replaces a diverged database by that of one of these nodes. Until then the log is not truncated. */
+  /** Replaces a diverged database with a copy from one of these nodes. Log truncation is paused in the meantime. */
   repair(sources: readonly NodeId[], atLeast: LogIndex): void {
     this.#vacuum.afterwards(() => this.#restore.repair(sources, atLeast));
   }
@@ -96,33 +96,36 @@ export class StorageMaintenance {
   #refuseVacuum(): Failure | null {
     const isBehind = this.#sweeps - this.#requestedAt < SWEEPS_BEHIND;
     if (!this.#restore.isBusy && !isBehind) return this.#parts.refuseVacuum();
-    return failure("REFUSED", "this node is taking over another node's database: try again later");
+    return failure(
+      "REFUSED",
+      "this node is fetching a snapshot from another node: try again later",
+    );
   }
 
   checkpointed(index: LogIndex): void {
     this.#compaction.checkpointed(index);
   }
 
-  /** Called regularly. */
+  /** Advances a repair or compacts the log. Called periodically. */
   sweep(): void {
     this.#sweeps += 1;
-    if (this.#vacuum.isUnderWay) return;
+    if (this.#vacuum.isInProgress) return;
     this.#restore.sweep();
     if (this.#restore.isRepairing) return;
     if (this.#sweeps % SWEEPS_PER_COMPACTION === 0) this.#compaction.run();
   }
 
-  /** Raft needs a snapshot. It repeats the request while the need lasts. */
+  /** Handles a snapshot request, which Raft repeats for as long as it needs the snapshot. */
   catchUp(request: SnapshotRequest): void {
     this.#requestedAt = this.#sweeps;
-    if (!this.#vacuum.isUnderWay) this.#restore.catchUp(request);
+    if (!this.#vacuum.isInProgress) this.#restore.catchUp(request);
   }
 
   install(snapshot: SnapshotMark): void {
     this.#restore.install(snapshot);
   }
 
-  /** @returns null if the log no longer holds this entry's term */
+  /** Returns the term of this entry, or null if it has been truncated from the log. */
   termAt(index: LogIndex): Term | null {
     const { log } = this.#parts;
     return index < log.firstIndex() - 1 ? null : log.term(index);

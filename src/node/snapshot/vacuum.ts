@@ -1,6 +1,6 @@
 /**
- * Returns the free space in this node's database to the disk: a compact copy replaces the file while the log continues.
- * Nothing is applied from the start of the copy until the exchange, so that no read sees an older state than an earlier one.
+ * Releases the free space in this node's database by replacing the file with a compact copy. The log keeps replicating.
+ * No entries are applied between the start of the copy and the swap, so that reads never go back in time.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -17,9 +17,9 @@ export interface VacuumParts {
   readonly engine: Pick<Engine, "exchange" | "readers">;
   readonly compactor: Compactor | undefined;
   readonly driver: Pick<WriterDriver, "suspend" | "resume">;
-  /** @returns why the database cannot be replaced now; null: it can */
+  /** Returns the reason that the database cannot be replaced now, or null if it can. */
   refusal(): Failure | null;
-  /** Nothing is applied for this reason, and the node must not lead; null ends it. */
+  /** Reports that applying is paused for this reason, so the node must not become leader. Null ends the pause. */
   pause(why: Failure | null): void;
   replaced(mark: EntryId): void;
   broken(error: Error): void;
@@ -28,24 +28,24 @@ export interface VacuumParts {
 export class Vacuum {
   readonly #parts: VacuumParts;
   #copying: { cancel(): void } | null = null;
-  #isUnderWay = false;
+  #isInProgress = false;
   #next: () => void = () => {};
 
   constructor(parts: VacuumParts) {
     this.#parts = parts;
   }
 
-  get isUnderWay(): boolean {
-    return this.#isUnderWay;
+  get isInProgress(): boolean {
+    return this.#isInProgress;
   }
 
   run(sink: VacuumSink): void {
     const { compactor, refusal, driver, pause, engine, logger } = this.#parts;
-    const why = this.#isUnderWay ? failure("REFUSED", UNDER_WAY) : refusal();
+    const why = this.#isInProgress ? failure("REFUSED", IN_PROGRESS) : refusal();
     if (why !== null) return sink.failed(why);
     if (compactor === undefined) return sink.failed(failure("REFUSED", "this node has no files"));
     const before = engine.readers.databaseBytes();
-    this.#isUnderWay = true;
+    this.#isInProgress = true;
     logger.info({ bytes: before }, "compacting the database");
     pause(failure("NOT_SERVING", "its database is being compacted"));
     driver.suspend();
@@ -57,13 +57,13 @@ export class Vacuum {
     });
   }
 
-  /** Runs this when the vacuum has ended; at once if none is under way. */
+  /** Calls `run` when the vacuum finishes, or immediately if none is in progress. */
   afterwards(run: () => void): void {
-    if (this.#isUnderWay) this.#next = run;
+    if (this.#isInProgress) this.#next = run;
     else run();
   }
 
-  /** Cancels the copy. An exchange that has begun is completed. */
+  /** Cancels the copy. A file swap that has already started runs to completion. */
   stop(): void {
     this.#copying?.cancel();
   }
@@ -83,7 +83,7 @@ export class Vacuum {
   }
 
   #end(): void {
-    this.#isUnderWay = false;
+    this.#isInProgress = false;
     this.#parts.driver.resume();
     this.#parts.pause(null);
     const next = this.#next;
@@ -92,4 +92,4 @@ export class Vacuum {
   }
 }
 
-const UNDER_WAY = "the database of this node is being compacted already";
+const IN_PROGRESS = "this node's database is already being compacted";

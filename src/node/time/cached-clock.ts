@@ -1,6 +1,6 @@
 /**
  * The monotonic clock, read once per turn of the event loop.
- * One turn handles up to a hundred writes, and each needs the time about five times.
+ * A single turn handles up to a hundred writes, each of which reads the time about five times.
  */
 
 import type { Environment } from "../../ports/environment.ts";
@@ -14,7 +14,7 @@ export class CachedClock {
     this.#environment = environment;
   }
 
-  /** Time at some moment of this turn. */
+  /** Returns the time of the first call in this turn of the event loop. */
   nowMs(): number {
     if (!this.#isKnown) {
       this.#isKnown = true;

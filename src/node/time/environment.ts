@@ -1,12 +1,12 @@
-/** The real clock, random numbers and timers. The simulator has its own. */
+/** The real clock, random number source and timers. The simulator provides its own implementation. */
 
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { SEED_BYTES } from "../../model/limits.ts";
 import type { Environment } from "../../ports/environment.ts";
 
-/** Each write takes a seed, so they are generated in bulk. */
-const SEEDS_AT_ONCE = 256;
+/** Every write needs a random seed, so seeds are generated in batches. */
+const SEED_BATCH_SIZE = 256;
 let seeds: Buffer = Buffer.alloc(0);
 let taken = 0;
 
@@ -15,7 +15,7 @@ export const realEnvironment: Environment = {
   wallMs: () => Date.now(),
   random: () => Math.random(),
   seed() {
-    if (taken === seeds.length) [seeds, taken] = [randomBytes(SEEDS_AT_ONCE * SEED_BYTES), 0];
+    if (taken === seeds.length) [seeds, taken] = [randomBytes(SEED_BATCH_SIZE * SEED_BYTES), 0];
     taken += SEED_BYTES;
     return seeds.subarray(taken - SEED_BYTES, taken);
   },

@@ -1,7 +1,7 @@
 /**
- * Log time on a leader: its wall clock, kept within a tolerance of a majority's clocks.
- * Each message between nodes carries its sender's clock, so one wrong clock moves log time by at most the tolerance.
- * Reads do not depend on it. The writer driver makes sure that log time never decreases.
+ * Computes log time on the leader: its wall clock, clamped to within a tolerance of the majority's clocks.
+ * Every message between nodes carries the sender's time, so a single wrong clock shifts log time by at most the tolerance.
+ * Reads do not depend on this clock. The writer driver ensures that log time never decreases.
  */
 
 import { type Problem, problem } from "../../model/problems.ts";
@@ -10,13 +10,13 @@ import type { NodeId } from "../../raft/entry.ts";
 import { memberIds, quorumValue } from "../../raft/quorum.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
-/** Far more than synchronized clocks differ, or messages take. */
+/** The tolerated clock skew, which is well above normal network latency and the skew between synchronized clocks. */
 export const CLOCK_TOLERANCE_MS = 1_000;
 const COMPARE_MS = 50;
-/** A peer's clock is judged by its fastest message in the last two periods of this length. */
+/** A peer's clock offset is estimated from its fastest message in the last two periods of this length. */
 const PERIOD_MS = 2_000;
 
-/** The highest offsets of a peer, which are those of its fastest messages. */
+/** A peer's highest recent offsets, which come from its fastest messages. */
 interface RecentOffsets {
   sinceMs: number;
   current: number;
@@ -32,11 +32,11 @@ export interface LogClockParts {
 
 export class LogClock {
   readonly #parts: LogClockParts;
-  /** By peer: its wall clock minus our monotonic clock. Kept when the peer is gone. */
+  /** Each peer's wall clock minus our monotonic clock. The value is kept after the peer disconnects. */
   readonly #offsets = new Map<NodeId, number>();
   readonly #recent = new Map<NodeId, RecentOffsets>();
   #compareAtMs = Number.NEGATIVE_INFINITY;
-  /** The majority's wall clock minus our monotonic clock; not finite until it is known. */
+  /** The majority's wall clock minus our monotonic clock. The value is not finite until the offset is known. */
   #offset = Number.NaN;
   #isOff = false;
 
@@ -44,7 +44,7 @@ export class LogClock {
     this.#parts = parts;
   }
 
-  /** `clockMs`: the peer's wall clock when it sent; 0: unknown. A slow message makes it seem behind. */
+  /** Records the peer's wall clock at the time it sent a message (0 if unknown). Latency makes the clock appear to be behind. */
   peerReported(peer: NodeId, clockMs: number, nowMs: number): void {
     if (clockMs <= 0) return;
     const offset = clockMs - nowMs;
@@ -58,7 +58,7 @@ export class LogClock {
     }
   }
 
-  /** Only the leader receives the clocks of all members, so it reports every wrong one. */
+  /** Reports members with skewed clocks. Only the leader does this, because only it receives the time from every member. */
   problems(nowMs: number): Problem[] {
     const { id, raft, environment } = this.#parts;
     const { role, configuration } = raft.status();
@@ -78,7 +78,7 @@ export class LogClock {
     });
   }
 
-  /** Milliseconds since 1970. `nowMs`: the monotonic clock. */
+  /** Returns the log time in milliseconds since the Unix epoch. `nowMs` is the current monotonic time. */
   timeMs(nowMs: number): number {
     const ownMs = this.#parts.environment.wallMs();
     if (nowMs >= this.#compareAtMs) this.#compare(ownMs, nowMs);
@@ -89,8 +89,8 @@ export class LogClock {
   }
 
   /**
-   * This node's clock minus a majority's; of a follower, minus its leader's. Milliseconds; NaN: unknown.
-   * A message takes time, which makes the other clock seem behind.
+   * Returns this node's clock minus the majority's (or the leader's, on a follower) in milliseconds, or NaN if it is unknown.
+   * Message latency makes the other clock appear to be behind.
    */
   offsetMs(nowMs: number): number {
     const ownMs = this.#parts.environment.wallMs();
@@ -99,7 +99,9 @@ export class LogClock {
     return ownMs - nowMs - (others ?? Number.NaN);
   }
 
-  /** The latest time that the clocks of a majority have reached: a minority of wrong clocks cannot advance it. */
+  /**
+   * Returns the offset of the latest time that a majority of clocks have reached. A minority of wrong clocks cannot advance it.
+   */
   #majority(ownMs: number, nowMs: number): number {
     const { id, raft } = this.#parts;
     const offsetOf = (voter: NodeId) =>
@@ -117,8 +119,8 @@ export class LogClock {
     this.#isOff = isOff;
     if (isOff) {
       const text =
-        "this node's clock differs from a majority's: log time follows theirs; set the clock";
+        "this node's clock differs from the majority's, so log time follows the majority; correct the clock";
       logger.warn({ offMs }, text);
-    } else logger.info({ offMs }, "this node's clock agrees with a majority's again");
+    } else logger.info({ offMs }, "this node's clock is back in sync with the majority");
   }
 }

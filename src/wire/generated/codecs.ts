@@ -7,7 +7,7 @@ import type * as messages from "./messages.ts";
 import * as tags from "./tags.ts";
 
 // Replacements for the names that protobufjs provides to its generated code.
-const RangeError = () => malformed("a field longer than its message");
+const RangeError = () => malformed("a field is longer than its message");
 const Error = malformed;
 const Reader = { recursionLimit: 100 };
 const util = { recursionLimit: 100, emptyObject: {}, makeProp() {} };

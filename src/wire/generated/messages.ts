@@ -16,7 +16,7 @@ export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "da
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
-/** What happens when a statement of a batch fails. */
+/** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
 
 export type ReplayEnd = "open" | "commit" | "rollback";
@@ -44,104 +44,104 @@ export interface StatusResponse {
   readonly id: number;
   readonly role: NodeRole;
   readonly term: number;
-  /** 0: unknown */
+  /** 0 if unknown */
   readonly leader: number;
   readonly leaderAddress: string;
   readonly lastIndex: number;
   readonly commitIndex: number;
   readonly appliedIndex: number;
-  /** age of the node's data; 2^53 - 1: unknown */
+  /** age of the node's data, or 2^53 - 1 if unknown */
   readonly lagMs: number;
   readonly databaseBytes: number;
   readonly clusterId: string;
   readonly version: string;
   readonly address: string;
   readonly members: readonly MemberStatus[];
-  /** why the node serves no requests; empty: it serves */
+  /** why the node is not serving requests, or empty if it is */
   readonly unavailableReason: string;
   readonly pid: number;
-  /** log index of the last change of members; 0: none */
+  /** log index of the last membership change, or 0 if there is none */
   readonly configurationIndex: number;
-  /** of the cluster, as applied by this node; empty: none was set */
+  /** the cluster's version as applied by this node, or empty if none is set */
   readonly engineVersion: string;
-  /** of this node; it leads only if the cluster has the same */
+  /** this node's version, which must match the cluster's for the node to lead */
   readonly ownEngineVersion: string;
-  /** of the cluster, if not the default, such as "foreign_keys off" */
+  /** cluster settings that differ from their defaults, such as "foreign_keys off" */
   readonly settings: readonly string[];
-  /** what this node finds wrong now */
+  /** the problems that this node currently detects */
   readonly problems: readonly Problem[];
-  /** the messages of its problems with the archive; empty: none */
+  /** messages describing any archive problems, or empty if there are none */
   readonly archiveProblem: string;
-  /** absent: the node has no archive */
+  /** absent if the node has no archive */
   readonly archive?: ArchiveProgress | undefined;
-  /** who has asked */
+  /** the caller of this request */
   readonly caller?: StatusCaller | undefined;
 }
 
-/** A caller, as the node has authenticated it. */
+/** The caller's identity as authenticated by the node. */
 export interface StatusCaller {
-  /** empty: it is a node, or needed no credentials */
+  /** empty if the caller is a node or did not need credentials */
   readonly user: string;
   /** read, write or admin */
   readonly role: string;
 }
 
-/** How far the continuous backup is, as one node knows it. */
+/** The progress of the continuous backup, as seen by one node. */
 export interface ArchiveProgress {
-  /** last archived log entry; 0: none, or not known yet */
+  /** last archived log entry, or 0 if there is none or it is not known yet */
   readonly archivedIndex: number;
-  /** age of the oldest write that is not archived; 0: all are */
+  /** age of the oldest unarchived write, or 0 if all writes are archived */
   readonly lagMs: number;
 }
 
-/** Something that needs an operator. It is reported until its cause is gone. */
+/** A condition that needs an operator's attention. It is reported until its cause is resolved. */
 export interface Problem {
   /** such as DISK_FULL */
   readonly code: string;
   readonly severity: ProblemSeverity;
-  /** what is wrong, with the facts */
+  /** a description of the problem */
   readonly message: string;
-  /** the command or step that ends it */
+  /** the command or action that resolves the problem */
   readonly fix: string;
-  /** path of the documentation, in the repository and the npm package */
+  /** path to the runbook in the repository and the npm package */
   readonly runbook: string;
 }
 
 /** A member of the cluster, as one node sees it. */
 export interface MemberStatus {
   readonly id: number;
-  /** HOST:PORT for clients; empty: unknown */
+  /** HOST:PORT for clients, or empty if unknown */
   readonly address: string;
   readonly role: MemberRole;
   /** a learner that becomes a voter when it has caught up */
   readonly awaitsVote: boolean;
-  /** whether it is connected to the node that responds */
+  /** whether the member is connected to the responding node */
   readonly connected: boolean;
-  /** from the leader only: last log index that the member has stored */
+  /** the last log index that the member has stored (reported only by the leader) */
   readonly matchIndex: number;
-  /** from the leader only: this learner could become a voter */
+  /** whether this learner is ready for promotion (reported only by the leader) */
   readonly caughtUp: boolean;
   /** last known version of the member */
   readonly engineVersion: string;
-  /** from the leader only: it lacks entries, and has stored none for five seconds */
+  /** Whether the member is behind and has made no progress for five seconds (reported only by the leader). */
   readonly stuck: boolean;
 }
 
 export interface MemberStep {
   readonly kind: MemberStepKind;
   readonly id: number;
-  /** for add: HOST:PORT */
+  /** the new member's HOST:PORT, for KIND_ADD */
   readonly address: string;
-  /** for add: it stays a learner */
+  /** for KIND_ADD, whether the member should remain a learner */
   readonly learner: boolean;
 }
 
 export interface ChangeMembersRequest {
-  /** all take effect together */
+  /** all steps take effect atomically */
   readonly steps: readonly MemberStep[];
-  /** refused if configuration_index has changed */
+  /** the request is rejected unless configuration_index still has this value */
   readonly expected?: number | undefined;
-  /** 0: 10,000 */
+  /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
 }
 
@@ -150,9 +150,9 @@ export interface ChangeMembersResponse {
 }
 
 export interface TransferLeadershipRequest {
-  /** 0: the voter with the most recent log */
+  /** 0 selects the voter with the most up-to-date log */
   readonly to: number;
-  /** 0: 10,000 */
+  /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
 }
 
@@ -163,32 +163,32 @@ export interface TransferLeadershipResponse {
 export interface VacuumRequest {}
 
 export interface VacuumResponse {
-  /** bytes of the database */
+  /** database size in bytes */
   readonly before: number;
   readonly after: number;
 }
 
 export interface UpgradeEngineRequest {
-  /** empty: the version that the voters run */
+  /** if empty, the version that the voters run is used */
   readonly version: string;
-  /** a majority of the voters with this version is enough */
+  /** requires only a majority of the voters to run this version */
   readonly majority: boolean;
-  /** 0: 10,000 */
+  /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
 }
 
 export interface UpgradeEngineResponse {
-  /** new version of the cluster */
+  /** the cluster's new version */
   readonly version: string;
-  /** empty: none was set */
+  /** the previous version, or empty if none was set */
   readonly before: string;
 }
 
 export interface SetSettingRequest {
-  /** foreign_keys, recursive_triggers: on or off. user.NAME: a role, or empty to remove the user with its tokens. token.SHA256: user and expiry in milliseconds since 1970 (0: never), or empty to remove the token. */
+  /** For foreign_keys and recursive_triggers, the value is on or off. For user.NAME, it is a role, or empty to remove the user and their tokens. For token.SHA256, it is the user and the expiry time in Unix milliseconds (0 for no expiry), or empty to remove the token. */
   readonly name: string;
   readonly value: string;
-  /** 0: 10,000 */
+  /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
 }
 
@@ -207,18 +207,18 @@ export interface User {
   readonly role: string;
 }
 
-/** An API token of a user. */
+/** A user's API token. */
 export interface UserToken {
-  /** of the token, hex */
+  /** hex-encoded hash of the token */
   readonly sha256: string;
   readonly user: string;
-  /** since 1970; 0: never */
+  /** Unix time in milliseconds, or 0 if the token never expires */
   readonly expiresMs: number;
 }
 
 export interface ArchiveRequest {
   readonly index: number;
-  /** 0: 10,000 */
+  /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
 }
 
@@ -234,7 +234,7 @@ export interface ExportResponse {
   readonly index: number;
   readonly term: number;
   readonly bytes: number;
-  /** SHA-256 of the file, hex */
+  /** hex-encoded SHA-256 of the file */
   readonly digest: string;
   readonly node: number;
   readonly data: Uint8Array;
@@ -243,17 +243,17 @@ export interface ExportResponse {
 export interface SlowStatementsRequest {}
 
 export interface SlowStatementsResponse {
-  /** at most 100, the slowest first */
+  /** at most 100, slowest first */
   readonly statements: readonly SlowStatement[];
 }
 
-/** A statement that took long at least once. */
+/** A statement that was slow at least once. */
 export interface SlowStatement {
   /** with ? in place of all values */
   readonly text: string;
-  /** slow executions */
+  /** number of slow executions */
   readonly count: number;
-  /** of these */
+  /** total duration of the slow executions */
   readonly totalMs: number;
   readonly slowestMs: number;
 }
@@ -261,32 +261,32 @@ export interface SlowStatement {
 export interface ActivityRequest {}
 
 export interface ActivityResponse {
-  /** at most 200: the oldest, and first those that run or are idle */
+  /** at most 200, with running and idle requests first and then the oldest */
   readonly requests: readonly Activity[];
-  /** further ones */
+  /** number of requests that are not listed */
   readonly omitted: number;
 }
 
 /** A statement or a transaction that a node is processing. */
 export interface Activity {
-  /** begins with the node's id; never that of another request */
+  /** a unique id that starts with the node's id */
   readonly id: string;
   readonly node: number;
   readonly kind: ActivityKind;
   readonly state: ActivityState;
-  /** since it reached the node */
+  /** time since the request reached the node */
   readonly ageMs: number;
-  /** empty: it needed no credentials */
+  /** empty if the request did not need credentials */
   readonly user: string;
-  /** HOST:PORT; empty: the node's own request */
+  /** the client's HOST:PORT, or empty for the node's internal requests */
   readonly client: string;
-  /** with ? in place of all values; of a transaction, its latest statement */
+  /** the SQL with ? in place of all values; a transaction shows its latest statement */
   readonly sql: string;
-  /** writes that wait for it; of a read, the reads that wait for any reader process */
+  /** Number of writes waiting for this request or, for a read, number of reads waiting for any reader process. */
   readonly blocks: number;
-  /** id of the request that holds the writer, if this one waits for that */
+  /** id of the request that holds the writer, if this request is waiting for it */
   readonly blockedBy: string;
-  /** user, client and sql are empty, because only administrators see those of other users */
+  /** Whether user, client and sql are redacted, since only administrators can see them for other users. */
   readonly hidden: boolean;
 }
 
@@ -296,12 +296,12 @@ export interface CancelActivityRequest {
 
 export interface CancelActivityResponse {
   readonly kind: ActivityKind;
-  /** HOST:PORT of the client that sent it */
+  /** HOST:PORT of the client that sent the request */
   readonly client: string;
 }
 
 export interface DigestRequest {
-  /** in the first message: also run PRAGMA integrity_check */
+  /** set in the first message to also run PRAGMA integrity_check */
   readonly deep: boolean;
   /** take the snapshot now */
   readonly open: boolean;
@@ -310,36 +310,36 @@ export interface DigestRequest {
 export interface DigestResponse {
   readonly kind: DigestResponseKind;
   readonly node: number;
-  /** for opened: last log index of the snapshot */
+  /** the snapshot's last log index, for KIND_OPENED */
   readonly index: number;
   readonly term: number;
-  /** for progress and table */
+  /** set for KIND_PROGRESS and KIND_TABLE */
   readonly table: string;
   readonly rows: number;
-  /** for table: SHA-256 of its rows in order, hex, or why it cannot be read */
+  /** for KIND_TABLE, the hex SHA-256 of the ordered rows, or the reason they are unreadable */
   readonly hash: string;
-  /** for damage: a line of PRAGMA integrity_check */
+  /** a line of PRAGMA integrity_check output, for KIND_DAMAGE */
   readonly damage: string;
 }
 
 export interface Command {
   /** the lowest format version that can apply this entry; always the first field */
   readonly version?: number | undefined;
-  /** log time, the value of 'now'; never goes back */
+  /** log time, which is the value of 'now' and never decreases */
   readonly timeMs: number;
-  /** of random() and randomblob(): 32 bytes; empty if they were not called */
+  /** 32-byte seed for random() and randomblob(), or empty if they were not called */
   readonly seed: Uint8Array;
   readonly session: number;
   readonly sequence: number;
   readonly acknowledgedThrough: number;
-  /** of the effects on the leader */
+  /** digest of the effects on the leader */
   readonly digest: number;
-  /** the sender; empty: the connection needed no credentials */
+  /** the sender, or empty if the connection did not need credentials */
   readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
-  /** log time of the commit of a transaction or a slow write; absent: time_ms */
+  /** commit time of a transaction or a slow write, in log time; defaults to time_ms */
   readonly commitMs?: number | undefined;
-  /** JSON: what executes SQL from this entry on; in at least the first SQL of each leader */
+  /** A JSON description of the engine that executes SQL from this entry on. It is set on at least the first SQL entry of each leader. */
   readonly engine?: string | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
@@ -351,93 +351,93 @@ export interface Command {
     | { readonly kind: "content"; readonly content: LoggedContent };
 }
 
-/** Makes a write idempotent, and deterministic on every node. A leader sends it to its writer process with each action. */
+/** Makes a write idempotent and deterministic on every node. The leader sends it to its writer process with each action. */
 export interface WriteContext {
-  /** log time: milliseconds since 1970 */
+  /** log time, in milliseconds since the Unix epoch */
   readonly timeMs: number;
-  /** of random() and randomblob(): 32 bytes */
+  /** 32-byte seed for random() and randomblob() */
   readonly seed: Uint8Array;
-  /** 0: none */
+  /** 0 if there is no session */
   readonly session: number;
   readonly sequence: number;
   readonly acknowledgedThrough: number;
-  /** the sender; empty: the connection needed no credentials */
+  /** the sender, or empty if the connection did not need credentials */
   readonly user: string;
   readonly writeOptions?: WriteOptions | undefined;
-  /** SHA-256 of the token that the user has shown, in hex; never in the log */
+  /** hex-encoded SHA-256 of the token that the user presented; never written to the log */
   readonly token?: string | undefined;
 }
 
 export interface BatchAction {
   /** Encoded balsa.v1.Batch: as the client sent it */
   readonly batch: Uint8Array;
-  /** on the leader, of a batch that continues after an error */
+  /** the statements that failed on the leader, if the batch continues on error */
   readonly failed: readonly FailedStatement[];
 }
 
 export interface OpenSessionAction {}
 
-/** The transaction of this session and sequence was not committed, and a late commit is refused. */
+/** Records that the transaction with this session and sequence number was not committed, so that a late commit is rejected. */
 export interface ResolveTransactionAction {}
 
-/** A setting of the whole cluster from this entry on (docs/decisions/settings-and-upgrades.md). */
+/** A cluster-wide setting that applies from this entry on (docs/decisions/settings-and-upgrades.md). */
 export interface Setting {
-  /** foreign_keys, recursive_triggers: on or off; engine_version; user.NAME: the role; token.SHA256: user and expiry */
+  /** One of foreign_keys or recursive_triggers (on or off), engine_version, user.NAME (a role) or token.SHA256 (user and expiry). */
   readonly name: string;
   readonly value: string;
 }
 
-/** A step of the daily content check (docs/decisions/divergence.md). It changes nothing. */
+/** A step of the daily content check (docs/decisions/divergence.md). It does not change any data. */
 export interface LoggedContent {
-  /** 0: the check begins, and every node reads its content here; else where it began */
+  /** the entry that started the check, or 0 if this entry starts one */
   readonly index: number;
-  /** SHA-256 of the content at that entry, in hex; empty at the beginning */
+  /** hex-encoded SHA-256 of the content at that entry, or empty when a check starts */
   readonly digest: string;
 }
 
-/** The digest that a majority computed for an entry whose leader had diverged. From that entry up to this one, the digests of the leader are ignored (docs/decisions/divergence.md). */
+/** The digest that a majority computed for an entry whose leader had diverged. The leader's digests are ignored from that entry up to this one (docs/decisions/divergence.md). */
 export interface LoggedVerdict {
   readonly index: number;
-  /** of the effects; 0: the entry has no effect */
+  /** digest of the effects, or 0 if the entry has no effect */
   readonly digest: number;
-  /** why it has no effect */
+  /** why the entry has no effect */
   readonly detail: string;
 }
 
-/** What an interactive transaction did, in order. */
+/** The steps that an interactive transaction executed, in order. */
 export interface TransactionAction {
   readonly steps: readonly LoggedStep[];
-  /** the value of 'now' in an optimistic transaction, which is older than the log time; else 0 */
+  /** the value of 'now' in an optimistic transaction (older than the log time), or else 0 */
   readonly nowMs: number;
-  /** Encoded balsa.v1.BatchResult: response to its commit */
+  /** Encoded balsa.v1.BatchResult: the response to the commit */
   readonly result: Uint8Array;
 }
 
 export interface LoggedStep {
   readonly kind: InnerStepKind;
-  /** Encoded balsa.v1.Batch: for RUN; absent: an empty savepoint */
+  /** Encoded balsa.v1.Batch: the batch of a RUN step, or absent for an empty savepoint */
   readonly batch: Uint8Array;
-  /** for RUN: number of its first statement in the transaction; part of the random seed */
+  /** position of a RUN step's first statement in the transaction; part of the random seed */
   readonly statement: number;
-  /** for RUN: error code; its changes were undone */
+  /** the error code of a RUN step that failed and was rolled back */
   readonly failed: string;
-  /** for RUN: the value of 'now', at least the log time; 0 in an optimistic transaction */
+  /** The value of 'now' for a RUN step (at least the log time), or 0 in an optimistic transaction. */
   readonly timeMs: number;
 }
 
-/** A statement that failed in a batch that continues after it. */
+/** A statement that failed in a batch that continues on error. */
 export interface FailedStatement {
   readonly index: number;
   readonly code: string;
   /** as the client received it */
   readonly message: string;
-  /** it ran in a savepoint, which was rolled back; not set if SQLite refused to prepare it */
+  /** whether it ran in a savepoint that was rolled back; false if SQLite failed to prepare it */
   readonly savepoint: boolean;
 }
 
-/** What SQLite keeps for a connection. Nodes keep none of it: a client that offers connections sends it with each request. */
+/** SQLite's per-connection state. Nodes do not store it, so a client that emulates connections sends it with each request. */
 export interface WireConnectionState {
-  /** The values before the request or transaction. A statement that reads one that is not set is refused. */
+  /** The values before the request or transaction. A statement that reads an unset value is rejected. */
   readonly lastInsertRowid?: number | bigint | undefined;
   readonly changes?: number | bigint | undefined;
   readonly keys: ConnectionStateKeys;
@@ -445,13 +445,13 @@ export interface WireConnectionState {
 
 /** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */
 export interface WriteOptions {
-  /** False: foreign keys are off during the write, and checked before it commits. A client can set it only for a transaction. */
+  /** If false, foreign keys are disabled during the write and checked before it commits. Clients can set this only for transactions. */
   readonly foreignKeys?: boolean | undefined;
 }
 
-/** All steps of an optimistic transaction, from its beginning (docs/decisions/transactions.md). The leader executes them and compares their results with what the client has received. If they differ, it answers TRANSACTION_ABORTED. */
+/** All steps of an optimistic transaction so far (docs/decisions/transactions.md). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. */
 export interface Replay {
-  /** this field and the next are those of the last response; 0 before it */
+  /** time_ms and seed are copied from the last response, and are unset at first */
   readonly timeMs: number;
   readonly seed: Uint8Array;
   readonly steps: readonly ReplayStep[];
@@ -460,9 +460,9 @@ export interface Replay {
 
 export interface ReplayStep {
   readonly kind: InnerStepKind;
-  /** Encoded balsa.v1.Batch: of RUN */
+  /** Encoded balsa.v1.Batch: set for RUN */
   readonly batch: Uint8Array;
-  /** from the response that had its result; empty: it has none yet */
+  /** the checksum returned with the step's result, or empty if there is none yet */
   readonly checksum: Uint8Array;
   /** last_insert_rowid() after each statement, if the client has used one of them */
   readonly rowids: readonly (number | bigint)[];
@@ -471,9 +471,9 @@ export interface ReplayStep {
 export interface ReplayResult {
   readonly timeMs: number;
   readonly seed: Uint8Array;
-  /** of the steps without a checksum, or the first of them */
+  /** the results of the steps without a checksum, or a prefix of those results */
   readonly answers: readonly ReplayAnswer[];
-  /** for each step: last_insert_rowid() after each of its statements */
+  /** last_insert_rowid() after each statement, grouped by step */
   readonly rowids: readonly Rowids[];
 }
 
@@ -481,7 +481,7 @@ export interface ReplayAnswer {
   /** Encoded balsa.v1.BatchResult */
   readonly result: Uint8Array;
   readonly checksum: Uint8Array;
-  /** Encoded balsa.v1.Failure: the step failed, and left nothing */
+  /** Encoded balsa.v1.Failure: set if the step failed, in which case it had no effect */
   readonly failure: Uint8Array;
 }
 
@@ -492,16 +492,16 @@ export interface Rowids {
 export interface ExecuteRequest {
   /** Encoded balsa.v1.Batch */
   readonly batch: Uint8Array;
-  /** 0: no session, so sending the request again may execute it again. */
+  /** If the session is 0, resending the request may execute it again. */
   readonly session: number;
-  /** from 1 */
+  /** starts at 1 */
   readonly sequence: number;
   /** the node may delete stored results up to this sequence */
   readonly acknowledgedThrough: number;
-  /** 0: the node's default */
+  /** 0 selects the node's default */
   readonly timeoutMs: number;
   readonly noForward: boolean;
-  /** Instead of a batch: asks whether the transaction whose commit has this sequence was applied. If it was not, it never will be. */
+  /** Sent instead of a batch to ask whether the transaction whose commit has this sequence number was applied. If it was not, it never will be. */
   readonly resolveTransaction?: boolean | undefined;
   readonly writeOptions?: WriteOptions | undefined;
 }
@@ -527,13 +527,13 @@ export interface QueryRequest {
   /** Encoded balsa.v1.Statement */
   readonly statement: Uint8Array;
   readonly consistency: WireConsistency;
-  /** session: log index that the node must have applied */
+  /** for session reads, the log index that the node must have applied */
   readonly atLeast: number;
-  /** stale: 0 for no bound */
+  /** for stale reads, the maximum age of the data, or 0 for no limit */
   readonly maxStalenessMs: number;
-  /** 0: the node's default */
+  /** 0 selects the node's default */
   readonly timeoutMs: number;
-  /** on Connect: chunks that may be sent before a Fetch; 0: no limit */
+  /** on Connect, the number of chunks that may be sent before a Fetch, or 0 for no limit */
   readonly window: number;
 }
 
@@ -541,18 +541,18 @@ export interface QueryResponse {
   /** Encoded balsa.v1.RowChunk */
   readonly chunk: Uint8Array;
   readonly done: boolean;
-  /** id of the node that served it */
+  /** id of the node that served the query */
   readonly node: number;
   /** the last log entry that the rows reflect */
   readonly index: number;
-  /** greatest possible age of the data */
+  /** upper bound on the age of the data */
   readonly lagMs: number;
 }
 
 export interface Request {
-  /** chosen by the client, unique while in use */
+  /** chosen by the client; must be unique among active requests */
   readonly id: number;
-  /** HOST:PORT of the client for which a node sends this request. Ignored from users. */
+  /** The HOST:PORT of the client on whose behalf a node sends this request. It is ignored unless the sender is a node. */
   readonly clientAddress?: string | undefined;
   readonly body:
     | ({ readonly kind: "execute" } & ExecuteRequest)
@@ -570,19 +570,19 @@ export interface FetchRequest {
 
 export interface CancelRequest {}
 
-/** Opens an interactive transaction, identified by the id of this request. It ends with the stream at the latest. Unless it is read_only, it must begin on the leader: a follower answers NOT_LEADER. See "balsa-node" above. */
+/** Opens an interactive transaction, identified by the id of this request. The transaction cannot outlive the stream. Unless it is read_only, it must begin on the leader, and a follower responds with NOT_LEADER. See "balsa-node" above. */
 export interface BeginRequest {
-  /** this field and the next two number its commit; 0: no session */
+  /** this field and the next two identify the commit; 0 means no session */
   readonly session: number;
   readonly sequence: number;
   readonly acknowledgedThrough: number;
-  /** time limit for opening it; 0: the node's default */
+  /** time limit for opening the transaction; 0 selects the node's default */
   readonly timeoutMs: number;
-  /** time limit between two requests; 0: the node's maximum */
+  /** maximum idle time between requests; 0 selects the node's maximum */
   readonly idleMs: number;
-  /** time limit of the transaction; 0: the node's maximum */
+  /** maximum duration of the transaction; 0 selects the node's maximum */
   readonly totalMs: number;
-  /** Reads one snapshot, on any node. The next three fields apply only to such a transaction. */
+  /** A read-only transaction reads a single snapshot and can run on any node. The next three fields apply only in this case. */
   readonly readOnly: boolean;
   readonly consistency: WireConsistency;
   readonly atLeast: number;
@@ -594,19 +594,19 @@ export interface BeginRequest {
 
 export interface BeginResponse {
   readonly node: number;
-  /** read only: the last log entry that its snapshot reflects */
+  /** for a read-only transaction, the last log entry that its snapshot reflects */
   readonly index: number;
   readonly lagMs: number;
-  /** Encoded balsa.v1.BatchResult: of the first step; absent: it was not executed, or failed. Send it as a step of its own */
+  /** Encoded balsa.v1.BatchResult: The result of the first step. It is absent if the step failed or was not executed, in which case the client should resend it as a separate step. */
   readonly result: Uint8Array;
 }
 
 /** A step of an open transaction. The response is an ExecuteResponse. */
 export interface StepRequest {
-  /** id of its BeginRequest */
+  /** id of the transaction's BeginRequest */
   readonly transaction: number;
   readonly step: StepKind;
-  /** Encoded balsa.v1.Batch: of RUN */
+  /** Encoded balsa.v1.Batch: set for RUN */
   readonly batch: Uint8Array;
   readonly timeoutMs: number;
 }
@@ -629,9 +629,9 @@ export interface ServerFrame {
   readonly responses: readonly Response[];
 }
 
-/** Also in the trailing metadata "balsa-failure-bin" of a failed unary call. The gRPC status ABORTED can mean "rolled back" or "may have happened": check `outcome` before you retry a write that has no session. */
+/** An error. A failed unary call also returns it in the trailing metadata "balsa-failure-bin". The gRPC status ABORTED can mean either "rolled back" or "may have been applied", so check `outcome` before you retry a write that has no session. */
 export interface WireFailure {
-  /** a code from docs/API.md#errors, or SQLite's, such as SQLITE_BUSY */
+  /** a code from docs/API.md#errors, or a SQLite code such as SQLITE_BUSY */
   readonly code: string;
   readonly message: string;
   readonly outcome: WireOutcome;
@@ -652,42 +652,42 @@ export interface PeerFrame {
     | { readonly kind: "refused"; readonly refused: Refused };
 }
 
-/** First on every connection, both ways. */
+/** The first message in each direction on every connection. */
 export interface Hello {
-  /** of this protocol */
+  /** the peer protocol version */
   readonly version: number;
   readonly id: number;
-  /** empty: blank */
+  /** empty if the sender is blank */
   readonly clusterId: string;
   readonly phase: Phase;
-  /** ids of the first members as configured, itself included, ascending */
+  /** ids of the configured founding members, including the sender, in ascending order */
   readonly members: readonly number[];
   /** random id of the data directory */
   readonly incarnation: string;
-  /** where clients reach it */
+  /** the address at which clients reach the sender */
   readonly address: string;
-  /** id of the node that the sender means to reach */
+  /** id of the intended recipient */
   readonly to: number;
   /** architecture and C library; must be equal on all nodes */
   readonly host: string;
-  /** the SQLite in use */
+  /** the SQLite build in use */
   readonly engine: string;
-  /** SHA-256 of the file that its database was imported from; empty: none */
+  /** SHA-256 of the file that the database was imported from, or empty if there is none */
   readonly seed: string;
-  /** the higher one of two directories with one id is the current one; 0: a first member */
+  /** The sender's admission index, or 0 for a founder. If two directories share an id, the one with the higher index is current. */
   readonly votesFrom: number;
-  /** its memory limit for a request; a leader applies the least of all members */
+  /** the sender's per-request memory limit; the leader enforces the lowest of all members */
   readonly memoryBytes?: number | undefined;
-  /** of SQLite: name, SHA-256, first function or -, deterministic or undeclared */
+  /** For each SQLite extension: its name, SHA-256, entry point (or -), and either deterministic or undeclared. */
   readonly extensions: readonly string[];
-  /** of this node; it leads only if the cluster has the same */
+  /** the sender's version, which must match the cluster's for the sender to lead */
   readonly engineVersion: string;
   /** random id of the process */
   readonly run?: string | undefined;
   readonly known?: KnownLogs | undefined;
 }
 
-/** How far the logs of the sender and the other members have come (docs/decisions/membership.md). */
+/** The known write counts of the sender's log and the other members' logs (docs/decisions/membership.md). */
 export interface KnownLogs {
   readonly logs: readonly KnownLog[];
 }
@@ -695,33 +695,33 @@ export interface KnownLogs {
 export interface KnownLog {
   readonly id: number;
   readonly incarnation: string;
-  /** this directory's log has made at least so many writes durable */
+  /** a lower bound on the number of durable writes to this directory's log */
   readonly writes: number;
 }
 
-/** Instead of a hello: another process with the receiver's id is already connected. */
+/** Sent instead of a hello when another process with the receiver's id is already connected. */
 export interface Taken {
   readonly address: string;
-  /** of the other process; if it is the receiver's own, one of the directories is a copy */
+  /** the other process's incarnation; if it matches the receiver's, one directory is a copy */
   readonly incarnation: string;
 }
 
-/** Instead of a hello: the connection is not accepted, for instance without TLS. */
+/** Sent instead of a hello when the connection is rejected, for example because it does not use TLS. */
 export interface Refused {
   readonly reason: string;
   /** as in FormResult */
   readonly removedAt?: number | undefined;
 }
 
-/** The sender stops in order; it has not crashed. */
+/** Announces that the sender is shutting down gracefully and has not crashed. */
 export interface Goodbye {}
 
-/** Sent by either end and answered on the same connection: detects a dead host or network. */
+/** Detects a dead host or network. Either end can send a ping, and the reply uses the same connection. */
 export interface Ping {
   readonly answer: boolean;
 }
 
-/** Formation of a cluster (docs/decisions/membership.md). */
+/** A cluster formation or admission request (docs/decisions/membership.md). */
 export interface Form {
   readonly clusterId: string;
   /** forming or formed */
@@ -732,7 +732,7 @@ export interface Form {
 }
 
 export interface Admission {
-  /** of the directory that the cluster admits (docs/decisions/membership.md) */
+  /** identifies the directory that is admitted (docs/decisions/membership.md) */
   readonly incarnation: string;
   /** the entry that the node must have committed before it votes */
   readonly votesFrom: number;
@@ -741,31 +741,31 @@ export interface Admission {
 export interface FormResult {
   readonly clusterId: string;
   readonly phase: Phase;
-  /** the entry that removed the receiver from the cluster; 0: unknown */
+  /** the entry that removed the receiver from the cluster, or 0 if none is known */
   readonly removedAt: number;
   /** as in the hello */
   readonly votesFrom: number;
-  /** in the answer of a formed node to a Form */
+  /** set when a formed node responds to a Form */
   readonly current?: CurrentMembers | undefined;
 }
 
-/** The sender's configuration. It shows a lagging node that a removed id is a member again. */
+/** The sender's configuration. It lets a lagging node discover that a removed id has been added again. */
 export interface CurrentMembers {
   readonly index: number;
   readonly ids: readonly number[];
 }
 
-/** The effects that the sender computed for a log entry, and whether it requests the receiver's (docs/decisions/divergence.md). */
+/** The effects that the sender computed for a log entry, optionally with a request for the receiver's finding (docs/decisions/divergence.md). */
 export interface Finding {
   readonly index: number;
-  /** of the entry */
+  /** the entry's term */
   readonly term: number;
   readonly kind: FindingKind;
-  /** for differs; 0: there is none */
+  /** the sender's digest for KIND_DIFFERS, or 0 if there is none */
   readonly digest: number;
-  /** for differs: why there is none; for content: the digest */
+  /** why there is no digest (KIND_DIFFERS), or the content digest (KIND_CONTENT) */
   readonly detail: string;
-  /** requests the receiver's */
+  /** requests the receiver's finding */
   readonly asks: boolean;
 }
 
@@ -779,7 +779,7 @@ export interface RaftMessages {
   readonly lowSpace: boolean;
   /** durable writes of the sender's log, as in KnownLog */
   readonly logWrites?: number | undefined;
-  /** data that the sender's database may hold; absent: no limit is known */
+  /** maximum size of the sender's database, or absent if no limit is known */
   readonly capacityBytes?: number | undefined;
 }
 
@@ -820,31 +820,31 @@ export interface SnapshotFrame {
 }
 
 export interface GetSnapshot {
-  /** of this protocol */
+  /** the snapshot protocol version */
   readonly version: number;
   readonly clusterId: string;
   /** id of the receiver */
   readonly from: number;
   /** id of the source */
   readonly to: number;
-  /** the last log entry that the snapshot must hold */
+  /** the snapshot must include at least this log entry */
   readonly atLeast: number;
-  /** id of a snapshot that was fetched in part, to continue; empty: none */
+  /** id of a partially fetched snapshot to resume, or empty if there is none */
   readonly begun: string;
 }
 
 export interface WireSnapshotManifest {
-  /** SHA-256 of the other fields, hex */
+  /** hex-encoded SHA-256 of the other fields */
   readonly id: string;
   /** the last log entry that the file holds */
   readonly index: number;
   readonly term: number;
-  /** JSON, as in the database file; empty: none */
+  /** JSON, as in the database file, or empty if there is no configuration */
   readonly configuration: string;
   readonly bytes: number;
-  /** CRC-32 of each chunk of 1 MiB; the last one may be shorter */
+  /** CRC-32 of each 1 MiB chunk; the last chunk may be shorter */
   readonly chunks: readonly number[];
-  /** SHA-256 of the file, hex */
+  /** hex-encoded SHA-256 of the file */
   readonly digest: string;
 }
 
@@ -855,18 +855,18 @@ export interface SnapshotRefusal {
 export interface KeepAlive {}
 
 export interface Chunk {
-  /** its number in the file, from 0 */
+  /** zero-based position of the chunk in the file */
   readonly chunk: number;
 }
 
 export interface GetPages {
   readonly chunk: number;
-  /** numbers of pages of 4 KiB within the chunk, ascending */
+  /** numbers of the 4 KiB pages within the chunk, in ascending order */
   readonly pages: readonly number[];
 }
 
 export interface ChunkData {
   readonly chunk: number;
-  /** eight bytes for each page, or the requested pages, in order */
+  /** an eight-byte hash of each page, or the requested pages, in order */
   readonly data: Uint8Array;
 }

@@ -18,7 +18,7 @@ export const CLUSTER_METHODS = {
     request: codecs.ChangeMembersRequestCodec,
     response: codecs.ChangeMembersResponseCodec,
   },
-  /** Hands the leadership to another voter. The old leader responds when the new one is known. */
+  /** Transfers leadership to another voter. The old leader responds when the new one is known. */
   transferLeadership: {
     path: "/balsa.v1.Cluster/TransferLeadership",
     requestStream: false,
@@ -26,7 +26,7 @@ export const CLUSTER_METHODS = {
     request: codecs.TransferLeadershipRequestCodec,
     response: codecs.TransferLeadershipResponseCodec,
   },
-  /** Sets the cluster's engine version. The leader responds when it has taken effect. */
+  /** Sets the cluster's engine version. The leader responds when the change has taken effect. */
   upgradeEngine: {
     path: "/balsa.v1.Cluster/UpgradeEngine",
     requestStream: false,
@@ -34,7 +34,7 @@ export const CLUSTER_METHODS = {
     request: codecs.UpgradeEngineRequestCodec,
     response: codecs.UpgradeEngineResponseCodec,
   },
-  /** Changes a setting, a user or a token on all nodes. The leader responds when it has taken effect. */
+  /** Changes a setting, a user or a token on all nodes. The leader responds when the change has taken effect. */
   setSetting: {
     path: "/balsa.v1.Cluster/SetSetting",
     requestStream: false,
@@ -42,7 +42,7 @@ export const CLUSTER_METHODS = {
     request: codecs.SetSettingRequestCodec,
     response: codecs.SetSettingResponseCodec,
   },
-  /** Returns the free space of this node's database to the disk, and responds when that is done. A leader refuses. */
+  /** Releases the free space in this node's database and responds when it has finished. The leader rejects this call. */
   vacuum: {
     path: "/balsa.v1.Cluster/Vacuum",
     requestStream: false,
@@ -50,7 +50,7 @@ export const CLUSTER_METHODS = {
     request: codecs.VacuumRequestCodec,
     response: codecs.VacuumResponseCodec,
   },
-  /** Streams the node's database file as of one log index. The first message describes it, the others have data. */
+  /** Streams the node's database file as of a single log index. The first message describes the file, and the rest carry its data. */
   export: {
     path: "/balsa.v1.Cluster/Export",
     requestStream: false,
@@ -66,7 +66,7 @@ export const CLUSTER_METHODS = {
     request: codecs.DigestRequestCodec,
     response: codecs.DigestResponseCodec,
   },
-  /** The slowest statements of this node since its start. */
+  /** Returns the slowest statements on this node since it started. */
   slowStatements: {
     path: "/balsa.v1.Cluster/SlowStatements",
     requestStream: false,
@@ -74,7 +74,7 @@ export const CLUSTER_METHODS = {
     request: codecs.SlowStatementsRequestCodec,
     response: codecs.SlowStatementsResponseCodec,
   },
-  /** The statements and transactions that this node is processing. */
+  /** Lists the statements and transactions that this node is processing. */
   activity: {
     path: "/balsa.v1.Cluster/Activity",
     requestStream: false,
@@ -82,7 +82,7 @@ export const CLUSTER_METHODS = {
     request: codecs.ActivityRequestCodec,
     response: codecs.ActivityResponseCodec,
   },
-  /** Ends one of them without an effect. Its client gets CANCELLED. */
+  /** Cancels an active statement or transaction so that it has no effect. Its client receives CANCELLED. */
   cancelActivity: {
     path: "/balsa.v1.Cluster/CancelActivity",
     requestStream: false,
@@ -90,7 +90,7 @@ export const CLUSTER_METHODS = {
     request: codecs.CancelActivityRequestCodec,
     response: codecs.CancelActivityResponseCodec,
   },
-  /** The users that this node knows, and their tokens. */
+  /** Lists the users and tokens known to this node. */
   users: {
     path: "/balsa.v1.Cluster/Users",
     requestStream: false,
@@ -98,7 +98,7 @@ export const CLUSTER_METHODS = {
     request: codecs.UsersRequestCodec,
     response: codecs.UsersResponseCodec,
   },
-  /** Uploads the log to the continuous backup at once. Responds when the backup contains all entries up to `index`. */
+  /** Uploads the log to the continuous backup immediately, and responds when the backup contains all entries up to `index`. */
   archive: {
     path: "/balsa.v1.Cluster/Archive",
     requestStream: false,
@@ -109,7 +109,7 @@ export const CLUSTER_METHODS = {
 } as const;
 
 export const SQL_METHODS = {
-  /** Many requests and responses on one stream, in any order, matched by id. The initial metadata has the id of the node's cluster, "balsa-cluster-id". */
+  /** Carries many requests and responses on one stream, in any order and matched by id. The initial metadata contains the node's cluster id in "balsa-cluster-id". */
   connect: {
     path: "/balsa.v1.Sql/Connect",
     requestStream: true,
@@ -117,7 +117,7 @@ export const SQL_METHODS = {
     request: codecs.ClientFrameCodec,
     response: codecs.ServerFrameCodec,
   },
-  /** Executes statements atomically. A follower forwards to the leader unless no_forward is set. */
+  /** Executes statements atomically. A follower forwards the request to the leader unless no_forward is set. */
   execute: {
     path: "/balsa.v1.Sql/Execute",
     requestStream: false,
@@ -125,7 +125,7 @@ export const SQL_METHODS = {
     request: codecs.ExecuteRequestCodec,
     response: codecs.ExecuteResponseCodec,
   },
-  /** Runs a read and streams its rows in chunks. Rows are not split: one above 4 MiB needs a higher receive limit in the client. */
+  /** Runs a read and streams its rows in chunks. Rows are never split, so the client must raise its receive limit to read a row larger than 4 MiB. */
   query: {
     path: "/balsa.v1.Sql/Query",
     requestStream: false,
@@ -133,7 +133,7 @@ export const SQL_METHODS = {
     request: codecs.QueryRequestCodec,
     response: codecs.QueryResponseCodec,
   },
-  /** Opens a session, in which a write takes effect once, however often it is sent. */
+  /** Opens a session. Within a session, a write takes effect only once, no matter how many times it is sent. */
   openSession: {
     path: "/balsa.v1.Sql/OpenSession",
     requestStream: false,

@@ -154,7 +154,7 @@ describe("a cluster with an imported file", () => {
     const second = ["--node", `2=${join(home, "data", "node2")}`];
     expect((await balsa("import", file, ...second)).code).toBe(0);
     await expect(TestCluster.start({ dir: join(home, "data"), nodes: 2 })).rejects.toThrow(
-      /^the nodes cannot form a cluster: .*begins with the file of SHA-256.*balsa import from the same file/,
+      /^the nodes cannot form a cluster: .*starts from the file with SHA-256.*balsa import from the same file/,
     );
   });
 });

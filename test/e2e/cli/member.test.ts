@@ -22,12 +22,12 @@ test("balsa member and transfer reject impossible changes with status 1 and a re
     expect({ code, out }).toEqual({ code: 1, out: "" });
     expect(err).toMatch(pattern);
   };
-  await refused(/REFUSED: node 3 is a member already/, "member add --id 3 --address a:1");
-  await refused(/REFUSED: node 7 is no member/, "member remove --id 7");
-  await refused(/REFUSED: node 2 has a vote already/, "member promote --id 2");
-  await refused(/REFUSED: node 9 has no vote/, "transfer --to 9");
+  await refused(/REFUSED: node 3 is already a member/, "member add --id 3 --address a:1");
+  await refused(/REFUSED: node 7 is not a member/, "member remove --id 7");
+  await refused(/REFUSED: node 2 is already a voter/, "member promote --id 2");
+  await refused(/REFUSED: node 9 is not a voter/, "transfer --to 9");
   const absent = `member add --id 8 --address 127.0.0.1:${await freePorts(1)} --deadline-ms 1500`;
-  await refused(/DEADLINE_EXCEEDED: .*node 8 at .* does not answer/, absent);
+  await refused(/DEADLINE_EXCEEDED: .*no response from node 8 at /, absent);
   const leader = await started.leader();
   const [first, second] = started.nodes.filter(({ id }) => id !== leader.id);
   await first?.kill();

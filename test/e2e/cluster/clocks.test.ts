@@ -47,7 +47,7 @@ test.each([
     const row = await insert.get("wrong");
     const offFromTruth = Math.abs(Number(row?.["at"]) - Date.now() / 1000);
     expect(offFromTruth).toBeLessThan(HOUR_S);
-    expect(led.logTail(200)).toMatch(/clock differs from a majority/);
+    expect(led.logTail(200)).toMatch(/clock differs from the majority/);
     const rows = await db.prepare("SELECT at FROM t ORDER BY rowid").all();
     const times = rows.map(({ at: time }) => Number(time));
     expect(times).toEqual([...times].sort((a, b) => a - b));

@@ -92,7 +92,7 @@ describe("a second process with the id of a healthy node", () => {
     leader = await cluster.leader();
     const before = await cluster.admin.leader();
     const second = await start(node.id, "second");
-    await logs(second, new RegExp(`node ${node.id} runs already, at ${node.endpoint}`));
+    await logs(second, new RegExp(`node ${node.id} is already running at ${node.endpoint}`));
     for (const other of cluster.nodes.filter(({ id }) => id !== node.id)) {
       await logs(other, new RegExp(`refused a second process with the id ${node.id}`));
     }

@@ -249,7 +249,7 @@ describe("a cluster of three nodes", () => {
     for (const node of cluster.nodes) node.start();
     await until(() => cluster.nodes.every(({ pid }) => pid === null), "a node waits on");
     for (const node of cluster.nodes) {
-      expect(newLogOf(node)).toContain("So was that of every other voter");
+      expect(newLogOf(node)).toContain("The file was also changed on every other voter");
       expect(newLogOf(node)).toContain(ACCEPT);
       node.start([ACCEPT]);
     }
@@ -344,7 +344,7 @@ describe("a single node", () => {
           copyFileSync(older, file);
           change(node, "UPDATE balsa_meta SET applied_index = 5000");
         },
-        "which the log lacks",
+        "which is not in the log",
       ],
     ];
     for (const [way, words] of ways) {

@@ -117,7 +117,7 @@ describe("a wrong data directory", () => {
         node.id,
         ({ unavailableReason }) => unavailableReason !== "",
       );
-      expect(status.unavailableReason).toMatch(/replaced by another one/);
+      expect(status.unavailableReason).toMatch(/its directory was replaced/);
       const db = cluster.connect();
       await db.prepare("INSERT INTO t VALUES (2)").run();
       expect(await db.prepare("SELECT max(id) AS n FROM t").get()).toEqual({ n: 2 });

@@ -91,8 +91,7 @@ describe("a node whose data differs", () => {
     await cluster.until("the other nodes did not log the majority's digest", WAIT_MS, async () => {
       const others = cluster.nodes.filter(({ id }) => id !== first.id);
       return (
-        others.every((node) => node.logTail(200).includes("the log has the majority's digest")) ||
-        null
+        others.every((node) => node.logTail(200).includes("applying the majority's digest")) || null
       );
     });
     await healed(1, 2, 3);

@@ -120,7 +120,7 @@ it("a node whose committed write the others have lost stops serving, and keeps i
   holder.start();
   await expect
     .poll(async () => (await statusOf(holder))?.unavailableReason, poll)
-    .toMatch(/conflicts with that of the leader.*move its directory away/);
+    .toMatch(/conflicts with the log of the leader.*move its directory aside/);
   expect(await problemsOf(holder)).toContain("NOT_SERVING");
   expect((await fetch(`http://${holder.endpoint}/readyz`)).status).toBe(503);
   await holder.stop();

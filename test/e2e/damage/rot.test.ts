@@ -73,7 +73,7 @@ async function followerOf(running: TestCluster): Promise<NodeProcess> {
 
 function foundBy(node: NodeProcess): boolean {
   const lines = node.logTail(10_000).split("\n");
-  return lines.some((line) => line.includes("a majority has other content"));
+  return lines.some((line) => line.includes("its content differs from the majority's"));
 }
 
 /** Waits until the node has another node's database and all nodes serve. */
