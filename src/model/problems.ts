@@ -21,15 +21,15 @@ export const PROBLEMS = {
   NO_LEADER: { severity: "critical", title: "The cluster has no leader" },
   NO_SPARE_VOTER: { severity: "critical", title: "The cluster cannot lose a node" },
   TWO_CLUSTERS: { severity: "critical", title: "Nodes belong to two clusters" },
-  NODE_UNREACHABLE: { severity: "warning", title: "A node does not answer" },
+  NODE_UNREACHABLE: { severity: "warning", title: "A node is not responding" },
   NODE_BEHIND: { severity: "warning", title: "A node is behind" },
-  NOT_SERVING: { severity: "critical", title: "A node does not serve" },
+  NOT_SERVING: { severity: "critical", title: "A node is not serving" },
 
   // Disks and data directories.
   DIRECTORY_MISSING: { severity: "critical", title: "A data directory is missing or replaced" },
   DISK_FULL: { severity: "critical", title: "A disk is full" },
-  DISK_STALLED: { severity: "critical", title: "A disk does not complete writes" },
-  DISK_SPACE_LOW: { severity: "warning", title: "A disk has little space left" },
+  DISK_STALLED: { severity: "critical", title: "Disk writes are stalled" },
+  DISK_SPACE_LOW: { severity: "warning", title: "A disk is low on space" },
 
   // Requests.
   WRITER_BLOCKED: { severity: "critical", title: "Writes are blocked" },

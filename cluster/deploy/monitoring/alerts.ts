@@ -53,9 +53,9 @@ export const ALERTS: readonly Alert[] = [
     expr: 'up{job="balsa"} == 0',
     for: "5s",
     severity: "critical",
-    summary: "Node {{ $labels.instance }} does not answer",
+    summary: "Node {{ $labels.instance }} is not responding",
     description: "Restart it. The cluster serves while a majority of the nodes runs.",
-    runbook: "docs/operating/runbooks.md#a-node-does-not-answer",
+    runbook: "docs/operating/runbooks.md#a-node-is-not-responding",
   },
   {
     name: "BalsaDiskNearlyFull",
@@ -84,7 +84,7 @@ export const ALERTS: readonly Alert[] = [
     summary: "The writer process of {{ $labels.instance }} restarts repeatedly",
     description:
       "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline.",
-    runbook: "docs/operating/runbooks.md#memory-is-short",
+    runbook: "docs/operating/runbooks.md#memory-is-running-low",
   },
   {
     name: "BalsaCommitSlow",

@@ -34,9 +34,9 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A node does not answer (seen at {{ $labels.instance }})"
+          summary: "A node is not responding (seen at {{ $labels.instance }})"
           description: "`balsa status` shows the facts, and the fix."
-          runbook_url: "docs/operating/runbooks.md#a-node-does-not-answer"
+          runbook_url: "docs/operating/runbooks.md#a-node-is-not-responding"
 
       - alert: BalsaNodeBehind
         expr: "balsa_problem{code=\"NODE_BEHIND\"} > 0"
@@ -52,9 +52,9 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A node does not serve (seen at {{ $labels.instance }})"
+          summary: "A node is not serving (seen at {{ $labels.instance }})"
           description: "`balsa status` shows the facts, and the fix."
-          runbook_url: "docs/operating/runbooks.md#a-node-does-not-serve"
+          runbook_url: "docs/operating/runbooks.md#a-node-is-not-serving"
 
       - alert: BalsaDirectoryMissing
         expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"
@@ -79,18 +79,18 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A disk does not complete writes (seen at {{ $labels.instance }})"
+          summary: "Disk writes are stalled (seen at {{ $labels.instance }})"
           description: "`balsa status` shows the facts, and the fix."
-          runbook_url: "docs/operating/runbooks.md#a-disk-does-not-complete-writes"
+          runbook_url: "docs/operating/runbooks.md#disk-writes-are-stalled"
 
       - alert: BalsaDiskSpaceLow
         expr: "balsa_problem{code=\"DISK_SPACE_LOW\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A disk has little space left (seen at {{ $labels.instance }})"
+          summary: "A disk is low on space (seen at {{ $labels.instance }})"
           description: "`balsa status` shows the facts, and the fix."
-          runbook_url: "docs/operating/runbooks.md#a-disk-has-little-space-left"
+          runbook_url: "docs/operating/runbooks.md#a-disk-is-low-on-space"
 
       - alert: BalsaWriterBlocked
         expr: "balsa_problem{code=\"WRITER_BLOCKED\"} > 0"
@@ -214,9 +214,9 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer"
+          summary: "Node {{ $labels.instance }} is not responding"
           description: "Restart it. The cluster serves while a majority of the nodes runs."
-          runbook_url: "docs/operating/runbooks.md#a-node-does-not-answer"
+          runbook_url: "docs/operating/runbooks.md#a-node-is-not-responding"
 
       - alert: BalsaDiskNearlyFull
         expr: "balsa_disk_free_bytes < balsa_database_bytes + 268435456"
@@ -243,7 +243,7 @@ groups:
         annotations:
           summary: "The writer process of {{ $labels.instance }} restarts repeatedly"
           description: "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline."
-          runbook_url: "docs/operating/runbooks.md#memory-is-short"
+          runbook_url: "docs/operating/runbooks.md#memory-is-running-low"
 
       - alert: BalsaCommitSlow
         expr: "histogram_quantile(0.99, sum by (job, instance, le) (rate(balsa_commit_seconds_bucket[5m]))) > 0.25"
