@@ -10,9 +10,6 @@ import { checkExamples, examplesIn, functionsWithout, readExamples } from "../ap
 import { PublicApi, ROOT } from "../api/public-api.ts";
 import { printSnapshot, SNAPSHOT_PATH } from "../api/snapshot.ts";
 
-/** Fails the run for a public function without an example. `npm run api` lists them either way. */
-const REQUIRES_EXAMPLES = false;
-
 let api: PublicApi;
 
 beforeAll(() => {
@@ -38,9 +35,9 @@ test("every example in a docstring compiles, and a wrong one is reported with it
 });
 
 test("every public function has an example", () => {
-  const missing = functionsWithout(api, "@example");
-  expect(missing).not.toContain("src/client/database.ts: connect");
-  if (REQUIRES_EXAMPLES) expect(missing).toEqual([]);
+  expect(functionsWithout(api, "@example")).toEqual([]);
+  // Guards against a search that finds nothing: this method cannot fail, so it has no @throws.
+  expect(functionsWithout(api, "@throws")).toContain("src/client/statement.ts: Statement.raw");
 });
 
 test("publint finds no problem in the package", async () => {

@@ -71,6 +71,17 @@ export interface ClusterActivity {
   readonly missing: readonly { readonly node: number; readonly error: BalsaError }[];
 }
 
+/**
+ * A client for administering a cluster's members, leadership, users and settings. It finds the leader automatically.
+ *
+ * Any call other than `status` can fail with UNAVAILABLE if no node responds, or with UNAUTHENTICATED or PERMISSION_DENIED. Calls
+ * to the leader can also fail with NO_LEADER. `deadlineMs` defaults to 10,000.
+ *
+ * @example
+ * const admin = new ClusterAdmin(process.env.DATABASE_URL, { deadlineMs: 60_000 });
+ * await admin.transferLeadership(2);
+ * admin.close();
+ */
 export class ClusterAdmin {
   readonly #endpoints: readonly string[];
   readonly #deadlineMs: number;
@@ -91,7 +102,13 @@ export class ClusterAdmin {
     this.#calls = new NodeCalls(client.tls);
   }
 
-  /** Returns the status of every known node. This never fails: an unresponsive node is listed with its error. */
+  /**
+   * Returns the status of every known node. This never fails: an unresponsive node is listed with its error.
+   *
+   * @example
+   * const { problems } = await admin.status();
+   * for (const { message, fix } of problems) console.log(message, fix);
+   */
   status(): Promise<ClusterStatus> {
     return this.#statusWithin(Math.min(this.#deadlineMs, STATUS_MS_MAX));
   }
@@ -106,7 +123,13 @@ export class ClusterAdmin {
     return summarize(answers, endpoints);
   }
 
-  /** Returns the leader's view of the cluster. @throws BalsaError NO_LEADER, UNAVAILABLE */
+  /**
+   * Returns the leader's view of the cluster.
+   *
+   * @throws BalsaError NO_LEADER if no leader is found within `deadlineMs`; UNAVAILABLE if no node responds
+   * @example
+   * const { id, members } = await admin.leader();
+   */
   async leader(): Promise<NodeStatus> {
     return (await this.#findLeader()).status;
   }
@@ -134,8 +157,10 @@ export class ClusterAdmin {
   /**
    * Changes the membership, and resolves with the index of the new configuration when the change is complete.
    *
-   * @throws BalsaError REFUSED with the reason, DEADLINE_EXCEEDED or LEADERSHIP_LOST. The error's `outcome` indicates whether
-   * the change was applied.
+   * @throws BalsaError REFUSED if the change is not allowed; INVALID_ARGUMENT for an unknown `kind`; DEADLINE_EXCEEDED or
+   *   LEADERSHIP_LOST if it is interrupted. `outcome` indicates whether the change was applied.
+   * @example
+   * await admin.changeMembers({ steps: [{ kind: "add", id: 4, address: "db-4:4001" }] });
    */
   async changeMembers({ steps, expected }: MemberChange): Promise<number> {
     const wire: MemberStep[] = steps.map(({ kind, id, address = "", learner = false }) => {
@@ -150,20 +175,25 @@ export class ClusterAdmin {
   }
 
   /**
-   * Transfers leadership to node `to`, or to the most up-to-date follower if `to` is 0. Resolves with the new leader's ID.
+   * Transfers leadership to another node, and resolves with the new leader's ID.
    *
-   * @throws BalsaError
+   * @param to the node's ID. The default, 0, selects the most up-to-date follower.
+   * @throws BalsaError REFUSED if the node cannot lead or a transfer is in progress; UNAVAILABLE if no node takes over in time
+   * @example
+   * const leader = await admin.transferLeadership();
    */
   async transferLeadership(to = 0): Promise<number> {
     return (await this.#ask(CLUSTER_METHODS.transferLeadership, { to })).leader;
   }
 
   /**
-   * Sets the cluster's engine version. From then on, only nodes with that version can become leader. `version` defaults to the
-   * new version that the voters run. The upgrade is rejected unless every voter runs that version, or a majority does if
-   * `majority` is set.
+   * Sets the cluster's engine version. From then on, only nodes with that version can become leader.
    *
-   * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
+   * @param options `version` defaults to the new version that the voters run. Every voter must run it, or only a majority if
+   *   `majority` is set.
+   * @throws BalsaError REFUSED if too few voters run the version; DEADLINE_EXCEEDED if the change does not commit in time
+   * @example
+   * const { before, version } = await admin.upgrade();
    */
   async upgrade(
     options: {
@@ -178,13 +208,21 @@ export class ClusterAdmin {
   /**
    * Sets the SQLite option `foreign_keys` or `recursive_triggers` for the whole cluster, and resolves when it has taken effect.
    *
-   * @throws BalsaError REFUSED, DEADLINE_EXCEEDED
+   * @throws BalsaError REFUSED for an unknown setting or value; DEADLINE_EXCEEDED if the change does not commit in time
+   * @example
+   * await admin.set("recursive_triggers", "on");
    */
   async set(name: string, value: "on" | "off"): Promise<void> {
     await this.#set({ name, value });
   }
 
-  /** Returns all users and their tokens, sorted by name. @throws BalsaError */
+  /**
+   * Returns all users and their tokens, sorted by name.
+   *
+   * @throws BalsaError NO_LEADER or UNAVAILABLE, as for `leader`
+   * @example
+   * for (const { name, role, tokens } of await admin.users()) console.log(name, role, tokens.length);
+   */
   async users(): Promise<readonly UserStatus[]> {
     const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, {});
     const listed = [{ name: FIRST_ADMIN, role: "admin" }, ...users].map(({ name, role }) => ({
@@ -195,7 +233,13 @@ export class ClusterAdmin {
     return listed.sort((one, other) => (one.name < other.name ? -1 : 1));
   }
 
-  /** Adds a user or changes an existing user's role. @throws BalsaError REFUSED with the reason */
+  /**
+   * Adds a user or changes an existing user's role.
+   *
+   * @throws BalsaError REFUSED if the name or role is invalid, the name is `admin`, or the cluster already has 1,000 users
+   * @example
+   * await admin.addUser("reports", "read");
+   */
   async addUser(name: string, role: Role): Promise<void> {
     await this.#set(userSetting(name, role));
   }
@@ -203,7 +247,9 @@ export class ClusterAdmin {
   /**
    * Removes a user and their tokens, and closes their connections. For `admin`, only the tokens are removed.
    *
-   * @throws BalsaError
+   * @throws BalsaError DEADLINE_EXCEEDED if the change does not commit in time
+   * @example
+   * await admin.removeUser("reports");
    */
   async removeUser(name: string): Promise<void> {
     await this.#set(userSetting(name, null));
@@ -212,8 +258,10 @@ export class ClusterAdmin {
   /**
    * Creates an API token for a user. The cluster stores only its hash, so the token cannot be retrieved later.
    *
-   * @param expires when the token expires; by default, it never does
-   * @throws BalsaError REFUSED if there is no such user
+   * @param expires when the token expires; by default, never
+   * @throws BalsaError REFUSED if there is no such user, or the cluster already has 2,000 tokens
+   * @example
+   * const token = await admin.addToken("reports", new Date(Date.now() + 30 * 86_400_000));
    */
   async addToken(user: string, expires?: Date): Promise<string> {
     const token = createToken();
@@ -225,7 +273,10 @@ export class ClusterAdmin {
    * Revokes an API token.
    *
    * @param sha256 the token's hash, as listed by `users`
-   * @throws BalsaError
+   * @throws BalsaError DEADLINE_EXCEEDED if the change does not commit in time
+   * @example
+   * const user = (await admin.users()).find(({ name }) => name === "reports");
+   * for (const { sha256 } of user?.tokens ?? []) await admin.removeToken(sha256);
    */
   async removeToken(sha256: string): Promise<void> {
     await this.#set(tokenSetting(sha256, null));
@@ -238,13 +289,23 @@ export class ClusterAdmin {
   /**
    * Vacuums a node's database to return its free space to the file system. `deadlineMs` applies to the whole operation.
    *
-   * @throws BalsaError REFUSED if the node is the leader or the cluster's only node
+   * @returns the size of the database before and after, in bytes
+   * @throws BalsaError REFUSED if the node is the leader, is already being vacuumed or is not a member; UNAVAILABLE if it does
+   *   not respond
+   * @example
+   * const { before, after } = await admin.vacuum(2);
    */
   async vacuum(id: number): Promise<{ readonly before: number; readonly after: number }> {
     return this.#call(await this.#routeTo(id), CLUSTER_METHODS.vacuum, {}, this.#deadlineMs);
   }
 
-  /** Returns a node's slowest statements since it started, without their values. @throws BalsaError */
+  /**
+   * Returns a node's slowest statements since it started, without their values.
+   *
+   * @throws BalsaError REFUSED if the node is not a member; UNAVAILABLE if it does not respond
+   * @example
+   * for (const { text, slowestMs } of await admin.slowStatements(1)) console.log(slowestMs, text);
+   */
   async slowStatements(id: number): Promise<readonly SlowStatement[]> {
     const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
     const route = await this.#routeTo(id);
@@ -332,7 +393,12 @@ export class ClusterAdmin {
     return new Map(newest.members.map((member) => [member.id, routeOf(member)]));
   }
 
-  /** Cancels the pending calls. */
+  /**
+   * Cancels the pending calls.
+   *
+   * @example
+   * await admin.addUser("reports", "read").finally(() => admin.close());
+   */
   close(): void {
     this.#calls.close();
   }

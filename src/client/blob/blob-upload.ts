@@ -82,7 +82,7 @@ export class StagedBlob {
   readonly #content: Content;
   readonly #options: ResolvedCallOptions;
 
-  /** Use `db.blob.stage` to create a `StagedBlob`. */
+  /** Use `db.blob.stage` to create a `StagedBlob`. @internal */
   constructor(
     client: Client,
     of: { readonly terms: BlobTerms; readonly content: Content },
@@ -103,8 +103,11 @@ export class StagedBlob {
    * Makes the blob visible, replacing any existing blob with the same name. This happens immediately or, if a transaction is
    * given, when it commits. After a rollback, the blob can be published again.
    *
-   * @throws BalsaError NO_SUCH_BLOB if the blob has expired or was already discarded or published. Without a transaction, an
-   * error's `outcome` is `unknown` only if no leader can be reached.
+   * @throws BalsaError NO_SUCH_BLOB if the blob has expired, or was already published or discarded; or any code of
+   *   `Statement.run`. Without a transaction, `outcome` is `unknown` only if no leader can be reached.
+   * @example
+   * const staged = await db.blob.stage("notes/faro.txt", Buffer.from("Capital of the Algarve"));
+   * const { id } = await staged.publish();
    */
   async publish(tx?: Transaction): Promise<WrittenBlob> {
     const statement = { sql: PUBLISH, args: { ...this.#terms, ...this.#content } };
@@ -118,7 +121,15 @@ export class StagedBlob {
     return this.#written(await tx.batch([statement]), 0);
   }
 
-  /** Removes the blob unless it has been published. Its data is garbage-collected later. */
+  /**
+   * Removes the blob unless it has been published. Its data is garbage-collected later.
+   *
+   * @throws the same errors as `Statement.run`
+   * @example
+   * const staged = await db.blob.stage(name, new Blob(["draft"]));
+   * if (staged.size > 1_000_000) await staged.discard();
+   * else await staged.publish();
+   */
   async discard(): Promise<void> {
     await observe(this.#options, "blob.discard", [], (options) =>
       discard(this.#client, this.#content.content, options),

@@ -51,7 +51,7 @@ export class BlobStore {
   readonly #client: Client;
   readonly #options: ResolvedCallOptions;
 
-  /** Use `db.blob` to get a `BlobStore`. */
+  /** Use `db.blob` to get a `BlobStore`. @internal */
   constructor(client: Client, options: ResolvedCallOptions) {
     this.#client = client;
     this.#options = { ...options, integers: "auto", raw: false };
@@ -61,9 +61,14 @@ export class BlobStore {
    * Writes a blob of any size. Once it is fully stored, it becomes visible and replaces any existing blob with the same name.
    * About 2 MiB of the source is held in memory at a time. `deadlineMs` applies to each step rather than to the whole upload.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the name is invalid or the source yields anything but bytes, CANCELLED if `signal`
-   * is aborted, NESTED_CALL inside `db.transaction` (see `stage`), or any error from the source. The blob is then not visible,
-   * unless the error's `outcome` indicates otherwise.
+   * @throws BalsaError INVALID_ARGUMENT if the name is invalid or the source yields anything but bytes; CANCELLED if `signal` is
+   *   aborted; NESTED_CALL inside `db.transaction` (see `stage`); or any code of `Statement.run`. The blob is not visible unless
+   *   `outcome` indicates otherwise.
+   * @throws any error that the source throws
+   * @example
+   * import { createReadStream } from "node:fs";
+   *
+   * const { id, sha256 } = await db.blob.write("maps/faro.png", createReadStream("faro.png"), { type: "image/png" });
    */
   async write(
     name: string,
@@ -78,7 +83,17 @@ export class BlobStore {
     return written;
   }
 
-  /** Like `write`, but the blob does not become visible until you call `publish`. */
+  /**
+   * Uploads a blob like `write`, but does not make it visible until you call `publish`.
+   *
+   * @throws the same errors as `write`
+   * @example
+   * const staged = await db.blob.stage("notes/faro.txt", Buffer.from("Capital of the Algarve"));
+   * await db.transaction(async (tx) => {
+   *   const blob = await staged.publish(tx);
+   *   await tx.sql`UPDATE city SET notes = ${blob.id} WHERE id = ${id}`.run();
+   * });
+   */
   async stage(
     name: string,
     source: BlobSource,
@@ -111,7 +126,13 @@ export class BlobStore {
     }
   }
 
-  /** Returns a blob's metadata, or undefined if the blob does not exist. */
+  /**
+   * Returns a blob's metadata, or undefined if the blob does not exist.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if `blob` or an option is invalid; DEADLINE_EXCEEDED if the cluster is unavailable
+   * @example
+   * const size = (await db.blob.stat("maps/faro.png"))?.size;
+   */
   async stat(blob: BlobRef, options: CallOptions = {}): Promise<BlobInfo | undefined> {
     const call = resolveCallOptions(this.#options, options);
     const found = await observe(call, "blob.stat", [], (observed) => this.#find(blob, observed));
@@ -119,8 +140,11 @@ export class BlobStore {
   }
 
   /**
-   * Reads a whole blob into memory, or returns undefined if it does not exist. Fails with LIMIT_EXCEEDED if the blob is larger
-   * than `maxBytes`; use `createReadStream` for blobs of any size.
+   * Reads a whole blob into memory, or returns undefined if it does not exist. Use `createReadStream` for large blobs.
+   *
+   * @throws the same errors as `stat`, and BalsaError LIMIT_EXCEEDED if the blob is larger than `maxBytes` (default 64 MiB)
+   * @example
+   * const text = (await db.blob.read("notes/faro.txt"))?.toString();
    */
   async read(blob: BlobRef, options: BlobReadOptions = {}): Promise<Buffer | undefined> {
     if (shouldObserve(this.#options))
@@ -143,11 +167,19 @@ export class BlobStore {
   }
 
   /**
-   * Returns a blob's content as a Node.js stream that reads up to 4 MiB ahead. `start` and `end` are zero-based and inclusive,
-   * as in `fs.createReadStream`. The stream reads the version of the blob that exists when it starts. If that version is
-   * removed, it stays readable for a minute, after which the stream fails with NO_SUCH_BLOB.
+   * Returns a blob's content as a Node.js stream that reads up to 4 MiB ahead. `start` and `end` are zero-based and inclusive, as
+   * in `fs.createReadStream`. The stream reads the version of the blob that exists when it starts. If that version is removed, it
+   * stays readable for a minute.
    *
-   * The stream also fails with NO_SUCH_BLOB if the blob does not exist. `deadlineMs` applies to each step.
+   * `deadlineMs` applies to each step.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if `blob` or an option is invalid. The stream fails with NO_SUCH_BLOB if the blob does
+   *   not exist or is no longer readable, and with CANCELLED if `signal` is aborted.
+   * @example
+   * import { createWriteStream } from "node:fs";
+   * import { pipeline } from "node:stream/promises";
+   *
+   * await pipeline(db.blob.createReadStream("maps/faro.png"), createWriteStream("faro.png"));
    */
   createReadStream(blob: BlobRef, options: BlobStreamOptions = {}): Readable {
     const {
@@ -177,6 +209,10 @@ export class BlobStore {
   /**
    * Removes a blob, and returns false if it did not exist. Its data is retained for a minute for current readers, and is then
    * garbage-collected.
+   *
+   * @throws the same errors as `Statement.run`, including SqlError if a foreign key prevents the deletion
+   * @example
+   * const existed = await db.blob.delete("maps/faro.png");
    */
   async delete(blob: BlobRef, options: CallOptions = {}): Promise<boolean> {
     if (shouldObserve(this.#options))
@@ -194,7 +230,13 @@ export class BlobStore {
     }
   }
 
-  /** Streams the metadata of all blobs, or of those whose names start with `prefix`, sorted by name. */
+  /**
+   * Streams the metadata of all blobs, or of those whose names start with `prefix`, sorted by name.
+   *
+   * @throws the same errors as `Statement.iterate`
+   * @example
+   * for await (const { name, size } of db.blob.list({ prefix: "maps/" })) console.log(name, size);
+   */
   list(options: BlobListOptions = {}): AsyncIterableIterator<BlobInfo> {
     return observeIterator(this.#options, "blob.list", [], (base) => this.#list(base, options));
   }
@@ -217,6 +259,10 @@ export class BlobStore {
   /**
    * Garbage-collects blobs that were removed more than a minute ago and uploads that stalled more than an hour ago. Returns how
    * many it removed. Every `write` and `delete` also starts a sweep in the background.
+   *
+   * @throws the same errors as `Statement.run`
+   * @example
+   * const collected = await db.blob.sweep();
    */
   async sweep(options: CallOptions = {}): Promise<number> {
     const call = resolveCallOptions(this.#options, options);

@@ -24,7 +24,7 @@ export class TransactionStatement<R extends object = Row> {
   readonly #execute: Execute;
   readonly #calls: OpenCalls;
 
-  /** Use `tx.prepare` to create a `TransactionStatement`. */
+  /** Use `tx.prepare` to create a `TransactionStatement`. @internal */
   constructor(source: string, raw: boolean, execute: Execute, calls: OpenCalls) {
     if (typeof source !== "string") {
       throw new BalsaError(
@@ -38,12 +38,23 @@ export class TransactionStatement<R extends object = Row> {
     this.#calls = calls;
   }
 
-  /** Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3. */
+  /**
+   * Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3.
+   *
+   * @example
+   * const rows = await tx.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   */
   raw(): TransactionStatement<Value[]> {
     return new TransactionStatement<Value[]>(this.source, true, this.#execute, this.#calls);
   }
 
-  /** Executes a read or a write, and returns columns, rows and changes. */
+  /**
+   * Executes a read or a write, and returns columns, rows and changes.
+   *
+   * @throws the same errors as `run`
+   * @example
+   * const { columns, rows, changes } = await tx.prepare("DELETE FROM city WHERE id = ? RETURNING *").query(id);
+   */
   query<N>(...args: Given<N>): Promise<StatementResult<R>> {
     const result: Promise<StatementResult<object>> = this.#calls.track(() =>
       this.#result("query", args),
@@ -51,7 +62,16 @@ export class TransactionStatement<R extends object = Row> {
     return result as Promise<StatementResult<R>>;
   }
 
-  /** Executes the statement and returns the number of changed rows. `index` is 0 because nothing is logged before the commit. */
+  /**
+   * Executes the statement and returns the number of changed rows. `index` is 0 because nothing is logged before the commit.
+   *
+   * @throws SqlError if SQLite rejects the statement; catch it to continue the transaction
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters or the transaction has ended; REFUSED if the
+   *   statement is not allowed; LIMIT_EXCEEDED if it or its result is too large; TRANSACTION_ABORTED or TRANSACTION_TIMEOUT if
+   *   the transaction was rolled back
+   * @example
+   * const { changes } = await tx.prepare("UPDATE city SET name = ? WHERE id = ?").run(name, id);
+   */
   run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result("run", args);
@@ -67,12 +87,24 @@ export class TransactionStatement<R extends object = Row> {
     });
   }
 
-  /** Returns the first row, or undefined if there is none. A write must have a RETURNING clause. */
+  /**
+   * Returns the first row, or undefined if there is none. A write must have a RETURNING clause.
+   *
+   * @throws the same errors as `run`, and BalsaError REFUSED for a write without RETURNING
+   * @example
+   * const city = await tx.prepare<City>("SELECT * FROM city WHERE id = ?").get(id);
+   */
   get<N>(...args: Given<N>): Promise<R | undefined> {
     return this.#calls.track(async () => (await this.#withRows("get", args)).rows[0]);
   }
 
-  /** Returns all rows, up to the node's `resultBytes` limit. A write must have a RETURNING clause. */
+  /**
+   * Returns all rows, up to the node's `resultBytes` limit. A write must have a RETURNING clause.
+   *
+   * @throws the same errors as `get`
+   * @example
+   * const cities = await tx.prepare<City>("SELECT * FROM city WHERE country = ?").all("PT");
+   */
   all<N>(...args: Given<N>): Promise<R[]> {
     return this.#calls.track(async () => (await this.#withRows("all", args)).rows as R[]);
   }
@@ -86,12 +118,24 @@ export class TransactionStatement<R extends object = Row> {
     return (await this.#result(method, args)) as StatementResult<object> as StatementResult<R>;
   }
 
-  /** Iterates over the rows. The whole result is read before the first row is returned. */
+  /**
+   * Iterates over the rows. The whole result is read before the first row is returned.
+   *
+   * @throws the same errors as `get`, during iteration
+   * @example
+   * for await (const city of tx.prepare<City>("SELECT * FROM city").iterate()) console.log(city.name);
+   */
   iterate<N>(...args: Given<N>): RowIterator<R> {
     return iterateResult(() => this.#calls.track(() => this.#withRows("iterate", args)));
   }
 
-  /** Returns the result columns without executing the statement, like `Statement.columns` but using the transaction's schema. */
+  /**
+   * Returns the result columns without executing the statement, like `Statement.columns` but using the transaction's schema.
+   *
+   * @throws the same errors as `run`
+   * @example
+   * for (const { name, type } of await tx.prepare("SELECT * FROM city").columns()) console.log(name, type);
+   */
   columns(): Promise<ColumnDefinition[]> {
     const sql = `DESCRIBE ${this.source}`;
     return new TransactionStatement<ColumnDefinition>(sql, false, this.#execute, this.#calls).all();

@@ -50,7 +50,7 @@ export class Transaction {
   #isNesting = false;
   readonly #savepoints = new Savepoints((kind) => this.#step(kind, NO_BATCH));
 
-  /** Use `db.transaction` to create a `Transaction`. */
+  /** Use `db.transaction` to create a `Transaction`. @internal */
   constructor(shared: Shared, observed = shared.options.call.observed) {
     this.#shared = shared;
     this.#observed = observed;
@@ -61,7 +61,14 @@ export class Transaction {
     return this.#shared.steps.served;
   }
 
-  /** Creates a statement that can be executed repeatedly in this transaction. */
+  /**
+   * Creates a statement that can be executed repeatedly in this transaction.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if `sql` is not a string
+   * @example
+   * const insert = tx.prepare("INSERT INTO country (code) VALUES (?)");
+   * for (const code of codes) await insert.run(code);
+   */
   prepare<R extends object = Row>(sql: string): TransactionStatement<R> {
     const { options, calls } = this.#shared;
     const execute = (method: CallMethod, statement: StatementInput, raw: boolean) => {
@@ -75,7 +82,13 @@ export class Transaction {
     return tagOf(this);
   }
 
-  /** Executes a script atomically. The transaction continues even if the script fails. The result's `index` is 0. */
+  /**
+   * Executes a script atomically. The transaction continues even if the script fails. The result's `index` is 0.
+   *
+   * @throws the same errors as `TransactionStatement.run`
+   * @example
+   * await tx.exec("DELETE FROM street; DELETE FROM city");
+   */
   exec(sql: string, ...extra: readonly never[]): Promise<ExecResult> {
     return this.#shared.calls.track(() =>
       this.#observe("exec", [{ sql }], () => this.#exec(sql, extra)),
@@ -95,7 +108,13 @@ export class Transaction {
     return toExecResult(await this.#run(encodeScript(sql, client.requestLimits)), 0, options.call);
   }
 
-  /** Executes statements in one round trip, and returns a result for each. If one fails, none of them takes effect. */
+  /**
+   * Executes statements in one round trip, and returns a result for each. If one fails, none of them takes effect.
+   *
+   * @throws the same errors as `TransactionStatement.run`
+   * @example
+   * await tx.batch(codes.map((code) => ({ sql: "INSERT INTO country (code) VALUES (?)", args: [code] })));
+   */
   batch(
     statements: readonly StatementInput[],
     ...extra: readonly never[]
@@ -117,7 +136,20 @@ export class Transaction {
     return this.#run(encodeBatch(statements, this.#shared.client.requestLimits));
   }
 
-  /** Runs a nested transaction. If the function throws, its changes are rolled back and the outer transaction continues. */
+  /**
+   * Runs a nested transaction. If the function throws, its changes are rolled back and the outer transaction continues.
+   *
+   * @throws any error that the function throws
+   * @throws BalsaError INVALID_ARGUMENT if options are given or another nested transaction is open; TRANSACTION_ABORTED or
+   *   TRANSACTION_TIMEOUT if the outer transaction was rolled back
+   * @example
+   * try {
+   *   await tx.transaction(transfer);
+   * } catch (error) {
+   *   if (!(error instanceof SqlError)) throw error;
+   *   await tx.sql`INSERT INTO failed_transfer (reason) VALUES (${error.message})`.run();
+   * }
+   */
   transaction<T>(run: (tx: Transaction) => Promise<T>, ...extra: readonly never[]): Promise<T> {
     return this.#shared.calls.track(() =>
       this.#observe("transaction", [], (observed) => this.#nest(run, extra, observed)),
@@ -153,7 +185,7 @@ export class Transaction {
     }
   }
 
-  /** Runs the function and then closes this object to further calls. Only run-transaction.ts should call this method. */
+  /** Runs the function and then closes this object to further calls. @internal */
   async enter<T>(run: (tx: Transaction) => Promise<T>): Promise<T> {
     const { client, options } = this.#shared;
     const call = async (): Promise<T> => run(this);
