@@ -40,7 +40,7 @@ function rowsOf(leader: TestLeader) {
 }
 
 const WAYS: { [way: string]: (leader: TestLeader) => void } = {
-  alone: (leader) => expect(leader.run(CHANGE)).toMatchObject({ columns: [], changes: 0 }),
+  "on its own": (leader) => expect(leader.run(CHANGE)).toMatchObject({ columns: [], changes: 0 }),
   "in a script": (leader) =>
     expect(resultsOf(leader.script(`${CHANGE}; ${CHANGE}`))).toHaveLength(2),
   "with foreign keys off": (leader) => leader.exec(`PRAGMA foreign_keys = OFF; ${CHANGE}`),
@@ -53,7 +53,7 @@ const WAYS: { [way: string]: (leader: TestLeader) => void } = {
 };
 
 test.each(Object.keys(WAYS))(
-  "a change %s keeps rows, indexes, triggers and the sequence",
+  "ALTER COLUMN preserves rows, indexes, triggers and the sequence when it runs %s",
   (way) => {
     const leader = leaderWithSchema(SCHEMA);
     const before = rowsOf(leader);
@@ -70,7 +70,7 @@ test.each(Object.keys(WAYS))(
   },
 );
 
-test("with foreign keys off, a change does not need the unique index of a parent key", () => {
+test("with foreign keys off, ALTER COLUMN does not need the unique index on a parent key", () => {
   const index = "CREATE UNIQUE INDEX i ON p (k)";
   const leader =
     leaderWithSchema(`CREATE TABLE p (k, v); ${index}; CREATE TABLE c (k REFERENCES p (k));
@@ -81,7 +81,7 @@ test("with foreign keys off, a change does not need the unique index of a parent
   expect(leader.all("SELECT v FROM p JOIN c USING (k)")).toEqual([{ v: "1" }]);
 });
 
-test("rows keep their rowids and their old default, and last_insert_rowid() stays", () => {
+test("ALTER COLUMN preserves rowids, existing default values and last_insert_rowid()", () => {
   const leader = leaderWithSchema(SCHEMA);
   const before = rowsOf(leader);
   const script = `INSERT INTO log (rowid) VALUES (44); DELETE FROM log WHERE rowid = 44;
@@ -95,11 +95,14 @@ test.each([
   ["(k TEXT PRIMARY KEY) WITHOUT ROWID", "k INT PRIMARY KEY"],
   ["(k TEXT PRIMARY KEY)", "k INTEGER PRIMARY KEY"],
   ["(rowid ANY, k TEXT) STRICT", "k INTEGER"],
-])("values of a table %s are converted as by an insert into %s", (table, definition) => {
-  const leader = leaderWithSchema(`CREATE TABLE t ${table}; INSERT INTO t (k) VALUES ('12')`);
-  leader.run(`ALTER TABLE t ALTER COLUMN k TO ${definition}`);
-  expect(leader.all("SELECT k FROM t")).toEqual([{ k: 12 }]);
-});
+])(
+  "ALTER COLUMN on a table %s converts values as if they were inserted into %s",
+  (table, definition) => {
+    const leader = leaderWithSchema(`CREATE TABLE t ${table}; INSERT INTO t (k) VALUES ('12')`);
+    leader.run(`ALTER TABLE t ALTER COLUMN k TO ${definition}`);
+    expect(leader.all("SELECT k FROM t")).toEqual([{ k: 12 }]);
+  },
+);
 
 test.each([
   [
@@ -119,7 +122,7 @@ test.each([
   ["titles ALTER COLUMN title TO title", /not an ordinary table/],
   ["sqlite_sequence ALTER COLUMN seq TO seq text", /reserved for internal use/],
   ["'balsa_meta' ALTER COLUMN settings TO settings", /reserved/],
-])("ALTER TABLE %s fails, and changes nothing", (rest, message) => {
+])("ALTER TABLE %s fails and changes nothing", (rest, message) => {
   const leader = leaderWithSchema(SCHEMA);
   const state = () => [rowsOf(leader), leader.all("SELECT sql FROM sqlite_schema")];
   const before = state();

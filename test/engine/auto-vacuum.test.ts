@@ -1,4 +1,4 @@
-/** The auto_vacuum mode: fixed when the file is created, and without effect on the content of tables. */
+/** The auto_vacuum mode is fixed when the file is created and does not affect the content of tables. */
 
 import { statSync } from "node:fs";
 import Database from "better-sqlite3";
@@ -24,11 +24,14 @@ function busy(autoVacuum: keyof typeof MODES): TestLeader {
   return leader;
 }
 
-test.each(AUTO_VACUUM)("a new file has auto_vacuum %s, and PRAGMA returns it", (autoVacuum) => {
-  const leader = busy(autoVacuum);
-  const rows = readAll(openReader(leader.path), "PRAGMA auto_vacuum");
-  expect(rows).toStrictEqual([{ auto_vacuum: MODES[autoVacuum] }]);
-});
+test.each(AUTO_VACUUM)(
+  "a file created with auto_vacuum %s reports that mode through PRAGMA auto_vacuum",
+  (autoVacuum) => {
+    const leader = busy(autoVacuum);
+    const rows = readAll(openReader(leader.path), "PRAGMA auto_vacuum");
+    expect(rows).toStrictEqual([{ auto_vacuum: MODES[autoVacuum] }]);
+  },
+);
 
 test("an existing file keeps its auto_vacuum mode", () => {
   const path = freshPath();

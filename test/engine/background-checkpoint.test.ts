@@ -1,4 +1,4 @@
-/** Copying the WAL in the background, on real files. */
+/** Tests background checkpoints of the WAL on real files. */
 
 import { spawnSync } from "node:child_process";
 import {
@@ -20,7 +20,7 @@ import { identifyFiles, WalCopy } from "../../src/engine/writer/background-check
 import { PowerCut, type PowerCutOptions, type RewindOptions } from "../support/power-cut.ts";
 import { freshPath, openReader, TestLeader } from "./support/engine-harness.ts";
 
-/** A leader with a table, and a copier of its file. */
+/** Creates a leader with one table and a background checkpointer for its file. */
 function led() {
   const path = freshPath();
   const leader = new TestLeader({ path });
@@ -36,8 +36,8 @@ function led() {
   return { path, leader, copy, fill };
 }
 
-describe("a background copy of the WAL", () => {
-  it("SQLite has the fix of its data race between a checkpoint and a reset of the WAL", () => {
+describe("a background checkpoint", () => {
+  it("the bundled SQLite includes the fix for the data race between a checkpoint and a WAL reset", () => {
     const file = new Database(":memory:");
     const version = file.prepare("SELECT sqlite_version()").pluck().get() as string;
     const threads = file.prepare("SELECT sqlite_compileoption_used('THREADSAFE=0')").pluck().get();
@@ -47,7 +47,7 @@ describe("a background copy of the WAL", () => {
     expect(threads).toBe(0);
   });
 
-  it("a background copy works during a transaction of the writer, whose checkpoint copies the rest", () => {
+  it("a background copy runs while the writer has a transaction open, and the writer's checkpoint copies the rest", () => {
     const { leader, copy, fill } = led();
     fill(500);
     const { all } = leader.core.walSize();
@@ -83,7 +83,7 @@ describe("a background copy of the WAL", () => {
     expect(new Set(sizes.slice(1)).size).toBe(1);
   });
 
-  it("a background copy reports the pages that readers pin, and copies them later", () => {
+  it("a background copy reports the pages pinned by readers and copies them later", () => {
     const { leader, copy, fill, path } = led();
     fill(10);
     const reader = openReader(path);
@@ -99,7 +99,7 @@ describe("a background copy of the WAL", () => {
     expect(leader.core.checkpoint()).toMatchObject({ complete: true });
   });
 
-  it("a background copy does nothing during another checkpoint or an exclusive lock", () => {
+  it("a background copy leaves frames in the WAL until an open reader has closed", () => {
     const { leader, copy, fill, path } = led();
     fill(10);
     leader.core.checkpoint();
@@ -114,7 +114,7 @@ describe("a background copy of the WAL", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  it("a background copy does not count as a change by another program, and the file can be sealed", () => {
+  it("a background copy is not mistaken for a change by another program, and the file can still be sealed", () => {
     const { leader, copy, fill, path } = led();
     const seal = new FileSeal(path);
     seal.opened();
@@ -146,7 +146,7 @@ describe("a background copy of the WAL", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  it("a background copy does not open a file that replaced the writer's", () => {
+  it("a background copy refuses to open a file that has replaced the writer's file", () => {
     for (const suffix of ["", "-wal", "-shm"]) {
       const { copy, fill, path } = led();
       fill(10);
@@ -159,7 +159,7 @@ describe("a background copy of the WAL", () => {
     }
   });
 
-  it("each background copy of a damaged file fails with SQLite's reason", () => {
+  it("every background copy of a corrupt file fails with SQLite's error message", () => {
     const path = freshPath();
     writeFileSync(path, "no database".repeat(1_000));
     const copy = new WalCopy(path, identifyFiles(path));
@@ -167,7 +167,7 @@ describe("a background copy of the WAL", () => {
     copy.close();
   });
 
-  it("closing the background connection keeps the writer's locks on the file", {
+  it("closing the background connection does not release the writer's file locks", {
     tags: ["linux"],
   }, () => {
     const { copy, fill, path } = led();
@@ -210,7 +210,7 @@ describe("after a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     db.close();
   }
 
-  /** Result of the integrity check, and the number of rows. */
+  /** Returns the result of the integrity check and the number of rows. */
   function contentOf(path: string): string {
     const db = new Database(path);
     const check = db.pragma("integrity_check", { simple: true });
@@ -244,22 +244,22 @@ describe("after a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     const program = `db.exec("UPDATE t SET text = replace(text, 'x', 'yy') WHERE id % 3 = 0");
       copy.pass();`;
     for (const seed of [1, 2]) {
-      // As if the power went before the file was synced.
+      // Simulate a power cut before the file was synced.
       const options = { ignore: ["main.db"] };
       expect(cutAfter(program, options, { keep: 0.5, piece: "page", seed })).toBe("ok 100");
     }
   });
 
-  it("pages of a complete background copy survive a power cut after the writer's checkpoint", () => {
+  it("pages from a complete background copy survive a power cut after the writer's checkpoint", () => {
     const program = `insert("y");
       copy.pass();
       const [{ busy, log, checkpointed }] = db.pragma("wal_checkpoint(PASSIVE)");
       if (busy !== 0 || log !== checkpointed) throw new Error("not complete");`;
-    // The cut loses the whole WAL, so that only the database file counts.
+    // The power cut discards the whole WAL, so only the database file matters.
     expect(cutAfter(program, { ignore: ["*-wal"] }, { keep: 0 })).toBe("ok 200");
   });
 
-  it("pages of a partial background copy survive a power cut after the writer's checkpoint", () => {
+  it("pages from a partial background copy survive a power cut after the writer's checkpoint", () => {
     const program = `insert("y");
       copy.pass();
       insert("z");

@@ -1,4 +1,4 @@
-/** Invalid requests: each gets a specific error, and leaves no changes. */
+/** Each invalid request fails with a specific error and changes nothing. */
 
 import { describe, expect, test } from "vitest";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
@@ -22,16 +22,16 @@ function leaderWithTable(): TestLeader {
 
 describe("statements", () => {
   test.each<[string, StatementWithArgs, string, RegExp]>([
-    ["no SQL", { sql: "SELEC 1" }, "SQLITE_ERROR", /near "SELEC": syntax error/],
+    ["a syntax error", { sql: "SELEC 1" }, "SQLITE_ERROR", /near "SELEC": syntax error/],
     ["an unclosed quote", { sql: "SELECT 'x" }, "SQLITE_ERROR", /unrecognized token/],
     ["an unknown table", { sql: "INSERT INTO nosuch VALUES (1)" }, "SQLITE_ERROR", /no such table/],
     ["an unknown function", { sql: "SELECT nosuch(1)" }, "SQLITE_ERROR", /no such function/],
     ["a double-quoted string", { sql: 'SELECT "x"' }, "SQLITE_ERROR", /no such column/],
-    ["nothing", { sql: "" }, "INVALID_ARGUMENT", /the statement is empty/],
+    ["empty SQL", { sql: "" }, "INVALID_ARGUMENT", /the statement is empty/],
     ["only a comment", { sql: "-- hello" }, "INVALID_ARGUMENT", /has only comments/],
     ["only a semicolon", { sql: ";" }, "INVALID_ARGUMENT", /has only comments/],
     ["two statements", { sql: "SELECT 1; SELECT 2" }, "INVALID_ARGUMENT", /such as with exec\(\)/],
-    ["a NUL", { sql: "SELECT 1\0; DROP TABLE t" }, "INVALID_ARGUMENT", /NUL character/],
+    ["a NUL character", { sql: "SELECT 1\0; DROP TABLE t" }, "INVALID_ARGUMENT", /NUL character/],
     [
       "too few values",
       { sql: "SELECT ?, ?", args: [1] },
@@ -45,19 +45,19 @@ describe("statements", () => {
       /has 1 parameter, but 2 were given/,
     ],
     [
-      "values for none",
+      "values but no parameters",
       { sql: "SELECT 1", args: [1] },
       "INVALID_ARGUMENT",
       /has 0 parameters, but 1 was given/,
     ],
     [
-      "names for none",
+      "named values but no parameters",
       { sql: "SELECT 1", args: { a: 1 } },
       "INVALID_ARGUMENT",
       /named values were given/,
     ],
     [
-      "a missing name",
+      "no value for a named parameter",
       { sql: "SELECT :a, @b", args: { a: 1 } },
       "INVALID_ARGUMENT",
       /no value for the parameter b/,
@@ -69,19 +69,19 @@ describe("statements", () => {
       /differ only in their prefix/,
     ],
     [
-      "names for values",
+      "named values for positional parameters",
       { sql: "SELECT ?", args: { a: 1 } },
       "INVALID_ARGUMENT",
       /unnamed parameters/,
     ],
     [
-      "a missing __proto__",
+      "no value for the parameter __proto__",
       { sql: "SELECT :__proto__", args: { a: 1 } },
       "INVALID_ARGUMENT",
       /__proto__/,
     ],
     [
-      "a unique key twice",
+      "a duplicate unique key",
       { sql: "INSERT INTO t(a) VALUES (1), (1)" },
       "SQLITE_CONSTRAINT_UNIQUE",
       /t\.a/,
@@ -98,9 +98,24 @@ describe("statements", () => {
       "SQLITE_ERROR",
       /overflow/,
     ],
-    ["a text as rowid", { sql: "INSERT INTO t(id) VALUES ('x')" }, "SQLITE_MISMATCH", /mismatch/],
-    ["a huge blob from within", { sql: "SELECT zeroblob(2000000000)" }, "SQLITE_TOOBIG", /too big/],
-    ["too deep", { sql: `SELECT ${"1+".repeat(1500)}1` }, "SQLITE_ERROR", /too large/],
+    [
+      "a text value as the rowid",
+      { sql: "INSERT INTO t(id) VALUES ('x')" },
+      "SQLITE_MISMATCH",
+      /mismatch/,
+    ],
+    [
+      "a function that creates an oversized blob",
+      { sql: "SELECT zeroblob(2000000000)" },
+      "SQLITE_TOOBIG",
+      /too big/,
+    ],
+    [
+      "an expression that is nested too deeply",
+      { sql: `SELECT ${"1+".repeat(1500)}1` },
+      "SQLITE_ERROR",
+      /too large/,
+    ],
     ["BEGIN", { sql: "BEGIN" }, "REFUSED", /each batch or script/],
     ["BEGIN after a comment", { sql: "/* x */ begin immediate" }, "REFUSED", /BEGIN/],
     ["COMMIT", { sql: "COMMIT" }, "REFUSED", /COMMIT is not allowed/],
@@ -112,23 +127,31 @@ describe("statements", () => {
     ["DETACH", { sql: "DETACH x" }, "REFUSED", /DETACH/],
     ["VACUUM", { sql: "VACUUM" }, "REFUSED", /VACUUM/],
     ["VACUUM INTO", { sql: "VACUUM INTO 'x.db'" }, "REFUSED", /VACUUM/],
-    ["PRAGMA in brackets", { sql: "PRAGMA main.query_only(ON)" }, "REFUSED", /always read-only/],
+    [
+      "a PRAGMA value in parentheses",
+      { sql: "PRAGMA main.query_only(ON)" },
+      "REFUSED",
+      /always read-only/,
+    ],
     ["PRAGMA foreign_keys", { sql: "PRAGMA foreign_keys=maybe" }, "REFUSED", /ON and OFF/],
     ["PRAGMA writable_schema", { sql: "PRAGMA writable_schema=1" }, "REFUSED", /only one node/],
     ["an unknown PRAGMA", { sql: "PRAGMA nosuch = 1" }, "REFUSED", /PRAGMA nosuch/],
-  ])("%s", (_what, statement, code, message) => {
-    const leader = leaderWithTable();
-    const { sql, args } = statement;
-    const failure = leader.fail(sql, args ?? []);
-    expect(failure).toMatchObject({ code, outcome: "not-applied", statementIndex: 0 });
-    expect(failure.message).toMatch(message);
-    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
-    expect(leader.log).toHaveLength(1);
-    // The transaction still works.
-    expect(leader.run("INSERT INTO t(a) VALUES (1)").changes).toBe(1);
-  });
+  ])(
+    "a request with %s fails with a specific error and changes nothing",
+    (_what, statement, code, message) => {
+      const leader = leaderWithTable();
+      const { sql, args } = statement;
+      const failure = leader.fail(sql, args ?? []);
+      expect(failure).toMatchObject({ code, outcome: "not-applied", statementIndex: 0 });
+      expect(failure.message).toMatch(message);
+      expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+      expect(leader.log).toHaveLength(1);
+      // The transaction still works.
+      expect(leader.run("INSERT INTO t(a) VALUES (1)").changes).toBe(1);
+    },
+  );
 
-  test("a script with a single BEGIN or COMMIT is refused and changes nothing", () => {
+  test("a script with an unmatched BEGIN, COMMIT or ROLLBACK is rejected and changes nothing", () => {
     const leader = leaderWithTable();
     for (const word of ["BEGIN", "COMMIT", "ROLLBACK"]) {
       const failure = failureOf(leader.script(`INSERT INTO t(a) VALUES (5); ${word}; SELECT 1`));
@@ -155,7 +178,7 @@ describe("statements", () => {
     expect(failureOf(leader.batch([{ sql: "VACUUM" }]))).toMatchObject(at(0, "REFUSED"));
   });
 
-  test("parameters of every style are bound, and keep their types", () => {
+  test("parameters of every style are bound and keep their types", () => {
     const leader = leaderWithTable();
     const kinds = "typeof(?1) AS a, typeof(?2) AS b, ?1 AS c";
     expect(leader.all(`SELECT ${kinds}`, [1, 1.5])).toStrictEqual([
@@ -203,7 +226,7 @@ describe("limits", () => {
     }
   });
 
-  test("an empty batch, a script with parameters and invalid bytes are refused", () => {
+  test("an empty batch, a script with parameters and a malformed request are all rejected", () => {
     const leader = leaderWithTable();
     expect(failureOf(leader.batch([])).code).toBe("INVALID_ARGUMENT");
     const script = Buffer.concat([
@@ -214,7 +237,7 @@ describe("limits", () => {
     expect(failureOf(leader.execute(Buffer.from([0xff]))).code).toBe("PROTOCOL");
   });
 
-  test("a write whose rows exceed resultBytes is undone", () => {
+  test("a write is rolled back if the rows it returns exceed resultBytes", () => {
     const limits = { ...DEFAULT_LIMITS, resultBytes: 1000 };
     const leader = new TestLeader({ limits });
     leader.exec("CREATE TABLE t (a)");
@@ -235,7 +258,7 @@ describe("limits", () => {
   });
 });
 
-test("a write that changes no row is logged, because an ignored row advances AUTOINCREMENT", () => {
+test("a write that changes no rows is still logged, because an ignored row advances AUTOINCREMENT", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE)");
   expect(leader.batch([{ sql: "DELETE FROM t WHERE a = 99" }]).kind).toBe("proposal");
@@ -257,7 +280,7 @@ describe("a reader", () => {
     ["SELECT load_extension('x')", "REFUSED", /load_extension/],
     ["SELECT * FROM nosuch", "SQLITE_ERROR", /no such table/],
     ["SELECT 1; SELECT 2", "INVALID_ARGUMENT", /more than one/],
-  ])("a reader refuses %s", (sql, code, message) => {
+  ])("a reader rejects %s", (sql, code, message) => {
     const leader = leaderWithTable();
     leader.commit();
     const reader = openReader(leader.path);
@@ -267,7 +290,7 @@ describe("a reader", () => {
     expect(reader.start(encodeStatement({ sql: "SELECT 1" })).done).toBe(true);
   });
 
-  test("a reader returns facts about its node: PRAGMA, EXPLAIN, dbstat, the clock", () => {
+  test("a reader can run node-specific queries that use PRAGMA, EXPLAIN, dbstat or the clock", () => {
     const leader = leaderWithTable();
     leader.commit();
     const reader = openReader(leader.path);
@@ -285,7 +308,7 @@ describe("a reader", () => {
   });
 });
 
-test("NULL, an empty text and an empty blob stay different", () => {
+test("NULL, an empty string and an empty blob remain distinct", () => {
   const leader = leaderWithTable();
   const outcome = leader.batch([
     { sql: "SELECT ? AS a, ? AS b, ? AS c", args: [null, "", new Uint8Array()] },

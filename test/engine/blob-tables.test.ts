@@ -1,4 +1,4 @@
-/** The tables of blobs, by their SQL statements, on a leader and followers. */
+/** Runs the SQL statements for the blob tables on a leader and its followers. */
 
 import { beforeEach, describe, expect, test } from "vitest";
 import {
@@ -52,14 +52,14 @@ function stored(name = "a"): number {
   return content;
 }
 
-describe("a content", () => {
-  test("a blob's content is published once, and never after it was discarded", () => {
+describe("blob content", () => {
+  test("a blob's content can be published only once, and not after it has been discarded", () => {
     const content = stored();
     expect(publish(content, "b")).toBeUndefined();
     const other = begin();
     expect(discard(other)).toBe(1);
     expect(publish(other)).toBeUndefined();
-    // Content that was published cannot be discarded.
+    // Published content cannot be discarded.
     expect(discard(content)).toBe(0);
     expect(leader.all("SELECT name, content FROM db_blob")).toEqual([{ name: "a", content }]);
     expectAgreement(leader);
@@ -79,7 +79,7 @@ describe("a content", () => {
     expectAgreement(leader);
   });
 
-  test("the content of a replaced or deleted blob is removed in steps after a minute", () => {
+  test("the content of a replaced or deleted blob is removed incrementally after one minute", () => {
     const [replaced, deleted, kept] = [stored("a"), stored("b"), stored("c")];
     const heir = begin();
     const id = leader.all("SELECT id FROM db_blob WHERE name = 'a'")[0]?.["id"];
@@ -99,7 +99,7 @@ describe("a content", () => {
     expectAgreement(leader);
   });
 
-  test("a blob that UPDATE OR REPLACE displaces is removed, and one that UPDATE OR IGNORE spares is not", () => {
+  test("a blob displaced by UPDATE OR REPLACE is removed, but the target of UPDATE OR IGNORE is kept", () => {
     const [displaced] = [stored("a"), stored("b"), stored("c")];
     leader.run("UPDATE OR REPLACE db_blob SET name = 'a' WHERE name = 'b'");
     leader.run("UPDATE OR IGNORE db_blob SET name = 'c' WHERE name = 'a'");
@@ -117,12 +117,12 @@ describe("a content", () => {
     pass(1);
     expect(remove(content)).toEqual([1, 1, 1]);
     expect(states()).toEqual([]);
-    // Its id is never reused, so that a late reader cannot get other content.
+    // The id is never reused, so a late reader cannot receive another blob's content.
     expect(begin()).toBeGreaterThan(content);
     expectAgreement(leader);
   });
 
-  test("content that is due for removal is found by an index", () => {
+  test("the query for content that is due for removal uses an index", () => {
     stored("kept");
     const content = begin();
     discard(content);
@@ -135,7 +135,7 @@ describe("a content", () => {
   });
 });
 
-test("a small blob is one value in the view, a large one is not", () => {
+test("the view returns a small blob as a single value and a large blob as NULL", () => {
   stored();
   stored("large");
   leader.run("UPDATE db_blob SET size = 7000000 WHERE name = 'large'");

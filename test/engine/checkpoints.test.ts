@@ -1,4 +1,4 @@
-/** When the writer checkpoints, with and without a background checkpointer. Fake engine and checkpointer. */
+/** Tests when the writer checkpoints, with and without a background checkpointer. The engine and the checkpointer are fakes. */
 
 import { describe, expect, test } from "vitest";
 import { EngineFault } from "../../src/engine/engine-fault.ts";
@@ -18,7 +18,7 @@ class FakeCopier implements Copier {
   heldPages = 0;
   begun = 0;
   waited = 0;
-  /** The result of `wait`. */
+  /** Supplies the return value of `wait`. */
   onWait: () => boolean = () => false;
 
   begin(): void {
@@ -40,7 +40,7 @@ class Bench {
   nowMs = 0;
   all = 0;
   uncopied = 0;
-  /** Bytes that a reader keeps every checkpoint from copying. */
+  /** Number of bytes that no checkpoint can copy because a reader has pinned them. */
   held = 0;
   attempts = 0;
   readonly events: string[] = [];
@@ -86,14 +86,14 @@ class Bench {
     else this.events.push(`failed: ${Buffer.from(payload).toString()}`);
   }
 
-  /** Commits pages of this size. */
+  /** Commits this many MiB to the WAL. */
   write(mib: number): void {
     this.all += mib * MIB;
     this.uncopied += mib * MIB;
     this.checkpoints.ifDue();
   }
 
-  /** Ends the background pass with this much left to copy. */
+  /** Finishes the background pass, leaving `leftMib` uncopied. */
   passEnds(leftMib: number): void {
     if (this.copier === null) throw new Error("no copier");
     this.uncopied = leftMib * MIB;
@@ -107,7 +107,7 @@ class Bench {
 }
 
 describe("a writer without a background checkpointer", () => {
-  test("the writer checkpoints at the maximum size of the WAL, or at an eighth of it after two seconds", () => {
+  test("the writer checkpoints when the WAL reaches its size limit, or an eighth of the limit after two seconds", () => {
     const bench = new Bench(null);
     bench.nowMs = 1_900;
     bench.write(63);
@@ -134,7 +134,7 @@ describe("a writer without a background checkpointer", () => {
     bench.held = 64 * MIB;
     bench.write(64);
     expect(bench.events).toEqual(["pinned 64 own"]);
-    // Two more attempts a moment later: a short query is waited for.
+    // The writer retries twice shortly afterwards, in case the query is a short one.
     expect(bench.attempts).toBe(3);
     bench.write(31);
     expect(bench.attempts).toBe(3);
@@ -150,7 +150,7 @@ describe("a writer with a background checkpointer", () => {
     return { copier, bench: new Bench(copier) };
   };
 
-  test("the writer continues while the WAL is copied in the background", () => {
+  test("the writer keeps writing while the WAL is copied in the background", () => {
     const { bench, copier } = make();
     bench.write(3.9);
     expect(copier.begun).toBe(0);
@@ -163,7 +163,7 @@ describe("a writer with a background checkpointer", () => {
     expect(copier.begun).toBe(1);
     bench.write(0.1);
     expect(copier.begun).toBe(2);
-    // The end of a background copy is not reported.
+    // The writer does not report that a background copy has finished.
     bench.passEnds(0);
     bench.write(0);
     expect([bench.events, bench.attempts]).toEqual([[], 0]);
@@ -186,7 +186,7 @@ describe("a writer with a background checkpointer", () => {
     bench.nowMs += 60_000;
     bench.write(0);
     expect([copier.begun, bench.attempts]).toEqual([2, 1]);
-    // Passes from before it was due do not make it so.
+    // Passes that ran before the checkpoint was due do not count.
     bench.nowMs -= 60_000;
     for (let time = 0; time < 5; time += 1) {
       bench.write(4);
@@ -198,7 +198,7 @@ describe("a writer with a background checkpointer", () => {
     expect([copier.begun, bench.attempts]).toEqual([8, 1]);
   });
 
-  test("the writer checkpoints after two background passes if it writes as fast as they copy", () => {
+  test("the writer checkpoints after two background passes if they cannot catch up with its writes", () => {
     const { bench, copier } = make();
     let passes = 0;
     while (bench.attempts === 0) {
@@ -210,7 +210,7 @@ describe("a writer with a background checkpointer", () => {
     expect(bench.events).toEqual(["checkpointed own"]);
   });
 
-  test("the next checkpoint is due by the size of the WAL since its reset, even if a reader delayed the reset", () => {
+  test("the next checkpoint is scheduled by the WAL's growth since its last reset, even if a reader delayed the reset", () => {
     const { bench, copier } = make();
     bench.nowMs = 2_000;
     bench.write(8);
@@ -218,7 +218,7 @@ describe("a writer with a background checkpointer", () => {
     bench.write(0);
     expect(bench.attempts).toBe(1);
     bench.nowMs += 2_000;
-    // The WAL was not restarted, so that it still holds all old frames.
+    // The WAL was not reset, so it still holds all the old frames.
     bench.write(1);
     expect(bench.attempts).toBe(1);
     bench.restart();
@@ -231,7 +231,7 @@ describe("a writer with a background checkpointer", () => {
     expect(copier.begun).toBe(2);
   });
 
-  test("the writer waits for the background copy only at the maximum size of the WAL", () => {
+  test("the writer waits for the background copy only when the WAL reaches its size limit", () => {
     const { bench, copier } = make();
     bench.write(4);
     bench.write(59.9);
@@ -244,13 +244,13 @@ describe("a writer with a background checkpointer", () => {
     expect([copier.waited, bench.events]).toEqual([1, ["checkpointed own"]]);
   });
 
-  test("the writer fails if the background copy does not end", () => {
+  test("the writer fails if the background copy never finishes", () => {
     const { bench } = make();
     bench.write(4);
     expect(() => bench.write(60)).toThrow(EngineFault);
   });
 
-  test("after a failed background copy the writer copies the WAL itself for a minute, and reports the first failure", () => {
+  test("after a background copy fails, the writer copies the WAL itself for a minute and reports only the first failure", () => {
     const { bench, copier } = make();
     const fail = (): void => {
       Object.assign(copier, { state: "failed", reason: "disk I/O error" });
@@ -275,7 +275,7 @@ describe("a writer with a background checkpointer", () => {
     expect(copier.begun).toBe(2);
   });
 
-  test("an idle writer starts a background copy first, and answers that the checkpoint shall be requested again", () => {
+  test("an idle writer responds to a checkpoint request by starting a background copy and asking the node to retry", () => {
     const { bench, copier } = make();
     bench.write(3);
     bench.checkpoints.request(REQUESTED);
@@ -288,7 +288,7 @@ describe("a writer with a background checkpointer", () => {
     expect(copier.begun).toBe(1);
   });
 
-  test("a checkpoint reports what readers pin, instead of repeating the background copy", () => {
+  test("a checkpoint reports the bytes pinned by readers instead of repeating the background copy", () => {
     const { bench, copier } = make();
     bench.held = 5 * WAL_FRAME_BYTES * 256;
     bench.write(bench.held / MIB);

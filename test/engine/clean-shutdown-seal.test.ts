@@ -1,4 +1,4 @@
-/** Detecting changes of the database file by other programs, also after a crash at any step. */
+/** Tests that changes made to the database file by other programs are detected, even after a crash at any step. */
 
 import { execFileSync } from "node:child_process";
 import {
@@ -28,7 +28,7 @@ interface Closed {
   readonly leader: TestLeader;
 }
 
-/** A database that a writer has closed in order. */
+/** Creates a database that its writer has closed cleanly. */
 function closed(): Closed {
   const path = freshPath();
   const seal = new FileSeal(path);
@@ -51,7 +51,7 @@ function run(path: string, sql: string): void {
 const lookAt = (path: string) => new FileSeal(path).check();
 
 describe("a sealed file", () => {
-  it("a file that was not changed is intact", () => {
+  it("a sealed file is reported as intact until it is modified", () => {
     const { path, leader } = closed();
     expect(lookAt(path)).toEqual({ kind: "intact" });
     run(path, "UPDATE t SET n = 2");
@@ -59,7 +59,7 @@ describe("a sealed file", () => {
     expect(lookAt(path)).toMatchObject({ kind: "changed", state });
   });
 
-  it("reading, copying with times, linking and chmod do not change a file", () => {
+  it("the seal survives reads, hard links, chmod and copies that preserve timestamps", () => {
     const { path } = closed();
     for (const readonly of [true, false]) {
       const file = new Database(path, { readonly });
@@ -74,18 +74,18 @@ describe("a sealed file", () => {
     expect(lookAt(path)).toEqual({ kind: "intact" });
   });
 
-  it("a write within the same tick of the clock as the shutdown is detected", () => {
+  it("a write in the same clock tick as the shutdown is detected", () => {
     const beganMs = Date.now();
     const times = [1, 2, 3].map(() => statSync(closed().path).mtimeMs);
     for (const time of times) expect(time).toBeLessThan(beganMs - 1_000);
     expect(new Set(times).size).toBe(3);
     const { path } = closed();
-    // The content is the same, so that only the time differs.
+    // Write the same content, so that only the modification time differs.
     writeFileSync(path, readFileSync(path));
     expect(lookAt(path)).toMatchObject({ kind: "changed", what: expect.stringContaining("last") });
   });
 
-  it("a write through a link, by a killed program or by a running one is detected", () => {
+  it("a write is detected whether it goes through a hard link or is still in the WAL", () => {
     const linked = closed().path;
     linkSync(linked, `${linked}.link`);
     run(`${linked}.link`, "UPDATE t SET n = 2");
@@ -98,7 +98,7 @@ describe("a sealed file", () => {
     open.close();
   });
 
-  it("VACUUM, a file of another node, an older file and a missing file are detected", () => {
+  it("a sealed file that is vacuumed, replaced by another node's file or missing is reported as changed", () => {
     const vacuumed = closed().path;
     run(vacuumed, "VACUUM");
     expect(lookAt(vacuumed).kind).toBe("changed");
@@ -115,7 +115,7 @@ describe("a sealed file", () => {
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
-  it("a changed file stays marked over restarts until it is accepted", () => {
+  it("a changed file stays marked as changed across restarts until the change is accepted", () => {
     const { path, leader } = closed();
     run(path, "UPDATE t SET n = 2");
     const { state } = leader.core;
@@ -129,7 +129,7 @@ describe("a sealed file", () => {
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
-  it("a seal that is incomplete or of a later version is reported, and otherwise ignored", () => {
+  it("a seal that is incomplete or has a newer version is reported but otherwise ignored", () => {
     for (const text of ["", '{"version":1,"by', '{"version":1}', '{"version":2}', "null"]) {
       const { path } = closed();
       writeFileSync(`${path}.seal`, text);
@@ -139,7 +139,7 @@ describe("a sealed file", () => {
     }
   });
 
-  it("a file counts as changed even if its mark is incomplete or of a later version", () => {
+  it("a file counts as changed even if its marker is incomplete or has a newer version", () => {
     for (const text of ["", '{"version":1,"wh', '{"version":2,"what":7}', "null"]) {
       const { path, leader } = closed();
       writeFileSync(`${path}.changed`, text);
@@ -151,7 +151,7 @@ describe("a sealed file", () => {
   });
 });
 
-/** A database that a writer has open. */
+/** Creates a database that a writer still has open. */
 function begun(): Closed {
   const path = freshPath();
   const seal = new FileSeal(path);
@@ -163,14 +163,14 @@ function begun(): Closed {
 }
 
 describe("closing", () => {
-  it("closing does not seal a file that another program has written to", () => {
+  it("the writer does not seal a file that another program has written to", () => {
     const { path, seal, leader } = begun();
     run(path, "INSERT INTO t VALUES (7)");
     expect(() => seal.close(leader.core)).toThrow(FileChanged);
     expect(readdirSync(dirname(path))).not.toContain("main.db.seal");
   });
 
-  it("closing detects a write after its last check", () => {
+  it("the writer detects an external write made after its last check, and leaves the file unsealed", () => {
     const { path, seal, leader } = begun();
     const { core } = leader;
     const engine = {
@@ -186,7 +186,7 @@ describe("closing", () => {
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
-  it("closing detects that the file was replaced", () => {
+  it("the writer detects on closing that the file has been replaced", () => {
     const { path, seal, leader } = begun();
     copyFileSync(path, `${path}.other`);
     renameSync(`${path}.other`, path);
@@ -196,7 +196,7 @@ describe("closing", () => {
     expect(() => seal.checkSameFile()).toThrow("it was removed");
   });
 
-  it("closing does not seal a file while a reader pins the WAL", () => {
+  it("the writer does not seal a file while a reader pins the WAL", () => {
     const { path, seal, leader } = begun();
     const file = new Database(path, { readonly: true });
     file.exec("BEGIN");
@@ -208,15 +208,15 @@ describe("closing", () => {
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
-  it("closing on a full disk leaves no incomplete seal", () => {
+  it("closing the database on a full disk does not leave an incomplete seal", () => {
     const { path, seal, leader } = begun();
-    // Where the seal is to be written nothing can be.
+    // Block the path that the seal would be written to.
     mkdirSync(`${path}.seal.new`);
     expect(seal.close(leader.core)).not.toBeNull();
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
-  it("on a full disk a changed file is marked by an empty file", () => {
+  it("on a full disk, a change is recorded with an empty marker file", () => {
     const { path, seal, leader } = begun();
     mkdirSync(`${path}.changed.new`);
     seal.note("somebody wrote", leader.core.state);
@@ -230,7 +230,7 @@ describe("a crash before any step", () => {
   const writing = ["sync .seal", "name .seal", "sync the name of .seal"];
 
   it.each([...closing, ...writing])(
-    "a crash during closing neither hides nor invents a change: %s",
+    "a crash during closing neither hides a change nor reports a false one (step: %s)",
     (at) => {
       const { path, seal, leader } = begun();
       let isOver = false;
@@ -238,7 +238,7 @@ describe("a crash before any step", () => {
         isOver ||= step === at;
         if (isOver) throw new Error("crash");
       };
-      // A failed write is an answer, not an error: a crash in the midst of it is the same.
+      // A failed write is returned rather than thrown, and so is a simulated crash during the write.
       try {
         seal.close(leader.core);
       } catch (error) {
@@ -254,7 +254,7 @@ describe("a crash before any step", () => {
   );
 
   it.each(["remove .seal", "sync the removal of .seal"])(
-    "a crash during the removal of the seal leaves the file intact or unsealed: %s",
+    "a crash while the seal is being removed leaves the file intact or unsealed (step: %s)",
     (at) => {
       const { path } = closed();
       const seal = new FileSeal(path);
@@ -262,13 +262,13 @@ describe("a crash before any step", () => {
         if (step === at) throw new Error("crash");
       };
       expect(() => seal.break()).toThrow("crash");
-      // Nothing was written yet: either is true.
+      // Nothing has been written yet, so both states are correct.
       expect(lookAt(path).kind).toBe(at === "remove .seal" ? "intact" : "unsealed");
     },
   );
 
   it.each(["sync .changed", "name .changed", "sync the name of .changed"])(
-    "a crash while a change is recorded does not hide it: %s",
+    "a change is still detected after a crash while it was being recorded (step: %s)",
     (at) => {
       const { path } = closed();
       run(path, "INSERT INTO t VALUES (7)");
@@ -282,7 +282,7 @@ describe("a crash before any step", () => {
   );
 
   it.each(["remove .changed", "sync the removal of .changed", "remove .seal"])(
-    "a crash while a file is accepted leaves it changed: %s",
+    "a file stays marked as changed after a crash while the change was being accepted (step: %s)",
     (at) => {
       const { path } = closed();
       run(path, "INSERT INTO t VALUES (7)");
@@ -335,7 +335,7 @@ describe("an open database", () => {
     }
   });
 
-  it("the writer stops when the file is emptied", () => {
+  it("the writer stops when the file is truncated to zero bytes", () => {
     const { leader, path } = led();
     const seal = new FileSeal(path);
     seal.opened();
@@ -352,7 +352,7 @@ describe("an open database", () => {
       leader.core.detectChange();
       rmSync(path + suffix);
       expect(() => leader.core.detectChange()).toThrow(FileChanged);
-      // A reader makes another, which the writer does not write to, or cannot open the file.
+      // A reader either creates a new file, which the writer does not write to, or fails to open the database.
       try {
         openReader(path).close();
       } catch (error) {
@@ -362,7 +362,7 @@ describe("an open database", () => {
     }
   });
 
-  it("the writer continues after its own commits, and beside readers and backups", async () => {
+  it("the writer does not mistake its own commits, readers or backups for external changes", async () => {
     const { leader, path } = led();
     const reader = openReader(path);
     reader.hold();

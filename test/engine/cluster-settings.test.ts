@@ -1,4 +1,4 @@
-/** Settings of the cluster: log entries with the same effect on the leader, followers and readers, and after a restart. */
+/** Cluster settings are log entries. They have the same effect on the leader, followers and readers, and survive a restart. */
 
 import { expect, test } from "vitest";
 import { BATCH } from "../../src/wire/generated/tags.ts";
@@ -41,24 +41,24 @@ test("foreign keys can be turned off and on for the whole cluster", () => {
   leader.set(...KEYS_ON);
   expect(leader.fail(ORPHAN).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
   leader.commit();
-  // Applied one by one, all at once, and in two parts.
+  // Apply the entries in batches of different sizes.
   for (const size of [1, 100, 2, 3]) expect(count(leader.follower(() => size))).toEqual({ n: 1 });
 });
 
-test("a setting is a log entry of its own, between transactions", () => {
+test("a setting gets its own log entry, between transactions", () => {
   const leader = family();
   leader.set(...KEYS_OFF);
   const command = decodeCommand(leader.log.at(-1)?.payload ?? new Uint8Array(0));
   const setting = { name: "foreign_keys", value: "off" };
   expect(command.action).toStrictEqual({ kind: "setting", setting });
-  // SQLite has committed the writes before it, but not the setting yet.
+  // SQLite has committed the earlier writes, but has not committed the setting yet.
   expect(leader.core.state.appliedIndex).toBe(1);
   expect(leader.core.state.settings.foreignKeys).toBe(true);
   leader.commit();
   expect(leader.core.state.settings.foreignKeys).toBe(false);
 });
 
-test("a setting that was not committed is lost with its leader", () => {
+test("an uncommitted setting is lost when the leader fails", () => {
   const leader = family();
   leader.set(...KEYS_OFF);
   leader.core.close();
@@ -81,7 +81,7 @@ test("the next writer reads the settings from the file", () => {
   expect(leader.all("PRAGMA recursive_triggers")).toStrictEqual([{ recursive_triggers: 1 }]);
 });
 
-test("by default a trigger can update its own table, and REPLACE fires no delete trigger", () => {
+test("by default, a trigger can update its own table and REPLACE does not fire delete triggers", () => {
   const leader = new TestLeader();
   leader.exec(`
     CREATE TABLE t (id INTEGER PRIMARY KEY, v, edits DEFAULT 0);
@@ -97,7 +97,7 @@ test("by default a trigger can update its own table, and REPLACE fires no delete
   ]);
 });
 
-test("the setting recursive_triggers decides whether triggers recurse", () => {
+test("the recursive_triggers setting controls whether triggers recurse", () => {
   const leader = new TestLeader();
   leader.exec(`
     CREATE TABLE t (n);
@@ -113,7 +113,7 @@ test("the setting recursive_triggers decides whether triggers recurse", () => {
   expect(readAll(reader, "SELECT count(*) AS n FROM t")).toStrictEqual([{ n: 5 }]);
 });
 
-test("a reader returns the cluster's setting, also if it was opened before the change, and in a snapshot", () => {
+test("a reader that was opened before a setting changed sees the new value once it releases its snapshot", () => {
   const leader = family();
   leader.commit();
   const reader = openReader(leader.path);
@@ -131,7 +131,7 @@ test("a reader returns the cluster's setting, also if it was opened before the c
 });
 
 test.each(["PRAGMA foreign_keys = of", "PRAGMA foreign_keys = 2", "PRAGMA foreign_keys = -1"])(
-  "%s is refused, because SQLite would treat it as OFF",
+  "%s is rejected because SQLite would treat it as OFF",
   (sql) => {
     const leader = family();
     expect(leader.fail(sql)).toMatchObject({
@@ -141,20 +141,20 @@ test.each(["PRAGMA foreign_keys = of", "PRAGMA foreign_keys = 2", "PRAGMA foreig
   },
 );
 
-test("EXPLAIN of a PRAGMA that changes a setting is refused, because SQLite applies it", () => {
+test("EXPLAIN is rejected for a PRAGMA that changes a setting, because SQLite would apply the change", () => {
   const leader = family();
   leader.commit();
   expect(leader.fail(`EXPLAIN ${OFF}`)).toMatchObject({ code: "REFUSED" });
   expect(leader.all("PRAGMA foreign_keys")).toStrictEqual([{ foreign_keys: 1 }]);
 });
 
-test("a setting that has the value already needs no log entry", () => {
+test("assigning a setting its current value does not create a log entry", () => {
   const leader = family();
   expect(leader.batch([{ sql: ON }]).kind).toBe("answer");
   expect(leader.log).toHaveLength(1);
 });
 
-test("a node stops at an unknown setting, and keeps the entries before it", () => {
+test("a node stops at an unknown setting and keeps the entries before it", () => {
   const leader = family();
   leader.run("INSERT INTO parent VALUES (1)");
   leader.set(...KEYS_OFF);
@@ -178,7 +178,7 @@ test("a node stops at an unknown setting, and keeps the entries before it", () =
   });
 });
 
-test("a node stops at a log entry of an unknown version", () => {
+test("a node stops at a log entry with an unknown version", () => {
   const leader = family();
   const payload = Buffer.from(leader.log[0]?.payload ?? []);
   // The version is field 1, which comes first.
@@ -225,7 +225,7 @@ test("user_version and application_id are rolled back with their statement, save
   }
 });
 
-test("a writer with another engine version executes nothing, but applies entries and can set the version", () => {
+test("a writer with a different engine version rejects requests, but applies entries and can change the version", () => {
   const leader = family();
   leader.set("engine_version", "engine 1");
   leader.run("INSERT INTO parent VALUES (1)");
@@ -248,7 +248,7 @@ test("a writer with another engine version executes nothing, but applies entries
   expect(follower.state.settings.engineVersion).toBe("engine 2");
 });
 
-test("a node stops at an unknown value inside a batch, and skips an unknown optional field", () => {
+test("a node stops at an unknown enum value in a batch, but skips an unknown optional field", () => {
   const leader = family();
   leader.run("INSERT INTO parent VALUES (1)");
   const entry = leader.log.at(-1)!;

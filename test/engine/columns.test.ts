@@ -1,4 +1,4 @@
-/** Declared types in results, and DESCRIBE, compared with better-sqlite3. */
+/** Compares the declared types in results, and the output of DESCRIBE, with better-sqlite3. */
 
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
@@ -48,13 +48,13 @@ const WITHOUT_ROWS = [
   "PRAGMA foreign_keys = OFF",
 ];
 
-test.each(WITH_ROWS)("the result of %s has SQLite's declared types", (sql) => {
+test.each(WITH_ROWS)("the result of %s has the same declared types as in SQLite", (sql) => {
   const leader = leaderWithSchema(SCHEMA);
   expect(leader.run(sql).types).toEqual(columnsInSqlite(sql).map(({ type }) => type));
   expectSameOnFollowers(leader);
 });
 
-test("a write that is sent again gets the declared types with its stored result", () => {
+test("the stored result of a retried write includes the declared types", () => {
   const leader = leaderWithSchema(SCHEMA);
   const request = { session: leader.openSession(), sequence: 1 };
   const send = () => leader.run("INSERT INTO t (at) VALUES (2) RETURNING id, at", [], request);
@@ -64,24 +64,32 @@ test("a write that is sent again gets the declared types with its stored result"
   expect(send()).toEqual({ ...first, types: ["INTEGER", "DATETIME"] });
 });
 
-test.each([true, false])("types follow a change of the schema (held snapshot: %s)", (isHeld) => {
-  const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT)");
-  const reader = openReader(leader.path);
-  const sql = "SELECT a FROM t WHERE id = 1";
-  const types = () => {
-    if (isHeld) reader.hold();
-    const [read] = decodeChunkTypes(reader.start(encodeStatement({ sql })).bytes);
-    const described = readAll(reader, `DESCRIBE ${sql}`)[0]?.["type"];
-    reader.release();
-    return [read, described, leader.run(sql).types[0], leader.all(`DESCRIBE ${sql}`)[0]?.["type"]];
-  };
-  expect(types()).toEqual(Array(4).fill("TEXT"));
-  leader.exec("DROP TABLE t; CREATE TABLE t (id INTEGER PRIMARY KEY, a DATE)");
-  leader.commit();
-  expect(types()).toEqual(Array(4).fill("DATE"));
-});
+test.each([true, false])(
+  "declared types are updated after a schema change (held snapshot: %s)",
+  (isHeld) => {
+    const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT)");
+    const reader = openReader(leader.path);
+    const sql = "SELECT a FROM t WHERE id = 1";
+    const types = () => {
+      if (isHeld) reader.hold();
+      const [read] = decodeChunkTypes(reader.start(encodeStatement({ sql })).bytes);
+      const described = readAll(reader, `DESCRIBE ${sql}`)[0]?.["type"];
+      reader.release();
+      return [
+        read,
+        described,
+        leader.run(sql).types[0],
+        leader.all(`DESCRIBE ${sql}`)[0]?.["type"],
+      ];
+    };
+    expect(types()).toEqual(Array(4).fill("TEXT"));
+    leader.exec("DROP TABLE t; CREATE TABLE t (id INTEGER PRIMARY KEY, a DATE)");
+    leader.commit();
+    expect(types()).toEqual(Array(4).fill("DATE"));
+  },
+);
 
-test("DESCRIBE gives SQLite's columns of every kind of statement, and executes none", () => {
+test("DESCRIBE returns the same columns as SQLite for every kind of statement without executing it", () => {
   const leader = leaderWithSchema(SCHEMA);
   const reader = openReader(leader.path);
   const state = () => [
@@ -93,7 +101,7 @@ test("DESCRIBE gives SQLite's columns of every kind of statement, and executes n
     const expected = columnsInSqlite(sql);
     expect(readAll(reader, `DESCRIBE ${sql}`), sql).toEqual(expected);
     leader.transact("begin");
-    // The second one is in the cache.
+    // The second iteration hits the statement cache.
     for (const _ of [1, 2]) {
       expect(onlyResult(leader.step(`DESCRIBE ${sql}`)).rows, sql).toEqual(expected);
     }
@@ -103,7 +111,7 @@ test("DESCRIBE gives SQLite's columns of every kind of statement, and executes n
   expect(leader.log).toHaveLength(1);
 });
 
-test("DESCRIBE does not let SQLite apply a pragma while it compiles it", () => {
+test("DESCRIBE prevents SQLite from applying a pragma while compiling it", () => {
   const leader = leaderWithSchema(SCHEMA);
   const reader = openReader(leader.path);
   const names = ["cache_size", "busy_timeout", "query_only", "defer_foreign_keys"];

@@ -1,4 +1,4 @@
-/** Which differences change the content digest. */
+/** Tests which differences between databases change the content digest. */
 
 import { createHash } from "node:crypto";
 import { closeSync, openSync, rmSync, writeSync } from "node:fs";
@@ -41,13 +41,13 @@ function fileWith(...statements: string[]): string {
 
 const digestOf = (path: string) => readFileContent(path).digest;
 
-test("the digest of known content stays the same, because archives store it: raise ENGINE to change it", () => {
+test("the digest of known content is stable, because archives store it (increment ENGINE to change it)", () => {
   expect(digestOf(fileWith(...ROWS))).toMatchInlineSnapshot(
     `"433680ab21f32328f4033a6c46dd717a51b790ab3c9c75b68a7b1d498fdd5a3a"`,
   );
 });
 
-test("the layout of pages and Balsa's own tables do not change the content digest", () => {
+test("page layout and Balsa's internal tables do not affect the content digest", () => {
   const plain = fileWith(...ROWS);
   const churned = fileWith(
     "CREATE TABLE gone AS WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i+1 FROM n WHERE i<999) SELECT * FROM n",
@@ -60,18 +60,18 @@ test("the layout of pages and Balsa's own tables do not change the content diges
 });
 
 test.each([
-  ["a row", "INSERT INTO t(v) VALUES (6)"],
-  ["a value", "UPDATE t SET v = 9 WHERE id = 1"],
-  ["a value's kind", "UPDATE t SET v = 1.0 WHERE id = 1"],
-  ["text or blob", "UPDATE t SET v = '\u0004' WHERE id = 4"],
-  ["a rowid", "UPDATE t SET id = 77 WHERE id = 5"],
-  ["a key without rowid", "UPDATE w SET b = 3 WHERE a = 'a'"],
-  ["AUTOINCREMENT's counter", "INSERT INTO t(v) VALUES (1); DELETE FROM t WHERE id = 6"],
-  ["an indexed text", "UPDATE f SET text = 'other' WHERE rowid = 1"],
-  ["a box", "UPDATE r SET x1 = 2 WHERE id = 1"],
-  ["the schema", "CREATE INDEX i ON t(v)"],
-  ["user_version", "PRAGMA user_version = 3"],
-])("%s counts", (_what, statement) => {
+  ["an extra row", "INSERT INTO t(v) VALUES (6)"],
+  ["a different value", "UPDATE t SET v = 9 WHERE id = 1"],
+  ["a different value type", "UPDATE t SET v = 1.0 WHERE id = 1"],
+  ["text in place of a blob", "UPDATE t SET v = '\u0004' WHERE id = 4"],
+  ["a different rowid", "UPDATE t SET id = 77 WHERE id = 5"],
+  ["a different key in a WITHOUT ROWID table", "UPDATE w SET b = 3 WHERE a = 'a'"],
+  ["a different AUTOINCREMENT counter", "INSERT INTO t(v) VALUES (1); DELETE FROM t WHERE id = 6"],
+  ["different text in an FTS5 table", "UPDATE f SET text = 'other' WHERE rowid = 1"],
+  ["a different box in an R*Tree", "UPDATE r SET x1 = 2 WHERE id = 1"],
+  ["a different schema", "CREATE INDEX i ON t(v)"],
+  ["a different user_version", "PRAGMA user_version = 3"],
+])("%s changes the content digest", (_what, statement) => {
   expect(digestOf(fileWith(...ROWS, statement))).not.toBe(digestOf(fileWith(...ROWS)));
 });
 
@@ -89,12 +89,12 @@ test("an FTS5 index that does not match its content changes the content digest",
 test.each([
   ["a view", "v", "CREATE VIEW v AS SELECT id, text, random() AS r FROM c"],
   [
-    "a view named as a shadow table",
+    "a view named like a shadow table",
     "fc_content",
     "CREATE VIEW fc_content AS SELECT id, text, random() AS r FROM c",
   ],
   ["a dropped table", "gone", ""],
-])("the digest of FTS5 over %s depends only on stored values", (_what, content, view) => {
+])("the digest of an FTS5 table over %s depends only on stored values", (_what, content, view) => {
   const external = [
     "CREATE TABLE c (id INTEGER PRIMARY KEY, text); INSERT INTO c VALUES (1, 'hello')",
     view,
@@ -121,7 +121,7 @@ test("reading the content leaves no temporary tables", () => {
   database.close();
 });
 
-test("tables with unusual names, and with columns that hide the rowid, are read", () => {
+test("the digest covers tables with unusual names and with columns that shadow the rowid", () => {
   const odd =
     'CREATE TABLE "a""b" (rowid, _rowid_, oid); INSERT INTO "a""b" VALUES (2, 1, 1), (1, 2, 2)';
   const names = readFileContent(fileWith(odd)).tables.map(({ name, rows }) => [name, rows]);
@@ -136,7 +136,7 @@ function differing(left: string, right: string): string[] {
   return [...a.keys()].filter((name) => a.get(name) !== b.get(name));
 }
 
-test("with the option beneath, shadow tables, sessions and invalid UTF-8 change the digest", () => {
+test("with the beneath option, the digest covers shadow tables, sessions and invalid UTF-8", () => {
   const own =
     "CREATE TABLE balsa_session (id, answers); INSERT INTO balsa_session VALUES (1, x'00')";
   const plain = fileWith(...ROWS, own);
@@ -153,7 +153,7 @@ test("with the option beneath, shadow tables, sessions and invalid UTF-8 change 
   expect(differing(text("ff"), text("fe"))).toEqual(["t"]);
 });
 
-test("one byte in the middle of a very large value changes the digest", () => {
+test("changing one byte in the middle of a very large value changes the digest", () => {
   const large = (byte: string) => {
     return fileWith(
       "INSERT INTO t(v) VALUES (zeroblob(9000000)), ('small')",
@@ -166,7 +166,7 @@ test("one byte in the middle of a very large value changes the digest", () => {
   expect(differing(large("01"), large("02"))).toEqual(["t", "x"]);
 });
 
-test("a damaged table is reported, and the other tables are read", () => {
+test("a corrupt table is reported and the other tables are still read", () => {
   const path = fileWith(...ROWS);
   const database = new Database(path);
   const page = database
@@ -194,37 +194,44 @@ test.each([
   ["a value's type", "UPDATE t SET v = x'33' WHERE id = 3", ["t"]],
   ["the last bit of a real", "UPDATE t SET v = 2.0000000000000004 WHERE id = 2", ["t"]],
   ["a stored generated column", "UPDATE g SET a = 2", ["g"]],
-  ["the rowid of a table without a key", "UPDATE g SET rowid = 7", ["g"]],
-  ["a key without rowid", "UPDATE w SET b = 3 WHERE a = 'b'", ["w"]],
-  ["a counter of AUTOINCREMENT", "UPDATE sqlite_sequence SET seq = 77", ["sqlite_sequence"]],
-  ["statistics", "UPDATE sqlite_stat1 SET stat = '9' WHERE tbl = 't'", ["sqlite_stat1"]],
-  ["FTS5's structure", "UPDATE f_data SET block = block || x'00' WHERE id = 10", ["f_data"]],
-])("%s counts as damage", (_what, change, tables) => {
+  ["the rowid of a table without a primary key", "UPDATE g SET rowid = 7", ["g"]],
+  ["a key in a WITHOUT ROWID table", "UPDATE w SET b = 3 WHERE a = 'b'", ["w"]],
+  ["an AUTOINCREMENT counter", "UPDATE sqlite_sequence SET seq = 77", ["sqlite_sequence"]],
+  ["the statistics", "UPDATE sqlite_stat1 SET stat = '9' WHERE tbl = 't'", ["sqlite_stat1"]],
+  [
+    "the FTS5 structure record",
+    "UPDATE f_data SET block = block || x'00' WHERE id = 10",
+    ["f_data"],
+  ],
+])("a difference in %s counts as corruption", (_what, change, tables) => {
   const more = ["CREATE TABLE g (a, b AS (a || '!') STORED); INSERT INTO g VALUES (1)", "ANALYZE"];
   expect(differing(fileWith(...ROWS, ...more), fileWith(...ROWS, ...more, change))).toEqual(tables);
 });
 
-test("FTS5's counter of configuration changes does not change the digest", () => {
+test("FTS5's configuration change counter does not affect the digest", () => {
   const counter =
     "UPDATE f_data SET block = CAST(x'00000009' || substr(block, 5) AS BLOB) WHERE id = 10";
   expect(differing(fileWith(...ROWS), fileWith(...ROWS, counter))).toEqual([]);
 });
 
-test.each([1_000, 2_000])("each of %i columns changes the digest", (count) => {
-  const columns = Array.from({ length: count }, (_, at) => `c${at}`).join(", ");
-  const last = `c${count - 1}`;
-  const wide = [
-    `CREATE TABLE wide (${columns}); CREATE TABLE keyed (${columns}, PRIMARY KEY (c1)) WITHOUT ROWID`,
-    ...["wide", "keyed"].map((table) => {
-      return `INSERT INTO ${table}(c0, c1, ${last}) VALUES ('a', 1, 'z'), (CAST(x'ff61' AS TEXT), 2, x'00')`;
-    }),
-  ];
-  const changed = (table: string) => `UPDATE ${table} SET ${last} = x'01' WHERE c1 = 2`;
-  expect(differing(fileWith(...wide), fileWith(...wide, changed("wide")))).toEqual(["wide"]);
-  expect(differing(fileWith(...wide), fileWith(...wide, changed("keyed")))).toEqual(["keyed"]);
-});
+test.each([1_000, 2_000])(
+  "the digest covers the last column of a table with %i columns",
+  (count) => {
+    const columns = Array.from({ length: count }, (_, at) => `c${at}`).join(", ");
+    const last = `c${count - 1}`;
+    const wide = [
+      `CREATE TABLE wide (${columns}); CREATE TABLE keyed (${columns}, PRIMARY KEY (c1)) WITHOUT ROWID`,
+      ...["wide", "keyed"].map((table) => {
+        return `INSERT INTO ${table}(c0, c1, ${last}) VALUES ('a', 1, 'z'), (CAST(x'ff61' AS TEXT), 2, x'00')`;
+      }),
+    ];
+    const changed = (table: string) => `UPDATE ${table} SET ${last} = x'01' WHERE c1 = 2`;
+    expect(differing(fileWith(...wide), fileWith(...wide, changed("wide")))).toEqual(["wide"]);
+    expect(differing(fileWith(...wide), fileWith(...wide, changed("keyed")))).toEqual(["keyed"]);
+  },
+);
 
-test("reading continues after keys with invalid UTF-8, for any collation and direction", () => {
+test("the scan continues past keys with invalid UTF-8, for any collation and sort order", () => {
   const text = "CAST(unhex(printf('61ff%06x', i)) AS TEXT)";
   const many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300)";
   const path = fileWith(
@@ -239,12 +246,12 @@ test("reading continues after keys with invalid UTF-8, for any collation and dir
   expect(["a", "b", "c"].map((name) => rows.get(name))).toEqual([300, 300, 300]);
 });
 
-test("a lack of memory is not reported as damage", () => {
+test("an out-of-memory error is not reported as corruption", () => {
   const error = new Database.SqliteError("out of memory", "SQLITE_NOMEM");
   expect(() => unreadable("t", error)).toThrow(error);
 });
 
-test("the digest of rows does not depend on what the memory contained before", () => {
+test("the digest of rows does not depend on uninitialized memory", () => {
   const { allocUnsafe } = Buffer;
   const digestOver = (old: number, letters: number): string => {
     Buffer.allocUnsafe = (size) => allocUnsafe(size).fill(old);
@@ -257,7 +264,7 @@ test("the digest of rows does not depend on what the memory contained before", (
     bytes.flush();
     return hash.digest("hex");
   };
-  // The length of the first name moves a short text to the end of the buffer.
+  // Vary the length of the first name so that a short string lands at the end of the buffer.
   for (let letters = 0; letters < 50; letters += 1) {
     expect(digestOver(0, letters), `${letters} letters`).toBe(digestOver(1, letters));
   }
@@ -278,7 +285,7 @@ function digestAfter(encoding: string, ...statements: readonly string[]): string
 
 test.each([
   [
-    "a row after one with U+FFFD",
+    "the rows after a row that contains U+FFFD",
     "INSERT INTO w VALUES ('user-1', 1), ('user-2', '\uFFFD'), ('user-3', 1)",
     "UPDATE w SET v = 2 WHERE k = 'user-3'",
   ],
@@ -303,7 +310,7 @@ function nodeDigest(path: string): string {
 }
 
 test.each(["USING fts5(x)", "USING /* full text */ fts5(x)"])(
-  "a restart before a rebuild does not change the digest of a node: %s",
+  "restarting before an FTS5 rebuild does not change a node's digest (%s)",
   (using) => {
     const leader = new TestLeader();
     leader.exec(`CREATE VIRTUAL TABLE f ${using}`);

@@ -1,4 +1,4 @@
-/** The number of changes in a digest equals SQLite's total_changes(), also where Balsa computes it without asking SQLite. */
+/** The change count in a digest matches SQLite's total_changes(), even where Balsa computes the count itself. */
 
 import { crc32 } from "node:zlib";
 import type { Database } from "better-sqlite3";
@@ -34,15 +34,19 @@ function totalOf(database: Database): bigint {
 test.each([
   ["rows are inserted", [TABLES], [FILLED]],
   ["a row is replaced", [TABLES, FILLED], ["REPLACE INTO a(k, v) VALUES (1, 9)"]],
-  ["two conflicts are one row", [TABLES, FILLED], ["INSERT OR REPLACE INTO a VALUES (2, 3, 0)"]],
+  [
+    "one row replaces two conflicting rows",
+    [TABLES, FILLED],
+    ["INSERT OR REPLACE INTO a VALUES (2, 3, 0)"],
+  ],
   ["a conflict is ignored", [TABLES, FILLED], ["INSERT OR IGNORE INTO a(k) VALUES (1)"]],
   [
-    "an upsert updates",
+    "an upsert updates a row",
     [TABLES, FILLED],
     ["INSERT INTO a(k) VALUES (1) ON CONFLICT DO UPDATE SET v = 5"],
   ],
   [
-    "rows are updated, then none",
+    "one update matches rows and the next does not",
     [TABLES, FILLED],
     ["UPDATE a SET v = v + 1", "UPDATE a SET v = 1 WHERE k = 99"],
   ],
@@ -57,15 +61,15 @@ test.each([
     [TABLES, SET_NULL, FILLED, "INSERT INTO c VALUES (1), (1), (2)"],
     ["DELETE FROM a"],
   ],
-  ["a trigger changes more", [TABLES, TRIGGER], [FILLED]],
-  ["a text is indexed", [FTS], ["INSERT INTO f VALUES ('one two')"]],
+  ["a trigger changes additional rows", [TABLES, TRIGGER], [FILLED]],
+  ["text is added to an FTS5 table", [FTS], ["INSERT INTO f VALUES ('one two')"]],
   [
     "rows are returned",
     [TABLES],
     ["INSERT INTO a(k) VALUES (1) RETURNING id", FILLED.replace("1, 1", "7, 7")],
   ],
-  ["only reading", [TABLES, FILLED], ["SELECT * FROM a"]],
-])("the digest counts as SQLite does when %s", (_name, schema, requests) => {
+  ["the statement only reads", [TABLES, FILLED], ["SELECT * FROM a"]],
+])("the digest counts the same number of changes as SQLite when %s", (_name, schema, requests) => {
   const database = openWriterConnection(":memory:");
   database.pragma("foreign_keys = ON");
   for (const sql of schema) database.exec(sql);
@@ -87,7 +91,7 @@ test.each([
     const bounds = { limits: DEFAULT_LIMITS, resultBytesMax: 1_000_000 };
     const outcome = executor.run(decodeBatch(bytes), bytes.length, bounds);
     if (outcome.kind !== "done") throw new Error(JSON.stringify(outcome));
-    // Balsa changes one row of its own to find out whether such a statement inserts a row.
+    // Balsa changes a row in its scratch table to find out whether the statement inserted a row.
     const own = database.prepare("DELETE FROM temp.balsa_scratch").run().changes;
     const changes = totalOf(database) - before - 2n * BigInt(own);
     expect(outcome.digest).toBe(digestOf(outcome.result, changes, 1));

@@ -1,6 +1,7 @@
 /**
- * The same log gives the same file. Random requests run on a leader, with commits, failures, reads and lost transactions
- * in between. Followers apply its log with other commits. Content and stored answers must be equal to the byte.
+ * The same log must produce the same file. A leader runs random requests, interleaved with commits, failures, reads and lost
+ * transactions. Followers apply its log with different commit boundaries. The content and the stored responses must match byte
+ * for byte.
  */
 
 import { createHash } from "node:crypto";
@@ -139,7 +140,7 @@ function remembered(path: string): unknown {
   return rows;
 }
 
-test("leader and followers have the same content, whenever they commit", () => {
+test("the leader and its followers have the same content regardless of when they commit", () => {
   fc.assert(
     fc.property(
       fc.array(STEP, { minLength: 5, maxLength: 60 }),
@@ -161,7 +162,7 @@ test("leader and followers have the same content, whenever they commit", () => {
   );
 }, 60_000);
 
-test("the files of followers have the same pages, except for Balsa's own row", () => {
+test("the leader's and the followers' files have identical pages, apart from Balsa's metadata", () => {
   const leader = new TestLeader();
   leader.exec(SCHEMA);
   for (let i = 0; i < 200; i++) {
@@ -171,7 +172,7 @@ test("the files of followers have the same pages, except for Balsa's own row", (
   }
   leader.commit();
   const pages = (path: string) => {
-    // The change counters of page 1 count commits; page 2 is balsa_meta with its epoch.
+    // Skip page 1, whose change counters count commits, and page 2, which holds balsa_meta and its epoch.
     const file = readFileSync(path).subarray(2 * 4096);
     return [file.length, createHash("sha256").update(file).digest("hex")];
   };
@@ -200,16 +201,24 @@ describe("an entry whose effects differ", () => {
   }
 
   test.each<[string, string, RegExp]>([
-    ["another number of changes", "INSERT INTO t(a) VALUES (7), (8)", /other effects/],
-    ["another rowid", "INSERT INTO t VALUES (77, 5)", /other effects/],
-    ["rows", "INSERT INTO t(a) VALUES (4) RETURNING id", /other effects/],
-    ["an error", "INSERT INTO t(a) VALUES (1)", /SQLITE_CONSTRAINT_UNIQUE/],
-    ["a refusal", "VACUUM", /REFUSED/],
-    ["nothing written", "SELECT 1", /it wrote nothing/],
-    ["a lost transaction", "INSERT OR ROLLBACK INTO t(a) VALUES (1)", /SQLITE_CONSTRAINT_UNIQUE/],
-    ["an undone schema", "CREATE TABLE x AS SELECT abs(-9223372036854775808)", /overflow/],
+    ["changes a different number of rows", "INSERT INTO t(a) VALUES (7), (8)", /other effects/],
+    ["inserts a different rowid", "INSERT INTO t VALUES (77, 5)", /other effects/],
+    ["returns unexpected rows", "INSERT INTO t(a) VALUES (4) RETURNING id", /other effects/],
+    ["fails", "INSERT INTO t(a) VALUES (1)", /SQLITE_CONSTRAINT_UNIQUE/],
+    ["is rejected", "VACUUM", /REFUSED/],
+    ["writes nothing", "SELECT 1", /it wrote nothing/],
+    [
+      "rolls back the transaction",
+      "INSERT OR ROLLBACK INTO t(a) VALUES (1)",
+      /SQLITE_CONSTRAINT_UNIQUE/,
+    ],
+    [
+      "fails during a schema change",
+      "CREATE TABLE x AS SELECT abs(-9223372036854775808)",
+      /overflow/,
+    ],
   ])(
-    "%s: the entries before it are committed, it and those after it are not",
+    "when an entry %s on a follower, only the entries before it are committed",
     (_what, sql, detail) => {
       const leader = leaderWithLog();
       const log = [...leader.log];
@@ -228,7 +237,7 @@ describe("an entry whose effects differ", () => {
     },
   );
 
-  test("an entry that differs can be the first one of an apply", () => {
+  test("a mismatch is detected in the first entry of a batch", () => {
     const leader = leaderWithLog();
     const follower = openCore({ path: freshPath() });
     follower.apply(leader.log.slice(0, 2));
@@ -237,7 +246,7 @@ describe("an entry whose effects differ", () => {
       last: { index: 2 },
       mismatch: { index: 3 },
     });
-    // Its connection and the WAL were replaced, which is not a change by another program.
+    // The follower replaced its own connection and WAL, which does not count as an external change.
     follower.detectChange();
     // The correct entry can still be applied.
     expect(follower.apply(leader.log.slice(2))).toMatchObject({
@@ -246,7 +255,7 @@ describe("an entry whose effects differ", () => {
     });
   });
 
-  test("sessions are rolled back with an entry that differs", () => {
+  test("session state is rolled back along with a mismatched entry", () => {
     const leader = leaderWithLog();
     const session = leader.openSession();
     leader.batch([{ sql: "DELETE FROM t" }], { session, sequence: 1 });
@@ -258,7 +267,7 @@ describe("an entry whose effects differ", () => {
     expect(follower.apply(leader.log.slice(8)).mismatch).toBeNull();
   });
 
-  test("an entry that repeats a write or has an earlier log time is a mismatch", () => {
+  test("an entry that repeats a write or has an earlier log time is reported as a mismatch", () => {
     const leader = leaderWithLog();
     const session = leader.openSession();
     leader.batch([{ sql: "DELETE FROM t" }], { session, sequence: 1 });
@@ -275,7 +284,7 @@ describe("an entry whose effects differ", () => {
     });
   });
 
-  test("empty entries and configurations only advance the applied index", () => {
+  test("no-op and configuration entries only advance the applied index", () => {
     const path = freshPath();
     const core = openCore({ path });
     const payload = new Uint8Array([255, 255]);
@@ -289,7 +298,7 @@ describe("an entry whose effects differ", () => {
   });
 });
 
-test("the transaction of a killed writer leaves no changes", () => {
+test("a killed writer's open transaction leaves no changes behind", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a)");
   leader.commit();

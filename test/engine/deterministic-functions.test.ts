@@ -1,4 +1,4 @@
-/** Date, time and random functions: the same as SQLite's without a clock, and determined by the log entry otherwise. */
+/** The date, time and random functions match SQLite's, except that the log entry determines the current time and the seed. */
 
 import Database from "better-sqlite3";
 import fc from "fast-check";
@@ -87,25 +87,25 @@ describe("date and time functions", () => {
 
   const isShifted = (args: unknown[]) => args.some((arg) => /^(utc|localtime)/i.test(String(arg)));
 
-  /** In SQLite, "utc" cancels a "subsec" before it, unless the time was UTC already. */
+  /** In SQLite, "utc" cancels a preceding "subsec" unless the time is already in UTC. */
   const isForgetful = (args: unknown[]) =>
     args.includes("subsec") && args.some((arg) => /^utc/i.test(String(arg)));
 
   const same = (name: string, args: unknown[]) => {
     const call = `${name}(${args.map(() => "?").join(", ")})`;
     const [ours, theirs] = [ask(fed, call, args), ask(stock, call, args)];
-    // For dates beyond its range, SQLite returns arbitrary ones after a shift; here it is NULL.
+    // After shifting a date that is out of range, SQLite returns an arbitrary date, whereas Balsa returns NULL.
     if ((ours === null && isShifted(args)) || isForgetful(args)) return;
     expect([typeof ours, ours]).toStrictEqual([typeof theirs, theirs]);
   };
 
-  test('"floor" corrects a date that does not exist as in SQLite, also after a time zone modifier', () => {
+  test("the floor modifier adjusts a nonexistent date as SQLite does, even after a time zone modifier", () => {
     for (const shift of ["localtime", "utc"]) {
       for (const end of ["floor", "ceiling"]) same("date", ["2024-02-30", shift, end]);
     }
   });
 
-  test("date functions return the same as SQLite's", () => {
+  test("the date functions return the same results as SQLite's", () => {
     fc.assert(
       fc.property(NAME, TIME, MODIFIERS, (name, time, modifiers) => {
         same(name, [time, ...modifiers]);
@@ -114,7 +114,7 @@ describe("date and time functions", () => {
     );
   });
 
-  test("strftime() and timediff() return the same as SQLite's", () => {
+  test("strftime() and timediff() return the same results as SQLite's", () => {
     const format = fc.constantFrom<unknown>(
       "%d %e %f %F %G %g %H %I %j %J %k %l %m %M %p %P %R %s %S %T %u %U %V %w %W %Y %%",
       "%Y",
@@ -137,7 +137,7 @@ describe("date and time functions", () => {
     );
   });
 
-  test("the usual time stamps, modifiers and formats return the same as in SQLite", () => {
+  test("common timestamps, modifiers and formats produce the same results as in SQLite", () => {
     const two = (max: number) => fc.nat(max).map((value) => String(value).padStart(2, "0"));
     const year = fc.constantFrom("0070", "1969", "1970", "2023", "2024", "2100", "9999");
     const end = fc.constantFrom("", "Z", ".000", ".999Z", ".057", ".9996");
@@ -166,7 +166,7 @@ describe("date and time functions", () => {
     );
   });
 
-  test("a wrong number of arguments raises SQLite's error", () => {
+  test("a call with the wrong number of arguments raises SQLite's error", () => {
     for (const call of ["timediff('now')", "random(1)", "randomblob()", "current_date()"]) {
       expect(() => ask(fed, call), call).toThrow(expect.objectContaining({ code: "SQLITE_ERROR" }));
     }
@@ -201,7 +201,7 @@ describe("the current time is the entry's log time", () => {
     ["CURRENT_DATE", "2024-02-29"],
     ["CURRENT_TIME", "23:59:58"],
     ["current_timestamp", "2024-02-29 23:59:58"],
-  ])("%s", (expression, expected) => {
+  ])("%s is evaluated at the log time of the entry", (expression, expected) => {
     expect(ask(fed, expression)).toStrictEqual(expected);
   });
 
@@ -212,11 +212,11 @@ describe("the current time is the entry's log time", () => {
 
   test.each<[string, unknown]>([
     ["a blob", Buffer.from("now")],
-    ["a blob in capitals", Buffer.from("NOW")],
-    ["text that ends at a NUL", "now\0and more"],
-    ["a blob that ends at a NUL", Buffer.from("now\0\xff")],
-    ["subsec as a blob", Buffer.from("subsec")],
-  ])("the time value %s does not read the system clock", (_spelling, value) => {
+    ["an uppercase blob", Buffer.from("NOW")],
+    ["a string with an embedded NUL", "now\0and more"],
+    ["a blob with an embedded NUL", Buffer.from("now\0\xff")],
+    ["the blob 'subsec'", Buffer.from("subsec")],
+  ])("a time value passed as %s does not read the system clock", (_spelling, value) => {
     expect(ask(fed, "date(?)", [value])).toBe("2024-02-29");
     expect(ask(fed, "strftime('%Y', ?)", [value])).toBe("2024");
     expect(ask(fed, "timediff(?, '2024-02-29')", [value])).toMatch(/^\+0000-00-00 23:59:58/);
@@ -252,7 +252,7 @@ describe("random functions", () => {
   const roll = (count: number) =>
     Array.from({ length: count }, () => ask(fed, "random()") as bigint);
 
-  test("the same seed and statement give the same random numbers, others do not", () => {
+  test("random numbers repeat only when both the seed and the statement index are the same", () => {
     functions.beginRequest(NOW_MS, writeSeed(1));
     const first = roll(5);
     functions.beginRequest(NOW_MS, writeSeed(1));
@@ -268,7 +268,7 @@ describe("random functions", () => {
     }
   });
 
-  test("random() is different for every row", () => {
+  test("random() returns a different value for every row", () => {
     const rows = fed
       .prepare(
         "WITH n(i) AS (VALUES(1) UNION ALL SELECT i+1 FROM n WHERE i<1000) SELECT random() FROM n",
@@ -278,7 +278,7 @@ describe("random functions", () => {
     expect(new Set(rows).size).toBe(1000);
   });
 
-  test("random bytes are the ChaCha20 key stream of the seed, as in RFC 8439, A.1", () => {
+  test("random bytes are the ChaCha20 keystream for the seed and match the test vector in RFC 8439, A.1", () => {
     functions.beginRequest(NOW_MS, writeSeed(0));
     expect([ask(fed, "hex(randomblob(7))"), ask(fed, "hex(randomblob(9))"), ...roll(1)]).toEqual([
       "76B8E0ADA0F13D",
@@ -287,7 +287,7 @@ describe("random functions", () => {
     ]);
   });
 
-  test("random bytes of any sizes never repeat within a statement", () => {
+  test("random bytes never repeat within a statement, whatever sizes are requested", () => {
     functions.beginRequest(NOW_MS, writeSeed(1));
     const sizes = [500, 16, 513, 16, 4000, 496, 16, 16];
     const all = sizes.map((size) => `${ask(fed, `hex(randomblob(${size}))`)}`);
@@ -295,7 +295,7 @@ describe("random functions", () => {
     expect(new Set(pieces).size).toBe(pieces.length);
   });
 
-  test("each bit of the random numbers is set half of the time", () => {
+  test("each bit of a random number is set about half of the time", () => {
     const random = new SeededRandom(writeSeed(3), 5);
     const ones = Array.from({ length: 64 }, () => 0);
     for (let i = 0; i < 4000; i++) {
@@ -305,12 +305,12 @@ describe("random functions", () => {
     for (const count of ones) expect(Math.abs(count - 2000)).toBeLessThan(250);
   });
 
-  test("randomblob() returns as many bytes as SQLite's", () => {
+  test("randomblob() returns the same number of bytes as in SQLite", () => {
     for (const length of ["0", "-5", "NULL", "1", "17", "'3x'", "2.9", "x'34'", "'a'"]) {
       const call = `length(randomblob(${length}))`;
       expect(ask(fed, call), call).toBe(ask(stock, call));
     }
-    // Refused before any memory is allocated.
+    // The call is rejected before any memory is allocated.
     expect(() => ask(fed, "randomblob(536870889)")).toThrow(/too big/);
   });
 });

@@ -1,4 +1,4 @@
-/** The node's side of the process that reads the whole content. Fake process. */
+/** Tests the node's client for the process that computes the content digest. The process is a fake. */
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -59,7 +59,7 @@ class FakeDigest {
   }
 }
 
-test("a content digest starts on request, and reports tables and its progress every second", () => {
+test("a content digest starts on request, reports each table, and reports its progress every second", () => {
   const digest = new FakeDigest();
   digest.receive(FROM_DIGEST.ready);
   expect(digest.sent).toEqual([]);
@@ -77,7 +77,7 @@ test("a content digest starts on request, and reports tables and its progress ev
   expect(digest.killed).toBe("");
 });
 
-test("a content digest fails with the reason if its process ends early", () => {
+test("a content digest fails with the underlying error if its process exits early", () => {
   const digest = new FakeDigest();
   digest.child?.frame(FROM_DIGEST.fault, 0, Buffer.from("no such file"));
   digest.child?.exited("ended");
@@ -87,7 +87,7 @@ test("a content digest fails with the reason if its process ends early", () => {
 test("a content digest is stopped when the WAL exceeds its limit", () => {
   const digest = new FakeDigest(1_000);
   writeFileSync(digest.walPath, Buffer.alloc(2_000));
-  // Without a snapshot the WAL may be long.
+  // The size of the WAL does not matter until the snapshot is open.
   vi.advanceTimersByTime(1_000);
   expect(digest.killed).toBe("");
   digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
@@ -95,7 +95,7 @@ test("a content digest is stopped when the WAL exceeds its limit", () => {
   expect(digest.error).toMatchObject({ code: "SNAPSHOT_TOO_OLD", message: /2000 bytes/ });
 });
 
-test("a content digest that is not opened within a minute is stopped", () => {
+test("a content digest is stopped if its snapshot is not opened within a minute", () => {
   const digest = new FakeDigest();
   digest.receive(FROM_DIGEST.ready);
   vi.advanceTimersByTime(61_000);

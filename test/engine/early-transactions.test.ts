@@ -1,4 +1,4 @@
-/** Transactions that begin before SQLite has committed the writes before them. */
+/** Tests transactions that begin before SQLite has committed the preceding writes. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -26,7 +26,7 @@ const LONG = [
 ];
 const first = (sql = "") => encodeBatch([{ sql }]);
 
-/** Has executed each statement before: only then it knows which are short. */
+/** Creates a leader that has already executed each statement, because only then can it classify a statement as short. */
 function leaderThatKnows(): TestLeader {
   const leader = leaderWith(SCHEMA);
   for (const sql of [...SHORT, ...SHORT, LONG[0] as string]) leader.run(sql);
@@ -34,7 +34,7 @@ function leaderThatKnows(): TestLeader {
   return leader;
 }
 
-test("only steps that may take long wait until SQLite has committed the writes before the transaction", () => {
+test("only potentially slow steps wait for SQLite to commit the writes that precede the transaction", () => {
   const leader = leaderThatKnows();
   leader.run("INSERT INTO a(v) VALUES (1)");
   leader.begin(first(SHORT[0]));
@@ -51,7 +51,7 @@ test("only steps that may take long wait until SQLite has committed the writes b
   expectAgreement(leader);
 });
 
-test("a transaction with many results waits until SQLite has committed the writes before it", () => {
+test("a transaction with many results waits for SQLite to commit the preceding writes", () => {
   const leader = leaderThatKnows();
   leader.run("INSERT INTO a(v) VALUES (1)");
   leader.begin(first(SHORT[0]));
@@ -79,13 +79,13 @@ const statement = fc.oneof(
 );
 const transaction = fc.record({
   steps: fc.array(statement, { minLength: 1, maxLength: 6 }),
-  /** SQLite commits the writes before it after so many steps. */
+  /** Number of steps after which SQLite commits the preceding writes. */
   commitAfter: fc.nat(8),
   end: fc.constantFrom("commit", "rollback"),
   write: fc.boolean(),
 });
 
-test("a transaction has the same results and effects, whether it begins before or after a commit", () => {
+test("a transaction has the same results and effects whether it begins before or after a commit", () => {
   let interrupted = 0;
   fc.assert(
     fc.property(fc.array(transaction, { minLength: 1, maxLength: 6 }), (transactions) => {
@@ -101,7 +101,7 @@ test("a transaction has the same results and effects, whether it begins before o
             if (leader === early && early.blockedSteps === blocked && write && at === commitAfter) {
               interrupted += 1;
               early.commit();
-              // From now on it is not early any more.
+              // From here on, the preceding writes are committed.
               early.blockedSteps += 1;
             }
             return leader.step(sql);

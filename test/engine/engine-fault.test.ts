@@ -1,4 +1,4 @@
-/** Which of SQLite's errors belong to a statement, and which are faults that end the writer. */
+/** Tests which SQLite errors are statement errors and which are faults that terminate the writer. */
 
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -28,7 +28,7 @@ const STATEMENT_ERRORS = `
 
 const named = (names: string) => names.trim().split(/\s+/);
 
-/** All error codes of SQLite, with their numbers. */
+/** Returns the name and number of every SQLite error code. */
 function allCodes(): Map<string, number> {
   const found = createRequire(import.meta.url).resolve("better-sqlite3/package.json");
   const header = readFileSync(join(dirname(found), "deps/sqlite3/sqlite3.h"), "utf8");
@@ -50,20 +50,20 @@ function allCodes(): Map<string, number> {
   return codes;
 }
 
-describe("an error of SQLite", () => {
-  test("every result code is known either as a fault of the machine or as an error of the statement", () => {
+describe("an SQLite error", () => {
+  test("every result code is classified as either an engine fault or a statement error", () => {
     const codes = allCodes();
     expect([...named(FAULTS), ...named(STATEMENT_ERRORS)].sort()).toEqual([...codes.keys()].sort());
     const faults = [...codes.keys()].filter((name) => isFault(`SQLITE_${name}`));
     expect(faults.sort()).toEqual(named(FAULTS).sort());
   });
 
-  test("a fault is recognized although better-sqlite3 does not know its extended code", () => {
+  test("a fault is recognized even if better-sqlite3 has no name for its extended code", () => {
     expect(isFault("UNKNOWN_SQLITE_ERROR_773")).toBe(true);
     expect(isFault("UNKNOWN_SQLITE_ERROR_1025")).toBe(false);
   });
 
-  test("a corrupt page that an entry needs on a follower is reported as a mismatch", () => {
+  test("a follower reports a mismatch when an entry touches a corrupt page", () => {
     const leader = new TestLeader();
     leader.exec("CREATE TABLE t (n, text)");
     const rows =
@@ -71,7 +71,7 @@ describe("an error of SQLite", () => {
     leader.exec(`INSERT INTO t SELECT x, printf('%0200d', x) FROM (${rows})`);
     const path = leader.follower();
     const file = openSync(path, "r+");
-    // After the pages of the schema come those of the table.
+    // The table's pages follow the schema's pages.
     writeSync(file, Buffer.alloc(16 * 4096, 0xff), 0, 16 * 4096, 40 * 4096);
     closeSync(file);
     const applied = leader.log.length;
@@ -86,7 +86,7 @@ describe("an error of SQLite", () => {
     });
   });
 
-  test("a write to an R*Tree that its own statement reads is an SQL error, and leaves no changes", () => {
+  test("a statement that writes to an R*Tree while reading it fails with an SQL error and changes nothing", () => {
     const leader = new TestLeader();
     leader.exec(`
       CREATE VIRTUAL TABLE place USING rtree(id, x0, x1); INSERT INTO place VALUES (1,0,1), (2,0,1);

@@ -1,4 +1,4 @@
-/** Harmless statements that resemble refused ones. */
+/** Tests harmless statements that resemble rejected ones. */
 
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
@@ -36,7 +36,7 @@ test.each([
   'PRAGMA temp.table_info("t")',
   "SELECT sqlite_version() AS version",
   "SELECT count(*) AS pages FROM dbstat WHERE name = 't'",
-])("%s returns SQLite's rows on a reader and in a transaction that writes", (sql) => {
+])("%s returns the same rows as in SQLite, both on a reader and in a write transaction", (sql) => {
   const expected = new Database(":memory:").exec(SCHEMA).prepare(sql).all();
   const leader = leaderWithSchema(SCHEMA);
   expect(readAll(openReader(leader.path), sql)).toEqual(expected);
@@ -55,11 +55,11 @@ test.each([
   "CREATE VIEW IF NOT EXISTS [temp].v AS SELECT 1",
   "CREATE TRIGGER temp.r AFTER INSERT ON t BEGIN SELECT 1; END",
   "CREATE VIRTUAL TABLE temp.f USING fts5(a)",
-])("%s is refused, because it uses the temp schema in a write", (sql) => {
+])("%s is rejected because it uses the temp schema in a write", (sql) => {
   expect(leaderWithSchema(SCHEMA).fail(sql).code).toBe("REFUSED");
 });
 
-test("a reader answers PRAGMA wal_checkpoint without a checkpoint", () => {
+test("a reader responds to PRAGMA wal_checkpoint without running a checkpoint", () => {
   const reader = openReader(leaderWithSchema(SCHEMA).path);
   expect(readAll(reader, "PRAGMA wal_checkpoint(TRUNCATE)")).toEqual([
     { busy: 0, log: 0, checkpointed: 0 },

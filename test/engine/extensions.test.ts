@@ -1,6 +1,6 @@
 /**
- * Loadable extensions in writes, reads and schemas.
- * With processes: test/e2e/engine/extensions.test.ts.
+ * Tests loadable extensions in writes, reads and schemas.
+ * The tests that use real processes are in test/e2e/engine/extensions.test.ts.
  */
 
 import {
@@ -67,7 +67,7 @@ describe("an extension that is declared deterministic", () => {
     return made;
   }
 
-  test("a deterministic extension works in all parts of a write, also on followers and after a restart", () => {
+  test("a deterministic extension works in every part of a write, including on followers and after a restart", () => {
     const made = leader();
     const content = readFileContent(made.path, [declared]);
     for (const size of [1, 3, 1000]) {
@@ -88,7 +88,7 @@ describe("an extension that is declared deterministic", () => {
     expect(keys).toStrictEqual(readAll(reader, "SELECT k FROM w ORDER BY k COLLATE backwards"));
   });
 
-  test("a failed statement with an extension changes nothing", () => {
+  test("a failed statement that uses an extension changes nothing", () => {
     const made = leader();
     expect(made.fail("INSERT INTO t(n) VALUES (600)").code).toBe("SQLITE_CONSTRAINT_CHECK");
     expect(readFileContent(made.follower(), [declared])).toStrictEqual(
@@ -103,7 +103,7 @@ describe("an extension that is declared deterministic", () => {
     const manifest = describeCopy(at, copy, join(dir, "hashes"));
     expect(() => checkSnapshot(copy, manifest, [declared])).not.toThrow();
     makePlain(copy, [declared]);
-    // Statistics of Balsa's own tables go with these.
+    // The statistics for Balsa's internal tables are removed along with the tables.
     const tables = (path: string) =>
       readFileContent(path, [declared]).tables.filter(({ name }) => !name.startsWith("sqlite_"));
     expect(tables(copy)).toHaveLength(2);
@@ -111,7 +111,7 @@ describe("an extension that is declared deterministic", () => {
     expect(() => makePlain(copy)).toThrow(/backwards|times.*--extension/s);
   });
 
-  test("a file that needs an extension is imported only with it", async () => {
+  test("a file that needs an extension can be imported only if the extension is loaded", async () => {
     const made = leader();
     const [file, copy] = [join(dir, "file.db"), join(dir, "import.db")];
     await copyDatabase(made.path, file);
@@ -125,7 +125,7 @@ describe("an extension that is declared deterministic", () => {
   });
 });
 
-describe("an extension that is not declared", () => {
+describe("an extension that is not declared deterministic", () => {
   const setUp = () => {
     const leader = new TestLeader({ extensions: [declared, undeclared] });
     leader.exec("CREATE TABLE t (a, b); INSERT INTO t VALUES (3, 'x')");
@@ -160,7 +160,7 @@ describe("an extension that is not declared", () => {
     ["CREATE VIRTUAL TABLE u USING fts5(x, tokenize/**/='wild')", /tokenizer/],
   ];
 
-  test.each(REFUSED)("%s", (sql, message) => {
+  test.each(REFUSED)("the writer rejects %s", (sql, message) => {
     const leader = setUp();
     expect(leader.fail(sql)).toMatchObject({
       code: "REFUSED",
@@ -169,7 +169,7 @@ describe("an extension that is not declared", () => {
     expect(leader.all("SELECT count(*) AS c FROM t")).toStrictEqual([{ c: 1 }]);
   });
 
-  test("a transaction rejects writes with an undeclared extension", () => {
+  test("a transaction rejects writes that use an undeclared extension", () => {
     const leader = setUp();
     leader.transact("begin");
     expect(leader.step("INSERT INTO t(a) VALUES (wild_times(2))")).toMatchObject({
@@ -178,7 +178,7 @@ describe("an extension that is not declared", () => {
     });
   });
 
-  test("columns and values may have the name of an extension's function", () => {
+  test("a column name or a value may match the name of an extension's function", () => {
     const leader = setUp();
     leader.exec("CREATE TABLE u (wild_times, wild_backwards)");
     leader.exec(
@@ -195,7 +195,7 @@ describe("an extension that is not declared", () => {
     expect(readAll(reader, sql)).toStrictEqual([{ d: 6, m: 1, c: 5 }]);
   });
 
-  test("the writer does not start if the schema uses an extension that is no longer declared", () => {
+  test("the writer fails to start if the schema uses an extension that is no longer declared deterministic", () => {
     const leader = new TestLeader({ extensions: [declared] });
     leader.exec(
       "CREATE TABLE t (a); CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT times(1); END",
@@ -209,13 +209,13 @@ describe("an extension that is not declared", () => {
   });
 });
 
-describe("an extension that is not loaded", () => {
+describe("loading an extension", () => {
   const TAKEN: readonly [string, string, number][] = [
     ["random", "random", 0],
-    ["a function of dates, with another number of arguments", "date", 7],
+    ["a date function with a different number of arguments", "date", 7],
     ["CURRENT_TIMESTAMP", "current_timestamp", 0],
     ["last_insert_rowid", "last_insert_rowid", 0],
-    ["an operator that no text names", "->>", 2],
+    ["an operator that is never called by name", "->>", 2],
   ];
 
   test.each(TAKEN)("an extension that replaces %s is rejected", (_what, name, count) => {
@@ -225,7 +225,7 @@ describe("an extension that is not loaded", () => {
     );
   });
 
-  test("functions of FTS5 that an extension replaces are rejected in writes unless declared", () => {
+  test("an FTS5 function that an extension overrides is listed among that extension's functions", () => {
     for (const flags of ["0", "SQLITE_DETERMINISTIC"]) {
       const given = ['TAKES="snippet"', "TAKES_COUNT=-1", `FLAGS=${flags}`];
       expect(known({ path: compileExtension(dir, "taker", ...given) }).functions).toContain(
@@ -251,7 +251,7 @@ describe("an extension that is not loaded", () => {
     expect(() => known({ path: text })).toThrow(/extension text cannot be loaded: .*text.so/);
     const foreign = join(dir, "foreign.so");
     const library = readFileSync(declared.path);
-    // The machine in an ELF header: SPARC.
+    // Set the machine field of the ELF header to SPARC.
     library.writeUInt16LE(2, 18);
     writeFileSync(foreign, library);
     expect(() => known({ path: foreign })).toThrow(/extension foreign cannot be loaded: /);
@@ -261,7 +261,7 @@ describe("an extension that is not loaded", () => {
     );
   });
 
-  test("an extension with a wrong hash or a duplicate name is rejected", () => {
+  test("an extension with the wrong hash or a duplicate name is rejected", () => {
     const { path, sha256 } = declared;
     expect(known({ path, sha256: sha256.toUpperCase() }).sha256).toBe(sha256);
     expect(() => known({ path, sha256: "0".repeat(64) })).toThrow(
@@ -278,7 +278,7 @@ describe("an extension that is not loaded", () => {
     );
   });
 
-  test("an extension whose file was changed since the start is not loaded", () => {
+  test("an extension is not loaded if its file has changed since the node started", () => {
     const path = join(dir, "changed.so");
     copyFileSync(declared.path, path);
     const changed = known({ path, deterministic: true });
@@ -288,7 +288,7 @@ describe("an extension that is not loaded", () => {
     );
   });
 
-  test("an extension's entry point can be given", () => {
+  test("an extension can be loaded through a custom entry point", () => {
     const { path } = declared;
     expect(known({ path, entry: "begin_small" }).functions).toStrictEqual(["small"]);
     expect(() => known({ path, entry: "begin_nothing" })).toThrow(/begin_nothing/);

@@ -1,6 +1,7 @@
 /**
- * A statement that fails leaves no changes, whatever SQLite itself would leave. Every kind of write is combined with every kind
- * of failure on a later row, and executed in every way: alone, in a script, in a batch that continues, and in a transaction.
+ * A failed statement leaves no changes, even where SQLite itself would leave some. Every kind of write is combined with every
+ * kind of failure on a later row, and is executed on its own, in a script, in a batch that continues on error, and in a
+ * transaction.
  */
 
 import Database from "better-sqlite3";
@@ -25,11 +26,11 @@ const ROWS = `
     (table) => `DELETE FROM ${table};
     INSERT INTO ${table} VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3), (11, 'd', 4);`,
   ).join("")}`;
-/** From now on the third row of `source` fails in every way. */
+/** Makes every expression in `FAILING` fail on the third row of `source`. */
 const BREAK =
   "UPDATE source SET number = -9223372036854775808, json = '{bad', bytes = 2000000000 WHERE id = 3";
 
-/** An expression over a row of \`source\` that fails at the third one. */
+/** Expressions over a row of `source` that fail on the third row. */
 const FAILING = {
   "an overflow": "abs(source.number)",
   "malformed JSON": "json_extract(source.json, '$')",
@@ -51,7 +52,7 @@ function* statements(): Generator<string> {
       }
       yield `DELETE FROM ${table} WHERE (SELECT ${failing} FROM source WHERE source.id = ${table}.id) > 0`;
     }
-    // A text for an INTEGER PRIMARY KEY, and for a column with a type or a CHECK.
+    // Insert text into an INTEGER PRIMARY KEY, a typed column and a column with a CHECK constraint.
     const wrong = table === "keyed" ? "abs(-9223372036854775807 - 1)" : "'text'";
     for (const verb of INSERTS) {
       if (verb === "INSERT OR IGNORE" && table === "target") continue;
@@ -66,7 +67,7 @@ function* statements(): Generator<string> {
   }
 }
 
-/** Where one of these exists, Balsa executes all writes in another way. */
+/** If any of these objects exists, Balsa uses a different code path for all writes. */
 const SIDE_EFFECTS = `
   CREATE TABLE child (id REFERENCES target(id) ON DELETE CASCADE);
   CREATE TRIGGER copied AFTER INSERT ON keyed WHEN new.id > 11 BEGIN
@@ -92,14 +93,14 @@ function checkIntegrity(path: string): void {
 }
 
 const WAYS: { readonly [way: string]: (leader: TestLeader, sql: string) => ExecuteOutcome } = {
-  "alone, with a text that succeeded before": (leader, sql) => {
+  "on its own, after the same SQL has succeeded": (leader, sql) => {
     leader.exec(ROWS);
     leader.execute(encodeBatch([{ sql }]));
     leader.exec(`${ROWS}; ${BREAK}`);
     return leader.execute(encodeBatch([{ sql }]));
   },
   "in a script": (leader, sql) => leader.execute(encodeScript(`SELECT 1; ${sql}`)),
-  "in a batch that continues": (leader, sql) => {
+  "in a batch that continues on error": (leader, sql) => {
     const outcome = leader.execute(
       encodeBatch([{ sql }, { sql: "UPDATE source SET number = number" }], undefined, "continue"),
     );
@@ -117,13 +118,13 @@ const WAYS: { readonly [way: string]: (leader: TestLeader, sql: string) => Execu
 
 describe.each([
   ["in a plain schema", SCHEMA],
-  ["beside cascades, triggers and full text", `${SCHEMA} ${SIDE_EFFECTS}`],
-])("a statement that fails on a later row leaves no changes, %s", (_where, schema) => {
-  test.each(Object.keys(WAYS))("%s", (way) => {
+  ["in a schema with cascades, triggers and FTS5", `${SCHEMA} ${SIDE_EFFECTS}`],
+])("a statement that fails on a later row %s", (_where, schema) => {
+  test.each(Object.keys(WAYS))("the statement leaves no changes when it runs %s", (way) => {
     const first = Object.keys(WAYS).indexOf(way) % stride(3);
     const leader = open(schema);
     const before = readFileContent(leader.path);
-    // Three ways together run all statements.
+    // Each mode runs a third of the statements, so any three consecutive modes cover them all.
     const some = [...statements()].filter((_sql, at) => at % stride(3) === first);
     for (const sql of some) {
       const outcome = WAYS[way]?.(leader, sql);

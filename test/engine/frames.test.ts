@@ -1,4 +1,4 @@
-/** Frames on the pipe between a node and its child processes. */
+/** Tests the framing on the pipe between a node and its child processes. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -87,13 +87,13 @@ test("large and small frames keep their order", () => {
   expect(buffers.length).toBeLessThan(20);
   const found = parse(cut(Buffer.concat(buffers), [65_536]));
   expect(found.map(({ id }) => id)).toEqual(given.map(({ id }) => id));
-  // Compared as buffers: element by element takes seconds.
+  // Compare whole buffers, because comparing element by element takes seconds.
   for (const [n, frame] of found.entries()) {
     expect(Buffer.compare(frame.payload, given[n]?.payload ?? large)).toBe(0);
   }
 });
 
-test("the payload of a frame within one chunk is not copied", () => {
+test("the payload of a frame is not copied if it lies within a single chunk", () => {
   const batch = new FrameBatch();
   batch.add(1, 1, Uint8Array.of(1, 2, 3));
   const chunk = Buffer.concat(batch.take());
@@ -104,7 +104,7 @@ test("the payload of a frame within one chunk is not copied", () => {
   expect((found as unknown as Uint8Array).buffer).toBe(chunk.buffer);
 });
 
-test("a frame that is too large is rejected at its header", () => {
+test("an oversized frame is rejected as soon as its header arrives", () => {
   const header = Buffer.alloc(FRAME_HEADER_BYTES);
   const parser = () => parseFrames(() => expect.unreachable());
   for (const payloadBytes of [FRAME_PAYLOAD_BYTES_MAX + 1, 0xffff_ffff]) {
@@ -116,7 +116,7 @@ test("a frame that is too large is rejected at its header", () => {
   }
 });
 
-test("encoded log entries and outcomes keep every field", () => {
+test("encoding and decoding log entries and outcomes preserves every field", () => {
   const entries: Entry[] = [
     { index: 2 ** 40 + 1, term: 2 ** 33 + 1, kind: "noop", payload: new Uint8Array(0) },
     { index: 2 ** 40 + 2, term: 2 ** 33 + 1, kind: "command", payload: Uint8Array.of(1, 2, 3) },

@@ -1,14 +1,17 @@
-/** Fixed seeds of the two SQL generators in test/soak. `make differential REPLAY=7` shortens a run that differs. */
+/** Runs the two SQL generators in test/soak with fixed seeds. Use `make differential REPLAY=7` to minimize a failing run. */
 
 import { expect, test } from "vitest";
 import { run as compareNodes } from "../soak/determinism/run.ts";
 import { run as compareWithSqlite } from "../soak/differential/run.ts";
 import { fixedSeeds } from "../support/failed-seeds.ts";
 
-test.each(fixedSeeds("differential", 20))("Balsa answers as plain SQLite with seed %i", (seed) => {
-  expect(compareWithSqlite(seed).failure).toBeNull();
-});
+test.each(fixedSeeds("differential", 20))(
+  "Balsa returns the same results as plain SQLite with seed %i",
+  (seed) => {
+    expect(compareWithSqlite(seed).failure).toBeNull();
+  },
+);
 
-test.each(fixedSeeds("determinism", 2))("followers equal their leader with seed %i", (seed) => {
+test.each(fixedSeeds("determinism", 2))("followers match their leader with seed %i", (seed) => {
   expect(compareNodes(seed).failure).toBeNull();
 });

@@ -1,6 +1,6 @@
 /**
- * Hazards of SQLite under a replicated log, one test each: transactions that end by themselves, connection state that affects
- * later requests, values that differ between nodes. Each is tested on a leader and its followers.
+ * One test for each hazard of running SQLite under a replicated log: transactions that roll back implicitly, connection state
+ * that leaks into later requests, and values that differ between nodes. Each test runs on a leader and its followers.
  */
 
 import Database from "better-sqlite3";
@@ -15,7 +15,7 @@ import {
   TestLeader,
 } from "./support/engine-harness.ts";
 
-/** Followers with other commits have the same content. */
+/** Asserts that followers with different commit boundaries have the same content as the leader. */
 function expectSameEverywhere(leader: TestLeader): void {
   leader.commit();
   const content = readFileContent(leader.path);
@@ -51,7 +51,7 @@ describe("a statement that ends the outer transaction", () => {
   ];
 
   test.each(CASES)(
-    "%s: the writer is given up, the log makes good what it held",
+    "after %s, the writer is replaced and its lost writes are replayed from the log",
     (_n, schema, bad) => {
       const leader = leaderWith(schema);
       leader.commit();
@@ -68,7 +68,7 @@ describe("a statement that ends the outer transaction", () => {
     },
   );
 
-  test("a statement of a batch that ends the outer transaction breaks the writer", () => {
+  test("a statement in a batch breaks the writer if it ends the outer transaction", () => {
     const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
     const outcome = leader.batch([
       { sql: "INSERT INTO t VALUES (1)" },
@@ -99,40 +99,50 @@ describe("a statement that fails after its first rows", () => {
       "INSERT INTO t VALUES (1), (2), (3)",
     ],
     [
-      "RAISE(FAIL) in the trigger of a trigger",
+      "RAISE(FAIL) in a nested trigger",
       `CREATE TABLE t (a); CREATE TABLE first (a);
        CREATE TRIGGER e BEFORE INSERT ON first BEGIN INSERT INTO t VALUES (1); END;
        CREATE TRIGGER f AFTER INSERT ON t BEGIN SELECT RAISE(FAIL, 'late'); END`,
       "INSERT INTO first VALUES (1)",
     ],
-  ])("%s is refused, because SQLite would keep those rows", (_name, schema, sql) => {
-    const leader = leaderWith(schema);
-    expect(leader.fail(sql)).toMatchObject({
-      code: "REFUSED",
-      message: expect.stringMatching(/^(UNIQUE|three|late).*use ABORT or IGNORE/),
-    });
-    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
-    expectSameEverywhere(leader);
-  });
+  ])(
+    "a statement that triggers %s is rejected, because SQLite would keep the earlier rows",
+    (_name, schema, sql) => {
+      const leader = leaderWith(schema);
+      expect(leader.fail(sql)).toMatchObject({
+        code: "REFUSED",
+        message: expect.stringMatching(/^(UNIQUE|three|late).*use ABORT or IGNORE/),
+      });
+      expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+      expectSameEverywhere(leader);
+    },
+  );
 
   test.each([
     ["INSERT INTO t VALUES (1), (2), (1)", "SQLITE_CONSTRAINT_UNIQUE"],
     ["INSERT OR FAIL INTO t VALUES (NULL), (1)", "SQLITE_CONSTRAINT_NOTNULL"],
     ["INSERT INTO t VALUES (3), (1)", "SQLITE_CONSTRAINT_TRIGGER"],
-  ])("%s has SQLite's error, because SQLite keeps no row either", (sql, code) => {
-    const leader = leaderWith(`
+  ])(
+    "%s fails with SQLite's own error, because SQLite would not keep any rows either",
+    (sql, code) => {
+      const leader = leaderWith(`
       CREATE TABLE t (a UNIQUE NOT NULL); CREATE TABLE log (a);
       CREATE TRIGGER f BEFORE INSERT ON t WHEN new.a = 3 BEGIN SELECT RAISE(FAIL, 'three'); END;
       CREATE TRIGGER l AFTER INSERT ON t BEGIN INSERT INTO log VALUES (new.a); END`);
-    expect(leader.fail(sql).code).toBe(code);
-    expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
-    expectSameEverywhere(leader);
-  });
+      expect(leader.fail(sql).code).toBe(code);
+      expect(leader.all("SELECT * FROM t")).toStrictEqual([]);
+      expectSameEverywhere(leader);
+    },
+  );
 
-  // To replace a writer delays all writes by more than ten milliseconds: a conflict must not cause that.
+  // Replacing the writer delays all writes by more than ten milliseconds, so a constraint error must not trigger it.
   test.each([
-    ["a table with rowids", "CREATE TABLE t (a UNIQUE)", "INSERT INTO t VALUES (1)"],
-    ["WITHOUT ROWID", "CREATE TABLE t (a PRIMARY KEY) WITHOUT ROWID", "INSERT INTO t VALUES (1)"],
+    ["a rowid table", "CREATE TABLE t (a UNIQUE)", "INSERT INTO t VALUES (1)"],
+    [
+      "a WITHOUT ROWID table",
+      "CREATE TABLE t (a PRIMARY KEY) WITHOUT ROWID",
+      "INSERT INTO t VALUES (1)",
+    ],
     [
       "an upsert",
       "CREATE TABLE t (a UNIQUE, b NOT NULL DEFAULT 1)",
@@ -153,7 +163,7 @@ describe("a statement that fails after its first rows", () => {
     expectSameEverywhere(leader);
   });
 
-  test("a batch is undone completely if a later statement fails", () => {
+  test("a batch is rolled back completely if a later statement fails", () => {
     const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
     const outcome = leader.batch([
       { sql: "INSERT INTO t VALUES (1)" },
@@ -174,7 +184,7 @@ describe("deferred foreign keys", () => {
     CREATE TABLE p (id INTEGER PRIMARY KEY);
     CREATE TABLE c (p REFERENCES p(id) DEFERRABLE INITIALLY DEFERRED)`;
 
-  test("a violated deferred key is found before the proposal, not at COMMIT", () => {
+  test("a deferred foreign key violation is detected before the proposal, not at COMMIT", () => {
     const leader = leaderWith(SCHEMA);
     expect(leader.fail("INSERT INTO c VALUES (5)")).toMatchObject({
       code: "SQLITE_CONSTRAINT_FOREIGNKEY",
@@ -188,7 +198,7 @@ describe("deferred foreign keys", () => {
     expectSameEverywhere(leader);
   });
 
-  test("a deferred key that is valid at the end of the request is no error", () => {
+  test("a deferred foreign key violation is allowed if it is resolved by the end of the request", () => {
     const leader = leaderWith(SCHEMA);
     const outcome = leader.batch([
       { sql: "INSERT INTO c VALUES (5)" },
@@ -198,14 +208,14 @@ describe("deferred foreign keys", () => {
     expectSameEverywhere(leader);
   });
 
-  test("a deferred key is checked in the request that creates it", () => {
+  test("a deferred foreign key is checked in the request that creates it", () => {
     const leader = new TestLeader();
     const outcome = leader.script(`${SCHEMA}; INSERT INTO c VALUES (5)`);
     expect(outcome).toMatchObject({ failure: { code: "SQLITE_CONSTRAINT_FOREIGNKEY" } });
   });
 });
 
-describe("state of the connection", () => {
+describe("connection state", () => {
   test("last_insert_rowid() and changes() never come from an earlier request", () => {
     const leader = leaderWith("CREATE TABLE t (id INTEGER PRIMARY KEY, a)");
     leader.run("INSERT INTO t VALUES (41, 'x'), (42, 'y')");
@@ -227,7 +237,7 @@ describe("state of the connection", () => {
     expectSameEverywhere(leader);
   });
 
-  test("last_insert_rowid() and changes() are those of the connection in triggers and defaults", () => {
+  test("in triggers and defaults, last_insert_rowid() and changes() return the values of the client's connection", () => {
     const leader = leaderWith(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, seen DEFAULT (last_insert_rowid()));
       CREATE TABLE log (id, n);
@@ -243,7 +253,7 @@ describe("state of the connection", () => {
     expectSameEverywhere(leader);
   });
 
-  test("lastInsertRowid of a result does not come from an earlier request", () => {
+  test("a result's lastInsertRowid never comes from an earlier request", () => {
     const leader = leaderWith(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE);
       CREATE TABLE w (k PRIMARY KEY) WITHOUT ROWID;
@@ -272,7 +282,7 @@ describe("state of the connection", () => {
     expectSameEverywhere(leader);
   });
 
-  test("total_changes() cannot be reset, so a write with it is refused, in any spelling", () => {
+  test("a write that calls total_changes() is rejected in any spelling, because the counter cannot be reset", () => {
     const leader = leaderWith("CREATE TABLE t (a, total_changes)");
     for (const call of ["total_changes()", '"Total_Changes" ()', "[total_changes]/**/()"]) {
       expect(leader.fail(`INSERT INTO t(a) VALUES (${call})`).code).toBe("REFUSED");
@@ -280,7 +290,7 @@ describe("state of the connection", () => {
     expect(leader.run("UPDATE t SET total_changes = 1").changes).toBe(0);
   });
 
-  test("a rolled back ANALYZE or schema change does not affect later requests", () => {
+  test("a rolled-back ANALYZE or schema change does not affect later requests", () => {
     for (const sql of [
       "ANALYZE",
       "CREATE TABLE u (a)",
@@ -295,7 +305,7 @@ describe("state of the connection", () => {
     }
   });
 
-  test("a schema change that SQLite refuses to compile does not break the writer", () => {
+  test("a schema change that fails to compile does not break the writer", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     expect(leader.batch([{ sql: "CREATE TABLE t (a)" }]).kind).toBe("failure");
     expect(leader.batch([{ sql: "CREATE TABEL t (a)" }]).kind).toBe("failure");
@@ -316,7 +326,7 @@ describe("state of the connection", () => {
 });
 
 describe("virtual tables that buffer changes until a savepoint", () => {
-  test("FTS5's shadow tables are the same for any commit boundary", () => {
+  test("FTS5 shadow tables are identical regardless of commit boundaries", () => {
     const leader = leaderWith(`
       CREATE TABLE d (id INTEGER PRIMARY KEY, text);
       CREATE VIRTUAL TABLE f USING fts5(text);
@@ -355,7 +365,7 @@ describe("virtual tables that buffer changes until a savepoint", () => {
     expectSameEverywhere(leader);
   });
 
-  test("the shadow tables of an R*Tree are the same for any commit boundary", () => {
+  test("R*Tree shadow tables are identical regardless of commit boundaries", () => {
     const leader = leaderWith("CREATE VIRTUAL TABLE r USING rtree(id, x0, x1, y0, y1)");
     for (let i = 1; i <= 200; i++) {
       const x = (i * 37) % 100;
@@ -367,7 +377,7 @@ describe("virtual tables that buffer changes until a savepoint", () => {
   });
 });
 
-describe("what may differ between nodes", () => {
+describe("SQL that could differ between nodes", () => {
   test.each([
     "INSERT INTO t SELECT file FROM pragma_database_list",
     'INSERT INTO t SELECT * FROM "PRAGMA_database_list"',
@@ -390,12 +400,12 @@ describe("what may differ between nodes", () => {
     "DELETE FROM [balsa_session]",
     "INSERT INTO main.`balsa_session` VALUES (1, 2, 3, 4)",
     "CREATE TABLE balsa_mine (a)",
-  ])("%s is refused", (sql) => {
+  ])("%s is rejected", (sql) => {
     const leader = leaderWith("CREATE TABLE t (a); ANALYZE");
     expect(leader.fail(sql)).toMatchObject({ code: "REFUSED", outcome: "not-applied" });
   });
 
-  test("PRAGMAs and EXPLAIN are refused in a request that writes", () => {
+  test("node-specific PRAGMAs and EXPLAIN are rejected in a request that writes", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     for (const sql of ["EXPLAIN SELECT 1", "PRAGMA page_count", "PRAGMA integrity_check"]) {
       expect(leader.batch([{ sql }]).kind, sql).toBe("answer");
@@ -420,7 +430,7 @@ describe("what may differ between nodes", () => {
     expectSameEverywhere(leader);
   });
 
-  test("random() and CURRENT_TIMESTAMP come from the entry in statements, defaults and triggers", () => {
+  test("random() and CURRENT_TIMESTAMP are derived from the log entry in statements, defaults and triggers", () => {
     const leader = leaderWith(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, r DEFAULT (random()), at DEFAULT CURRENT_TIMESTAMP);
       CREATE TABLE l (r, at);
@@ -437,7 +447,7 @@ describe("what may differ between nodes", () => {
     expectSameEverywhere(leader);
   });
 
-  test("the random numbers of a statement do not depend on the statement before it", () => {
+  test("a statement's random numbers do not depend on the preceding statement", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     const roll = (before: string) => {
       const statements = [
@@ -454,7 +464,7 @@ describe("what may differ between nodes", () => {
 });
 
 describe("files and processes", () => {
-  test("a writer cannot write after another one has taken over the file", () => {
+  test("a writer cannot write after another writer has taken over the file", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     leader.commit();
     const next = openCore({ path: leader.path });
@@ -463,7 +473,7 @@ describe("files and processes", () => {
     expect(next.apply([]).last).toStrictEqual({ index: 1, term: 1 });
   });
 
-  test("entries are applied once, in order, without gaps", () => {
+  test("applying an entry twice or skipping an entry throws", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     leader.run("INSERT INTO t VALUES (1)");
     const follower = openCore({ path: freshPath() });
@@ -473,7 +483,7 @@ describe("files and processes", () => {
     expect(() => gap.apply(leader.log.slice(1))).toThrow(/entry 2 does not follow 0/);
   });
 
-  test("a checkpoint is complete only if no reader prevents it, and none is automatic", () => {
+  test("checkpoints never run automatically, and complete only if no reader blocks them", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     expect([leader.core.walSize().uncopied, leader.core.checkpoint()]).toStrictEqual([0, null]);
     for (let i = 0; i < 300; i++) {
@@ -493,7 +503,7 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([4, 6])("a file of format %i is refused and not changed", (format) => {
+  test.each([4, 6])("a file with format version %i is rejected and left unchanged", (format) => {
     const path = freshPath();
     openCore({ path }).close();
     const database = new Database(path);
@@ -503,7 +513,7 @@ describe("files and processes", () => {
     database.close();
   });
 
-  test("a database that Balsa did not create is refused", () => {
+  test("a database that Balsa did not create is rejected", () => {
     const path = freshPath();
     const other = new Database(path);
     other.exec("CREATE TABLE theirs (a)");
@@ -512,7 +522,7 @@ describe("files and processes", () => {
     other.close();
   });
 
-  test("a file that is not a database is refused and not changed", () => {
+  test("opening a database at an invalid path fails with SQLITE_CANTOPEN", () => {
     expect(() => openCore({ path: "/dev/null/main.db" })).toThrow(/cannot open.*SQLITE_CANTOPEN/);
   });
 });

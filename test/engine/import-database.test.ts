@@ -1,4 +1,4 @@
-/** Which SQLite files can be imported. */
+/** Tests which SQLite files can be imported. */
 
 import { createHash } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -42,7 +42,7 @@ async function checkSource(): Promise<void> {
 }
 
 test.each(["UTF-8", "UTF-16be"])(
-  "an imported copy equals the file, and becomes a node's database (%s)",
+  "an imported %s file is copied exactly and becomes the node's database",
   async (encoding) => {
     make(
       `PRAGMA encoding = '${encoding}'`,
@@ -78,11 +78,11 @@ test("a file with a WAL or a journal is not imported", async () => {
   await take();
 });
 
-test("a node's database is not imported, and the message advises balsa export --dir", async () => {
+test("importing a node's own database fails with a message that suggests balsa export --dir", async () => {
   writeFileSync(join(home, "node.lock"), "");
   file = join(home, "main.db");
   make("CREATE TABLE t (a)");
-  // After a crash.
+  // Simulate the WAL that a crash leaves behind.
   writeFileSync(`${file}-wal`, "something");
   const message = `the database of a node, which no other program may open: make a copy with balsa export --dir ${home} `;
   await expect(take()).rejects.toThrow(message);
@@ -114,10 +114,13 @@ test.each([
     "CREATE TABLE t (a); INSERT INTO t(rowid) VALUES (9223372036854775807)",
     /t has a row with the largest rowid/,
   ],
-])("%s is refused with its name", async (sql, message) => {
-  make(sql);
-  await expect(checkSource()).rejects.toThrow(message);
-});
+])(
+  "a file that contains %s is rejected with an error that names the object",
+  async (sql, message) => {
+    make(sql);
+    await expect(checkSource()).rejects.toThrow(message);
+  },
+);
 
 test.each([
   ["v", "CREATE VIEW v AS SELECT a FROM t WHERE b = 'text'"],
@@ -131,7 +134,7 @@ test.each([
     "CREATE VIEW v AS SELECT a FROM t; CREATE TRIGGER r INSTEAD OF UPDATE ON v BEGIN DELETE FROM t WHERE a = 'text'; END",
   ],
 ])(
-  "a file with text in double quotes is not imported, and the error names %s: %s",
+  "a file with a double-quoted string is not imported, and the error names %s (%s)",
   async (name, sql) => {
     make("CREATE TABLE t (a, b); CREATE VIEW gone AS SELECT a FROM gone_table", sql);
     expect(await checkSource()).toBeUndefined();
@@ -145,7 +148,7 @@ test.each([
   },
 );
 
-test("a damaged file is not imported", async () => {
+test("a corrupt file is not imported", async () => {
   make("CREATE TABLE t (a)", "CREATE INDEX i ON t (a)", "INSERT INTO t VALUES ('findable')");
   const bytes = readFileSync(file);
   bytes.write("lindable", bytes.indexOf("findable"));

@@ -1,4 +1,4 @@
-/** Foreign keys that are turned off for one request, as migration tools do to rebuild a table. */
+/** Tests turning foreign keys off for a single request, as migration tools do to rebuild a table. */
 
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
@@ -31,18 +31,18 @@ function boxes(): TestLeader {
 
 const notes = (leader: TestLeader) => leader.all("SELECT count(*) AS n FROM note")[0]?.["n"];
 
-describe("a script that rebuilds a table keeps its child rows", () => {
+describe("a script that rebuilds a table", () => {
   test.each([
-    ["a script of Drizzle's", DRIZZLE],
-    ["a script of Prisma's", PRISMA],
+    ["a Drizzle script", DRIZZLE],
+    ["a Prisma script", PRISMA],
     ["a dump", DUMP],
-    ["with deferred keys alone", DEFERRED],
-    ["without a pragma", REBUILD],
-  ])("%s", (_whose, script) => {
+    ["a script that only defers foreign keys", DEFERRED],
+    ["a script without any pragma", REBUILD],
+  ])("%s keeps the child rows of the table that it rebuilds", (_whose, script) => {
     const leader = boxes();
     leader.exec(script);
     expect(notes(leader)).toBe(2);
-    // Later requests have foreign keys again.
+    // Foreign keys are enforced again in later requests.
     expect(leader.fail(ORPHAN).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
     leader.run("DELETE FROM box WHERE id = 1");
     expect(notes(leader)).toBe(1);
@@ -71,7 +71,7 @@ describe("deferred foreign keys without dropped tables", () => {
     "UPDATE p SET id = 3 WHERE id = 1; UPDATE p SET id = 1 WHERE id = 2; UPDATE p SET id = 2 WHERE id = 3";
 
   test.each([SWAP, "DELETE FROM p WHERE id = 1; INSERT INTO p VALUES (1, 'new')"])(
-    "ON UPDATE and ON DELETE act: %s",
+    "ON UPDATE and ON DELETE actions still run for %s",
     (sql) => {
       const leader = new TestLeader();
       leader.exec(PARENTS);
@@ -83,7 +83,7 @@ describe("deferred foreign keys without dropped tables", () => {
     },
   );
 
-  test("keys are checked at the end of the request, and at once in the next", () => {
+  test("deferred foreign keys are checked at the end of the request, and are no longer deferred in the next request", () => {
     const leader = new TestLeader();
     leader.exec(PARENTS);
     const orphan = "INSERT INTO c VALUES ('x', 9)";
@@ -97,7 +97,7 @@ describe("deferred foreign keys without dropped tables", () => {
     leader.commit();
   });
 
-  test("ON UPDATE also acts in a request that drops a table", () => {
+  test("ON UPDATE actions also run in a request that drops a table", () => {
     const leader = new TestLeader();
     leader.exec(`${PARENTS}; CREATE TABLE old (a)`);
     leader.exec(`PRAGMA defer_foreign_keys = ON; ${SWAP}; DROP TABLE old`);
@@ -105,7 +105,7 @@ describe("deferred foreign keys without dropped tables", () => {
   });
 
   test.each(["commit", "rollback"] as const)(
-    "a transaction defers keys until its %s, and no longer",
+    "a transaction defers foreign keys only until its %s",
     (end) => {
       const leader = boxes();
       leader.transact("begin");
@@ -130,7 +130,7 @@ describe("DROP TABLE with foreign keys on", () => {
     leader.all("SELECT name, sql FROM sqlite_schema WHERE name <> 'box'");
 
   test.each(["box", "IF EXISTS main.[BOX];", "'box'"])(
-    "DROP TABLE %s changes neither rows nor keys of other tables",
+    "DROP TABLE %s leaves the rows and foreign keys of other tables unchanged",
     (name) => {
       const leader = boxes();
       leader.exec(`
@@ -147,7 +147,7 @@ describe("DROP TABLE with foreign keys on", () => {
     },
   );
 
-  test("the keys act again after a request that dropped their parent has failed", () => {
+  test("foreign key actions still run after a failed request that dropped the parent table", () => {
     const leader = boxes();
     expect(leader.script("DROP TABLE box; SELECT * FROM missing").kind).toBe("failure");
     leader.run("DELETE FROM box WHERE id = 1");
@@ -155,7 +155,7 @@ describe("DROP TABLE with foreign keys on", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("a rebuild is reported only if it has lost parents", () => {
+  test("rebuilding a table produces a warning only if parent rows were lost", () => {
     const leader = boxes();
     expect(leader.script(REBUILD)).not.toHaveProperty("warning");
     const lossy = leader.script(REBUILD.replace("FROM box", "FROM box WHERE id = 1"));
@@ -165,7 +165,7 @@ describe("DROP TABLE with foreign keys on", () => {
   });
 });
 
-test("a connection with foreign keys off needs a transaction of its own only where the keys may matter", () => {
+test("a connection with foreign keys off gets a separate transaction only when foreign keys could affect the write", () => {
   const leader = boxes();
   leader.connection = { ...NEW_CONNECTION, keys: "off" };
   const isApart = (sql: string) => {
@@ -181,7 +181,7 @@ test("a connection with foreign keys off needs a transaction of its own only whe
   expectSameOnFollowers(leader);
 });
 
-test("a libSQL stream's foreign_keys = OFF outlasts the writer, and stops actions until ON", () => {
+test("foreign_keys = OFF on a libSQL stream survives a writer restart and blocks cascades until it is turned back on", () => {
   const leader = boxes();
   leader.connection = { rowid: null, changes: null, keys: "unknown" };
   expect(leader.batch([{ sql: OFF }]).kind).toBe("proposal");
@@ -199,7 +199,7 @@ test("a libSQL stream's foreign_keys = OFF outlasts the writer, and stops action
 const OFF = "PRAGMA foreign_keys = OFF";
 const ON = "PRAGMA foreign_keys = ON";
 
-test("a request without foreign keys is undone if a key is violated at its end", () => {
+test("a request with foreign keys off is rolled back if it leaves a foreign key violated", () => {
   const leader = boxes();
   leader.commit();
   const before = readFileContent(leader.path);
@@ -211,7 +211,7 @@ test("a request without foreign keys is undone if a key is violated at its end",
   expect(readFileContent(leader.path)).toStrictEqual(before);
 });
 
-test("rows that had no parent before do not block a request without foreign keys, but further ones do", () => {
+test("a request with foreign keys off tolerates existing orphan rows but fails if it adds new ones", () => {
   const leader = boxes();
   leader.set("foreign_keys", "off");
   leader.exec(`${ORPHAN}; CREATE TABLE odd (x REFERENCES note(box)); INSERT INTO odd VALUES (1)`);
@@ -228,7 +228,7 @@ test("rows that had no parent before do not block a request without foreign keys
   expect(readFileContent(leader.follower(() => 100))).toStrictEqual(readFileContent(leader.path));
 });
 
-describe("a transaction that begins without foreign keys", () => {
+describe("a transaction that begins with foreign keys off", () => {
   function begun(): TestLeader {
     const leader = boxes();
     leader.commit();
@@ -236,7 +236,7 @@ describe("a transaction that begins without foreign keys", () => {
     return leader;
   }
 
-  test("a transaction without foreign keys can rebuild a table, and keeps its child rows", () => {
+  test("a transaction with foreign keys off can rebuild a table without losing its child rows", () => {
     const leader = begun();
     for (const sql of REBUILD.split(";").filter((part) => part.trim() !== "")) {
       expect(leader.step(sql).kind, sql).toBe("answer");
@@ -253,7 +253,7 @@ describe("a transaction that begins without foreign keys", () => {
     }
   });
 
-  test("a transaction without foreign keys is undone if a key is violated at its end", () => {
+  test("a transaction with foreign keys off is rolled back if it leaves a foreign key violated", () => {
     const leader = begun();
     expect(leader.step(ORPHAN).kind).toBe("answer");
     expect(failureOf(leader.transact("commit")).message).toMatch(
@@ -275,7 +275,7 @@ describe("a transaction that begins without foreign keys", () => {
   });
 });
 
-test("a duplicate of a request without foreign keys takes effect once", () => {
+test("a request with foreign keys off takes effect only once when it is retried", () => {
   const leader = boxes();
   const session = leader.openSession();
   const request = { session, sequence: 1 };
@@ -287,7 +287,7 @@ test("a duplicate of a request without foreign keys takes effect once", () => {
   expect(leader.all("SELECT count(*) AS n FROM box")).toEqual([{ n: 3 }]);
 });
 
-test("foreign_keys = OFF is refused as the only statement, and has no effect in a transaction", () => {
+test("foreign_keys = OFF is rejected as a standalone statement and has no effect in a transaction", () => {
   const leader = boxes();
   const message = expect.stringMatching(/balsa setting.*one script or batch/);
   expect(leader.fail(OFF)).toMatchObject({ code: "REFUSED", message });
@@ -311,7 +311,7 @@ test("a PRAGMA that changes nothing is accepted everywhere", () => {
   expect(leader.batch([{ sql: "PRAGMA recursive_triggers = ON" }]).kind).toBe("failure");
 });
 
-test("a script that turns recursive triggers on is refused, and the error names that statement", () => {
+test("a script that turns recursive triggers on is rejected with the index of the offending statement", () => {
   const leader = boxes();
   const off = "PRAGMA recursive_triggers = OFF";
   const on = "PRAGMA recursive_triggers = ON";
@@ -325,7 +325,7 @@ test("a script that turns recursive triggers on is refused, and the error names 
   expect(second).toMatchObject({ ...expected, statementIndex: 1 });
 });
 
-test("a script that turns foreign keys off needs nothing special if the cluster has them off", () => {
+test("a script that turns foreign keys off runs normally if they are already off for the cluster", () => {
   const leader = boxes();
   leader.set("foreign_keys", "off");
   leader.exec(`${OFF}; ${ORPHAN}`);
@@ -336,7 +336,7 @@ test("a script that turns foreign keys off needs nothing special if the cluster 
   leader.follower();
 });
 
-test("with foreign keys off, an action raises no error", () => {
+test("with foreign keys off, a foreign key action that would fail does not raise an error", () => {
   const leader = boxes();
   leader.exec(`
     CREATE TRIGGER keep BEFORE DELETE ON note BEGIN SELECT RAISE(ROLLBACK, 'no'); END;
@@ -349,32 +349,35 @@ test("with foreign keys off, an action raises no error", () => {
   expectSameOnFollowers(leader);
 });
 
-describe.each(["default", "off"] as const)("a script on a connection whose keys are %s", (keys) => {
-  const DELETE = "DELETE FROM box WHERE id = 1";
-  const connected = () => Object.assign(boxes(), { connection: { ...NEW_CONNECTION, keys } });
+describe.each(["default", "off"] as const)(
+  "a script on a connection whose foreign key mode is %s",
+  (keys) => {
+    const DELETE = "DELETE FROM box WHERE id = 1";
+    const connected = () => Object.assign(boxes(), { connection: { ...NEW_CONNECTION, keys } });
 
-  test.each([
-    `${OFF}; CREATE TABLE x (a); ${ON}; ${DELETE}`,
-    `${DRIZZLE} ${DELETE}`,
-    `${ON}; ${DELETE}; ${DRIZZLE}`,
-    `${ON}; BEGIN; ${OFF}; ${DELETE}; COMMIT`,
-  ])("a statement cascades where SQLite has the keys on: %s", (script) => {
-    const leader = connected();
-    leader.exec(script);
-    expect(notes(leader)).toBe(1);
-    expectSameOnFollowers(leader);
-  });
-
-  test.each([DELETE, ORPHAN])(
-    "a script that needs the keys both off and on is refused: %s",
-    (sql) => {
+    test.each([
+      `${OFF}; CREATE TABLE x (a); ${ON}; ${DELETE}`,
+      `${DRIZZLE} ${DELETE}`,
+      `${ON}; ${DELETE}; ${DRIZZLE}`,
+      `${ON}; BEGIN; ${OFF}; ${DELETE}; COMMIT`,
+    ])("a DELETE cascades wherever SQLite would have foreign keys on in %s", (script) => {
       const leader = connected();
-      const failure = failureOf(leader.script(`${OFF}; ${sql}; ${ON}; DELETE FROM box`));
-      expect(failure).toMatchObject({ code: "REFUSED", statementIndex: 1 });
-      expect(notes(leader)).toBe(2);
-    },
-  );
-});
+      leader.exec(script);
+      expect(notes(leader)).toBe(1);
+      expectSameOnFollowers(leader);
+    });
+
+    test.each([DELETE, ORPHAN])(
+      "a script is rejected if it needs foreign keys off for %s and on for a later statement",
+      (sql) => {
+        const leader = connected();
+        const failure = failureOf(leader.script(`${OFF}; ${sql}; ${ON}; DELETE FROM box`));
+        expect(failure).toMatchObject({ code: "REFUSED", statementIndex: 1 });
+        expect(notes(leader)).toBe(2);
+      },
+    );
+  },
+);
 
 describe("deferred violations in a request that rebuilds their parent", () => {
   const ALTER = "ALTER TABLE p ALTER COLUMN n TO n TEXT";
@@ -388,15 +391,18 @@ describe("deferred violations in a request that rebuilds their parent", () => {
     return leader;
   }
 
-  test.each([ALTER, REFILL])("an orphan does not commit: %s", (rebuild) => {
-    const leader = deferred();
-    const failure = failureOf(leader.script(`INSERT INTO c VALUES (9); ${rebuild}`));
-    expect(failure.code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
-    leader.exec(rebuild);
-    expectSameOnFollowers(leader);
-  });
+  test.each([ALTER, REFILL])(
+    "an orphan row cannot be committed by following it with %s",
+    (rebuild) => {
+      const leader = deferred();
+      const failure = failureOf(leader.script(`INSERT INTO c VALUES (9); ${rebuild}`));
+      expect(failure.code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+      leader.exec(rebuild);
+      expectSameOnFollowers(leader);
+    },
+  );
 
-  test("a violation that is repaired commits after ALTER COLUMN, and is refused after DROP TABLE", () => {
+  test("a violation that is fixed later in the request commits after ALTER COLUMN, but is rejected after DROP TABLE", () => {
     const leader = deferred();
     const around = (sql: string) =>
       `INSERT INTO c VALUES (1), (2); ${sql}; INSERT INTO p VALUES (2, 2)`;
@@ -405,7 +411,7 @@ describe("deferred violations in a request that rebuilds their parent", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("ALTER COLUMN accepts a parent whose rows refer to later ones", () => {
+  test("ALTER COLUMN accepts a parent table whose rows reference later rows", () => {
     const leader = new TestLeader();
     leader.exec(`
       CREATE TABLE p (id INTEGER PRIMARY KEY, n, up REFERENCES p); CREATE TABLE c (p REFERENCES p ON DELETE CASCADE);

@@ -1,4 +1,4 @@
-/** Log time, which is 'now' in a write, over changes of the leader and restarts. See also node/log-clock.test.ts. */
+/** Tests log time, the value of 'now' in a write, across leader changes and restarts. See also node/log-clock.test.ts. */
 
 import { describe, expect, test } from "vitest";
 import { readCommitTime } from "../../src/wire/log-codec.ts";
@@ -18,7 +18,7 @@ function leaderWith(schema: string): TestLeader {
 describe("log time", () => {
   const HOUR_MS = 3_600_000;
 
-  test("log time never runs backwards: not within a term, with the next leader, or after a restart", () => {
+  test("log time never runs backwards within a term, after a leader change or after a restart", () => {
     const leader = leaderWith("CREATE TABLE t (at, ms)");
     const insert = "INSERT INTO t VALUES (unixepoch(), strftime('%f', 'now')) RETURNING at";
     const at = () => Number(leader.all(insert)[0]?.["at"]);
@@ -35,12 +35,12 @@ describe("log time", () => {
     expect(at()).toBe(start);
     leader.timeMs += 2 * HOUR_MS;
     expect(at()).toBe(start + HOUR_MS / 1000);
-    // A leader that was a follower before.
+    // The next leader used to be a follower.
     const next = openCore({ path: leader.follower() });
     expect(next.state.timeMs).toBe(leader.core.state.timeMs);
   });
 
-  test("each step of a transaction has its own time, and later writes have no earlier one", () => {
+  test("each step of a transaction has its own timestamp, and later writes never get an earlier one", () => {
     const leader = leaderWith("CREATE TABLE t (at DEFAULT (unixepoch()))");
     const insert = "INSERT INTO t DEFAULT VALUES";
     leader.transact("begin");
@@ -55,7 +55,7 @@ describe("log time", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("a transaction has the time of its commit, also if it waited after its last step", () => {
+  test("a transaction is stamped with its commit time, even if it was idle after its last step", () => {
     const leader = leaderWith("CREATE TABLE t (at)");
     leader.transact("begin");
     leader.step("INSERT INTO t VALUES (1)");

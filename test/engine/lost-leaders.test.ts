@@ -1,6 +1,6 @@
 /**
- * A leader is lost before its write is executed, appended, committed or answered. A batch that is sent again to the next leader
- * returns its first answer, and the outcome of a commit can be requested.
+ * The leader fails before a write is executed, appended, committed or answered. A batch that is resent to the next leader returns
+ * its original result, and the client can query the outcome of a commit.
  */
 
 import { describe, expect, test } from "vitest";
@@ -14,21 +14,21 @@ describe("a leader that is lost during a write", () => {
   const RETURNING = [{ sql: "INSERT INTO a(k) VALUES (?) RETURNING id, k", args: ["x"] }];
   // Whether the next leader has the entry in its log.
   const POINTS: readonly (readonly [string, boolean])[] = [
-    ["before it is executed", false],
-    ["executed, before it is appended", false],
-    ["appended, before it is committed", true],
-    ["committed, before SQLite's COMMIT and the answer", true],
-    ["answered", true],
+    ["before executing it", false],
+    ["after executing it but before appending it", false],
+    ["after appending it but before committing it", true],
+    ["after committing it but before SQLite's COMMIT", true],
+    ["after responding", true],
   ];
 
-  /** The next leader, and the first answer if there was one. */
+  /** Fails the leader at the given point. Returns the next leader and the original response, if there was one. */
   function fail(at: string, hasEntry: boolean, write: (leader: TestLeader) => ExecuteOutcome) {
     const old = leaderWith();
     const session = old.openSession();
     old.commit();
     const before = old.log.length;
-    const first = at === "before it is executed" ? null : write(old);
-    if (at === "answered") old.commit();
+    const first = at === "before executing it" ? null : write(old);
+    if (at === "after responding") old.commit();
     const next = new TestLeader();
     next.log.push(...old.log.slice(0, hasEntry ? old.log.length : before));
     next.core.apply(next.log);
@@ -36,7 +36,7 @@ describe("a leader that is lost during a write", () => {
     return { next, session, first, index: before + 1 };
   }
 
-  test.each(POINTS)("a batch takes effect once if its leader is lost %s", (at, hasEntry) => {
+  test.each(POINTS)("a batch takes effect exactly once if the leader fails %s", (at, hasEntry) => {
     for (const onError of ["stop", "continue"] as const) {
       const request = { session: 1, sequence: 1 };
       const write = (leader: TestLeader) =>
@@ -55,23 +55,29 @@ describe("a leader that is lost during a write", () => {
     }
   });
 
-  test.each(POINTS)("a commit takes effect once if its leader is lost %s", (at, hasEntry) => {
-    const request = { session: 1, sequence: 1 };
-    const write = (leader: TestLeader) => {
-      leader.transact("begin", request);
-      leader.step("INSERT INTO a(k) VALUES ('x')");
-      return leader.transact("commit");
-    };
-    const { next } = fail(at, hasEntry, write);
-    const settled = next.transact("resolveTransaction", request);
-    expect(settled.kind).toBe(hasEntry ? "answer" : "proposal");
-    const result = settled.kind === "answer" || settled.kind === "proposal" ? settled.result : null;
-    expect(Buffer.from(result ?? [])).toEqual(Buffer.from(hasEntry ? [] : NOT_APPLIED));
-    // Later requests and a late commit get the same answer.
-    const again = next.transact("resolveTransaction", request);
-    expect(again.kind === "answer" && Buffer.from(again.result)).toEqual(Buffer.from(result ?? []));
-    expect(next.transact("begin", request).kind).toBe("failure");
-    expect(next.all("SELECT count(*) AS n FROM a")).toEqual([{ n: hasEntry ? 1 : 0 }]);
-    expectAgreement(next);
-  });
+  test.each(POINTS)(
+    "a transaction takes effect at most once if the leader fails %s",
+    (at, hasEntry) => {
+      const request = { session: 1, sequence: 1 };
+      const write = (leader: TestLeader) => {
+        leader.transact("begin", request);
+        leader.step("INSERT INTO a(k) VALUES ('x')");
+        return leader.transact("commit");
+      };
+      const { next } = fail(at, hasEntry, write);
+      const settled = next.transact("resolveTransaction", request);
+      expect(settled.kind).toBe(hasEntry ? "answer" : "proposal");
+      const result =
+        settled.kind === "answer" || settled.kind === "proposal" ? settled.result : null;
+      expect(Buffer.from(result ?? [])).toEqual(Buffer.from(hasEntry ? [] : NOT_APPLIED));
+      // Later requests and a late commit get the same answer.
+      const again = next.transact("resolveTransaction", request);
+      expect(again.kind === "answer" && Buffer.from(again.result)).toEqual(
+        Buffer.from(result ?? []),
+      );
+      expect(next.transact("begin", request).kind).toBe("failure");
+      expect(next.all("SELECT count(*) AS n FROM a")).toEqual([{ n: hasEntry ? 1 : 0 }]);
+      expectAgreement(next);
+    },
+  );
 });

@@ -1,6 +1,6 @@
 /**
- * The largest rowid, 2^63 − 1: if a table has it, SQLite chooses random rowids, which would differ between nodes. So no statement
- * may store such a row, not even for a moment.
+ * Once a table contains the largest rowid, 2^63 − 1, SQLite picks new rowids at random, and they would differ between nodes. No
+ * statement may therefore store such a row, even temporarily.
  */
 
 import { describe, expect, test } from "vitest";
@@ -15,13 +15,13 @@ import {
 const MAX = "9223372036854775807";
 const REFUSED = { code: "REFUSED", message: expect.stringContaining("largest rowid") };
 
-/** Stores the row, lets SQLite choose another rowid, and removes the row. */
+/** Returns SQL that stores the largest rowid, lets SQLite pick another rowid, and then deletes the first row. */
 const PASSING = (table: string, id: string, rest: string) => `
   INSERT INTO ${table}(${id}, ${rest}) VALUES (${MAX}, 1);
   INSERT INTO ${table}(${rest}) VALUES (2);
   DELETE FROM ${table} WHERE ${id} = ${MAX};`;
 
-describe("a statement that stores the largest rowid and removes it again", () => {
+describe("a statement that temporarily stores the largest rowid", () => {
   test.each([
     ["REPLACE", "REPLACE INTO t VALUES (NULL, 1), (NULL, 1), (7, 7)"],
     ["OR REPLACE", `INSERT OR REPLACE INTO t(id, x) VALUES (${MAX}, 1), (NULL, 2), (7, 1)`],
@@ -39,13 +39,16 @@ describe("a statement that stores the largest rowid and removes it again", () =>
       `INSERT INTO t VALUES (${MAX}, 1), (NULL, 2), (5, 1) ON CONFLICT (x) DO UPDATE SET id = 3`,
     ],
     [
-      "an upsert that moves the row by its second clause",
+      "an upsert that moves the row in its second clause",
       `INSERT INTO t VALUES (${MAX}, 1), (NULL, 2), (5, 1)
        ON CONFLICT (id) DO UPDATE SET x = 9 WHERE 1 ON CONFLICT (x) DO UPDATE SET id = 3`,
     ],
-    ["a table that replaces by itself", `INSERT INTO r VALUES (${MAX}, 1), (NULL, 2), (7, 1)`],
-    ["a subquery before the rowid", `UPDATE t SET x = (SELECT 5 FROM s), id = ${MAX}`],
-  ])("%s", (_, sql) => {
+    ["a table with ON CONFLICT REPLACE", `INSERT INTO r VALUES (${MAX}, 1), (NULL, 2), (7, 1)`],
+    [
+      "an UPDATE with a subquery before the rowid",
+      `UPDATE t SET x = (SELECT 5 FROM s), id = ${MAX}`,
+    ],
+  ])("storing the largest rowid through %s is rejected", (_, sql) => {
     const leader = leaderWithSchema(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, x UNIQUE);
       CREATE TABLE r (id INTEGER PRIMARY KEY, x UNIQUE ON CONFLICT REPLACE);
@@ -66,22 +69,26 @@ describe("a statement that stores the largest rowid and removes it again", () =>
 
   test.each([
     ["an ordinary table", "CREATE TABLE v (id INTEGER PRIMARY KEY, x)", "id"],
-    ["a table without a key", "CREATE TABLE v (x)", "oid"],
+    ["a table without a primary key", "CREATE TABLE v (x)", "oid"],
     ["a table with a column called rowid", "CREATE TABLE v (x, rowid)", "_rowid_"],
-    ["FTS5", "CREATE VIRTUAL TABLE v USING fts5(x)", "rowid"],
-    ["FTS5 without sizes", "CREATE VIRTUAL TABLE v USING fts5(x, columnsize=0)", "rowid"],
-  ])("a trigger that stores the largest rowid in %s is refused", (_, table, id) => {
+    ["an FTS5 table", "CREATE VIRTUAL TABLE v USING fts5(x)", "rowid"],
+    [
+      "an FTS5 table with columnsize=0",
+      "CREATE VIRTUAL TABLE v USING fts5(x, columnsize=0)",
+      "rowid",
+    ],
+  ])("a trigger that stores the largest rowid in %s is rejected", (_, table, id) => {
     const leader =
       leaderWithSchema(`${table}; CREATE TABLE t (x UNIQUE); CREATE TABLE d (a REFERENCES t(x) DEFERRABLE);
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN ${PASSING("v", id, "x")} END`);
     expect(leader.fail("INSERT INTO t VALUES (1)")).toMatchObject(REFUSED);
-    // Again, because SQLite has reloaded the schema after the rollback.
+    // Try again, because SQLite reloaded the schema after the rollback.
     expect(leader.fail("INSERT INTO t VALUES (1)")).toMatchObject(REFUSED);
     leader.exec("DROP TRIGGER tr; INSERT INTO t VALUES (1)");
     expectSameOnFollowers(leader);
   });
 
-  test.each(["from", "or", ""])('the largest rowid is refused in a table called "%s"', (name) => {
+  test.each(["from", "or", ""])('the largest rowid is rejected in a table named "%s"', (name) => {
     const leader =
       leaderWithSchema(`CREATE TABLE "${name}" (id INTEGER PRIMARY KEY); CREATE TABLE t (x);
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN INSERT INTO "${name}" VALUES (new.x); END`);
@@ -90,7 +97,7 @@ describe("a statement that stores the largest rowid and removes it again", () =>
     expectSameOnFollowers(leader);
   });
 
-  test("a trigger that stores the largest rowid in an R*Tree is refused", () => {
+  test("a trigger that stores the largest rowid in an R*Tree is rejected", () => {
     const leader =
       leaderWithSchema(`CREATE VIRTUAL TABLE v USING rtree(id, a, b); CREATE TABLE t (x);
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN
@@ -101,8 +108,8 @@ describe("a statement that stores the largest rowid and removes it again", () =>
 
   test.each([
     ["an R*Tree", "rtree(id, a, b)", "(id, a, b) VALUES (@, 1, 1), (NULL, 2, 2), (NULL, 3, 3)"],
-    ["FTS5", "fts5(x)", "(rowid, x) VALUES (@, 'a'), (NULL, 'b')"],
-  ])("the largest rowid is refused in %s also with OR IGNORE", (_, module, rows) => {
+    ["an FTS5 table", "fts5(x)", "(rowid, x) VALUES (@, 'a'), (NULL, 'b')"],
+  ])("the largest rowid is rejected in %s even with OR IGNORE", (_, module, rows) => {
     const leader = leaderWithSchema(`CREATE VIRTUAL TABLE v USING ${module}; CREATE TABLE t (x)`);
     const sql = `INSERT OR IGNORE INTO v${rows.replace("@", MAX)}`;
     expect(failureOf(leader.batch([{ sql }])).code).toBe("REFUSED");
@@ -113,13 +120,13 @@ describe("a statement that stores the largest rowid and removes it again", () =>
     expectSameOnFollowers(leader);
   });
 
-  test("the largest rowid is refused in full text whose rows are deleted by a command", () => {
+  test("the largest rowid is rejected in an FTS5 table even if a 'delete' command removes the row", () => {
     const leader = leaderWithSchema("CREATE VIRTUAL TABLE v USING fts5(x, content='')");
     const sql = `INSERT INTO v(v, rowid, x) VALUES (NULL, ${MAX}, 'a'), (NULL, NULL, 'b'), ('delete', ${MAX}, 'a')`;
     expect(leader.fail(sql).code).toBe("REFUSED");
   });
 
-  test("the largest rowid is refused if a foreign key's action stores it", () => {
+  test("the largest rowid is rejected if a foreign key action stores it", () => {
     const leader = leaderWithSchema(`
       CREATE TABLE p (id INTEGER PRIMARY KEY);
       CREATE TABLE c (
@@ -138,19 +145,16 @@ describe("a statement that stores the largest rowid and removes it again", () =>
     "DELETE FROM t WHERE u = 1",
     "UPDATE t SET id = 5 WHERE u = 1",
     "REPLACE INTO t VALUES (5, 1)",
-  ])(
-    "the largest rowid is refused in a table that a trigger fills row by row, followed by %s",
-    (next) => {
-      const leader = leaderWithSchema(`
+  ])("the largest rowid is rejected when a trigger inserts it and then runs %s", (next) => {
+    const leader = leaderWithSchema(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, u UNIQUE); CREATE TABLE start (n);
       CREATE TRIGGER fill AFTER INSERT ON start BEGIN
         INSERT INTO t VALUES (new.n, 1), (NULL, last_insert_rowid()); ${next};
       END`);
-      expect(leader.fail(`INSERT INTO start VALUES (${MAX})`).code).toBe("REFUSED");
-    },
-  );
+    expect(leader.fail(`INSERT INTO start VALUES (${MAX})`).code).toBe("REFUSED");
+  });
 
-  test("an insert whose rows would not see the rowid of the row before is refused", () => {
+  test("a multi-row insert is rejected if last_insert_rowid() would not reflect the previous row", () => {
     const leader = leaderWithSchema(`
       CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p ON UPDATE CASCADE)`);
     const insert = (rows: string) =>
@@ -161,7 +165,7 @@ describe("a statement that stores the largest rowid and removes it again", () =>
     expect(insert("SELECT last_insert_rowid()").kind).toBe("proposal");
   });
 
-  test("a write that uses the rowid of sqlite_sequence is refused", () => {
+  test("a write that uses the rowid of sqlite_sequence is rejected", () => {
     const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, x)");
     for (const sql of [
       `INSERT INTO sqlite_sequence(rowid, name) VALUES (${MAX}, 'a')`,
@@ -174,7 +178,7 @@ describe("a statement that stores the largest rowid and removes it again", () =>
   });
 });
 
-test("a statement cannot write to shadow tables, also after one that failed", () => {
+test("a statement cannot write to shadow tables, even after a failed statement", () => {
   const leader = leaderWithSchema("CREATE VIRTUAL TABLE f USING fts5(x); CREATE TABLE t (x)");
   leader.batch([{ sql: "CREATE TABLE u (x)" }, { sql: "INSERT INTO missing VALUES (1)" }]);
   leader.reopen();
@@ -190,7 +194,7 @@ test("a statement cannot write to shadow tables, also after one that failed", ()
   expect(leader.fail(trigger).message).toContain("may not write to shadow table");
 });
 
-describe("the largest rowid is refused after every change of the schema", () => {
+describe("the largest rowid after a schema change", () => {
   const SCHEMA = `
     CREATE TABLE t (id INTEGER PRIMARY KEY, x UNIQUE);
     CREATE TABLE log (id INTEGER PRIMARY KEY, x);
@@ -206,15 +210,18 @@ describe("the largest rowid is refused after every change of the schema", () => 
   }
 
   test.each([
-    ["in the script that makes them", SCHEMA],
-    ["after a new index", `${SCHEMA} CREATE INDEX i ON log(x)`],
+    ["the tables are created", SCHEMA],
+    ["an index is added", `${SCHEMA} CREATE INDEX i ON log(x)`],
     [
-      "after a new column, with one called rowid",
+      "a column is added to a table with a column named rowid",
       `${SCHEMA} DROP TABLE log; CREATE TABLE log (id INTEGER PRIMARY KEY, x, rowid); ALTER TABLE log ADD COLUMN y`,
     ],
-    ["after ANALYZE", `${SCHEMA} INSERT INTO t VALUES (1, 1); ANALYZE`],
-    ["made again", `${SCHEMA} DROP TABLE log; CREATE TABLE log (id INTEGER PRIMARY KEY, x)`],
-  ])("%s", (_, script) => {
+    ["ANALYZE runs", `${SCHEMA} INSERT INTO t VALUES (1, 1); ANALYZE`],
+    [
+      "a table is recreated",
+      `${SCHEMA} DROP TABLE log; CREATE TABLE log (id INTEGER PRIMARY KEY, x)`,
+    ],
+  ])("the largest rowid is rejected after %s", (_, script) => {
     const leader = leaderWithSchema(script);
     expectWatched(leader);
     leader.reopen();
@@ -222,10 +229,10 @@ describe("the largest rowid is refused after every change of the schema", () => 
     expectSameOnFollowers(leader);
   });
 
-  test("the largest rowid is refused in full text after SQLite has reloaded the schema by itself", () => {
+  test("the largest rowid is rejected in an FTS5 table after SQLite reloads the schema implicitly", () => {
     const leader = leaderWithSchema(SCHEMA);
     leader.exec("CREATE TABLE c (id REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
-    // In a transaction that has changed the schema, every rollback to a savepoint reloads it.
+    // Once a transaction has changed the schema, every rollback to a savepoint reloads the schema.
     for (let round = 0; round < 3; round += 1) {
       leader.run("INSERT INTO f VALUES ('text')");
       expectWatched(leader);
@@ -234,14 +241,14 @@ describe("the largest rowid is refused after every change of the schema", () => 
     expectSameOnFollowers(leader);
   });
 
-  test("the largest rowid is refused in a renamed table", () => {
+  test("the largest rowid is rejected in a renamed table", () => {
     const leader = leaderWithSchema(SCHEMA);
     leader.exec("ALTER TABLE t RENAME TO u; ALTER TABLE log RENAME TO l; CREATE TABLE log (x)");
     expectWatched(leader, "u");
     expectSameOnFollowers(leader);
   });
 
-  test("the largest rowid is refused in a transaction after a failed step", () => {
+  test("the largest rowid is rejected in a transaction after a failed step", () => {
     const leader = leaderWithSchema(SCHEMA);
     leader.transact("begin");
     expect(leader.step("CREATE TABLE more (x)").kind).not.toBe("failure");
@@ -253,7 +260,7 @@ describe("the largest rowid is refused after every change of the schema", () => 
   });
 });
 
-test("last_insert_rowid() is refused after an insert that failed earlier than it would in SQLite", () => {
+test("last_insert_rowid() is rejected after an insert that failed earlier than it would have in SQLite", () => {
   const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY, x)");
   leader.transact("begin");
   leader.step("INSERT INTO t VALUES (5, 0)");

@@ -1,4 +1,4 @@
-/** Ways by which values that differ between nodes could get into a log entry. */
+/** Tests the ways in which node-specific values could leak into a log entry. */
 
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
@@ -19,7 +19,7 @@ function expectSameOnFollower(leader: TestLeader): void {
 }
 
 describe("writes that would differ between nodes", () => {
-  test("a table of one node is refused in a write, also if a string names it", () => {
+  test("a node-specific table is rejected in a write, even if its name is written as a string literal", () => {
     const leader = leaderWith("CREATE TABLE t (a); ANALYZE");
     for (const sql of [
       "INSERT INTO t SELECT file FROM 'pragma_database_list'",
@@ -32,7 +32,7 @@ describe("writes that would differ between nodes", () => {
     expect(leader.run("INSERT INTO t VALUES (?)", ["pragma_database_list"]).changes).toBe(1);
   });
 
-  test("EXPLAIN PRAGMA is refused like PRAGMA, because SQLite sets flags when it compiles it", () => {
+  test("EXPLAIN PRAGMA is rejected like the PRAGMA itself, because SQLite sets flags at compile time", () => {
     const leader = leaderWith("CREATE TABLE t (a CHECK (a > 0))");
     for (const pragma of ["ignore_check_constraints = ON", "writable_schema(1)"]) {
       for (const explain of ["EXPLAIN", "EXPLAIN QUERY PLAN", "/* */ explain"]) {
@@ -43,7 +43,7 @@ describe("writes that would differ between nodes", () => {
     expect(leader.fail("EXPLAIN PRAGMA user_version").code).toBe("REFUSED");
   });
 
-  test("pragmas whose order depends on the connection are refused in a write", () => {
+  test("pragmas whose row order depends on the connection are rejected in a write", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     for (const sql of ["PRAGMA table_list", "PRAGMA foreign_key_check"]) {
       const outcome = leader.batch([{ sql }, { sql: "INSERT INTO t VALUES (1)" }]);
@@ -52,14 +52,14 @@ describe("writes that would differ between nodes", () => {
     }
   });
 
-  test("the time at which FTS5 writes its buffer does not affect the digest", () => {
+  test("the digest does not depend on when FTS5 flushes its buffer", () => {
     const leader = leaderWith(`
       CREATE TABLE t (a UNIQUE);
       CREATE VIRTUAL TABLE f USING fts5(x);
       INSERT INTO f VALUES ('one two')`);
     leader.commit();
     leader.run("INSERT INTO f VALUES ('three')");
-    // Not committed yet: then SQLite informs the table at the next savepoints.
+    // The insert is not committed yet, so SQLite notifies the virtual table of the following savepoints.
     leader.script("INSERT INTO t VALUES (1), (2); INSERT INTO f(f) VALUES ('rebuild')");
     leader.commit();
     const content = readFileContent(leader.path);
@@ -68,7 +68,7 @@ describe("writes that would differ between nodes", () => {
     }
   });
 
-  test("a read can return FTS5's internal index table, a write cannot use it", () => {
+  test("FTS5's internal index table can be used in a read but not in a write", () => {
     const leader = leaderWith(`
       CREATE TABLE t (a); CREATE TABLE u (f_data); INSERT INTO u VALUES (0);
       CREATE VIEW v AS SELECT * FROM f_data;
@@ -94,7 +94,7 @@ describe("writes that would differ between nodes", () => {
     expect(leader.batch([read]).kind).toBe("answer");
     const among = leader.batch([read, { sql: "INSERT INTO t VALUES (1)" }]);
     expect(among).toMatchObject({ failure: { code: "REFUSED" } });
-    // A column may have the name of such a table.
+    // A column may have the same name as an internal table.
     leader.run("UPDATE u SET f_data = 1 WHERE f_data = ?", [0]);
     leader.run("DROP TABLE f");
     leader.run("CREATE TABLE f_data (id, block)");
@@ -102,13 +102,13 @@ describe("writes that would differ between nodes", () => {
     expectSameOnFollower(leader);
   });
 
-  // If the connection kept such a setting, it would merge, page and delete in another way than other nodes.
+  // If the connection kept a rolled-back setting, it would merge, page and delete differently from other nodes.
   test.each([
-    ["FTS5: secure-delete", "INSERT INTO f(f, rank) VALUES ('secure-delete', 1)"],
-    ["FTS5, in other words", `INSERT INTO main.'f'("F", 'rank') SELECT 'secure-delete', 1`],
-    ["FTS5, with an alias", "INSERT INTO f AS a (f, rank) VALUES ('secure-delete', 1)"],
-    ["a trigger's", "INSERT INTO u VALUES (1)"],
-  ])("a full-text command that was rolled back has no effect: %s", (_what, sql) => {
+    ["directly", "INSERT INTO f(f, rank) VALUES ('secure-delete', 1)"],
+    ["with quoted names", `INSERT INTO main.'f'("F", 'rank') SELECT 'secure-delete', 1`],
+    ["through an alias", "INSERT INTO f AS a (f, rank) VALUES ('secure-delete', 1)"],
+    ["by a trigger", "INSERT INTO u VALUES (1)"],
+  ])("an FTS5 command issued %s has no effect once it is rolled back", (_what, sql) => {
     const leader = leaderWith(`
       CREATE TABLE t (a UNIQUE NOT NULL); CREATE TABLE u (a);
       CREATE VIRTUAL TABLE f USING fts5(x);
@@ -129,18 +129,18 @@ describe("writes that would differ between nodes", () => {
     leader.step("DELETE FROM f WHERE rowid IN (3, 7)");
     leader.transact("commit");
     expectSameOnFollower(leader);
-    // Commands that were not rolled back have an effect.
+    // A command that is not rolled back takes effect.
     expect(leader.batch([{ sql }]).kind).toBe("proposal");
     leader.run("DELETE FROM f WHERE rowid = 1");
     expectSameOnFollower(leader);
   });
 
-  test("a virtual table over FTS5's internal index table prevents the creation of that table", () => {
+  test("an FTS5 table cannot be created if another virtual table would read its internal index table", () => {
     const leader = leaderWith("CREATE VIRTUAL TABLE g USING fts5(block, content='f_data')");
     expect(leader.fail("CREATE VIRTUAL TABLE f USING fts5(x)").message).toMatch(/^g would read/);
   });
 
-  test("ANALYZE of the temp schema is refused, because it would hide the database's statistics", () => {
+  test("ANALYZE on the temp schema is rejected because it would hide the database's statistics", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     for (const name of ["temp", "TEMP", "'temp'", "[temp]", '"temp"']) {
       expect(leader.fail(`ANALYZE ${name}`), name).toMatchObject({ code: "REFUSED" });
@@ -149,7 +149,7 @@ describe("writes that would differ between nodes", () => {
     expectSameOnFollower(leader);
   });
 
-  test("rowid 2^63-1 is refused, because SQLite would then choose random rowids", () => {
+  test("rowid 2^63-1 is rejected because SQLite would then choose random rowids", () => {
     const leader = leaderWith(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE);
       CREATE TABLE p (a);
@@ -185,7 +185,7 @@ describe("writes that would differ between nodes", () => {
     expectSameOnFollower(leader);
   });
 
-  test("rootpage of sqlite_schema is refused in a write, because it differs between nodes", () => {
+  test("the rootpage column of sqlite_schema is rejected in a write because it differs between nodes", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     for (const sql of [
       "INSERT INTO t SELECT rootpage FROM sqlite_schema",
@@ -209,7 +209,7 @@ describe("writes that would differ between nodes", () => {
     expectSameOnFollower(leader);
   });
 
-  test("statistics are the same as on a new connection, also after DROP INDEX", () => {
+  test("the planner uses the same statistics as on a new connection, even after DROP INDEX", () => {
     const leader = leaderWith(`
       CREATE TABLE a (x, y); CREATE TABLE b (x, y); CREATE TABLE s (p, q);
       CREATE INDEX ai ON a(x); CREATE INDEX bi ON b(x);
@@ -233,14 +233,14 @@ describe("writes that would differ between nodes", () => {
   });
 
   test.each([
-    ["a wrong type in a STRICT table", "INSERT INTO s VALUES (1), ('x')"],
-    ["a wrong type, IGNORE", "INSERT OR IGNORE INTO s SELECT * FROM mixed"],
-    ["a text for a rowid, IGNORE", "INSERT OR IGNORE INTO k SELECT * FROM mixed"],
-    ["a text for a rowid by UPDATE", "UPDATE OR IGNORE k SET id = 'x' || id WHERE id > 5"],
-    ["a text for a rowid, DO NOTHING", "INSERT INTO k VALUES (1), ('x') ON CONFLICT DO NOTHING"],
-    ["a wrong type in a trigger", "INSERT INTO t VALUES (1)"],
-    ["triggers that recurse too deep", "INSERT INTO deep VALUES (1)"],
-  ])("%s leaves no rows, although SQLite keeps those before it", (_what, sql) => {
+    ["a type error in a STRICT table", "INSERT INTO s VALUES (1), ('x')"],
+    ["a type error under OR IGNORE", "INSERT OR IGNORE INTO s SELECT * FROM mixed"],
+    ["a text rowid under OR IGNORE", "INSERT OR IGNORE INTO k SELECT * FROM mixed"],
+    ["a text rowid in an UPDATE", "UPDATE OR IGNORE k SET id = 'x' || id WHERE id > 5"],
+    ["a text rowid under DO NOTHING", "INSERT INTO k VALUES (1), ('x') ON CONFLICT DO NOTHING"],
+    ["a type error in a trigger", "INSERT INTO t VALUES (1)"],
+    ["excessive trigger recursion", "INSERT INTO deep VALUES (1)"],
+  ])("%s leaves no rows behind, although SQLite would keep the earlier rows", (_what, sql) => {
     const leader = leaderWith(`
       CREATE TABLE s (a INTEGER) STRICT;
       CREATE TABLE k (id INTEGER PRIMARY KEY);

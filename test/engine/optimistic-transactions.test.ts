@@ -1,4 +1,4 @@
-/** Optimistic transactions: the client's steps against a leader's state machine, without a node between them. */
+/** Tests optimistic transactions by running the client's steps directly against a leader's state machine. */
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -17,7 +17,7 @@ import { writeSeed } from "../support/random.ts";
 import { expectAgreement, leaderWith, TEXTS } from "./support/agreement.ts";
 import { failureOf, type TestLeader } from "./support/engine-harness.ts";
 
-/** Requests under way: the test decides when each is executed. */
+/** Holds pending requests so that the test can decide when each one is executed. */
 class Requests {
   readonly #waiting: (() => void)[] = [];
   readonly #leader: TestLeader;
@@ -38,7 +38,7 @@ class Requests {
     });
   };
 
-  /** Executes one at a time, in the order that `choose` gives, until `all` have ended. */
+  /** Executes requests one at a time, in the order picked by `choose`, until every promise in `all` has settled. */
   async run(all: readonly Promise<unknown>[], choose: (count: number) => number): Promise<void> {
     let isOver = false;
     const ended = Promise.allSettled(all).then(() => {
@@ -53,24 +53,24 @@ class Requests {
   }
 }
 
-/** @throws the outcome's failure */
+/** Executes a batch and returns its result. Throws if the batch fails. */
 function execute(leader: TestLeader, batch: Uint8Array): Uint8Array {
   const outcome = leader.execute(batch);
   if ("result" in outcome) return outcome.result;
   throw "failure" in outcome ? toError(outcome.failure) : new Error("not sent again");
 }
 
-/** A transaction's function: executes statements, and reads what it likes of the results. */
+/** The body of a transaction, which executes statements and may read any of their results. */
 type Run = (run: (sql: string, ...args: BindValue[]) => Promise<StatementResult>) => Promise<void>;
 
 interface Attempt {
-  /** Statements with the results that the function has seen. */
+  /** The statements that the function executed and the results that it saw. */
   readonly seen: { readonly sql: string; readonly args: BindValue[]; result: unknown }[];
   readonly context: { readonly timeMs: number; readonly seed: number };
   readonly isCommitted: boolean;
 }
 
-/** Runs the function until it has committed. Returns its last attempt, and notes it in the order of the commits. */
+/** Retries the function until it commits, appends the successful attempt to `order`, and returns the number of attempts. */
 async function transact(requests: Requests, order: Attempt[], run: Run): Promise<number> {
   for (let attempt = 1; ; attempt += 1) {
     const steps = new OptimisticSteps({
@@ -111,7 +111,7 @@ async function transact(requests: Requests, order: Attempt[], run: Run): Promise
   }
 }
 
-/** Executes the same transactions one after another, each in a transaction that holds the writer. */
+/** Executes the same transactions serially, each holding the writer exclusively. */
 function replaySerially(scripts: readonly string[], order: readonly Attempt[]): void {
   const leader = leaderWith(...scripts);
   for (const { seen, context } of order) {
@@ -156,10 +156,10 @@ describe("optimistic transactions", () => {
   });
 
   test.each([
-    ["only stores it", "", 1],
-    ["has seen it", " RETURNING finished", 2],
+    ["only stores the time", "", 1],
+    ["reads the time", " RETURNING finished", 2],
   ])(
-    "'now' is never earlier than the time in a row, in a function that %s",
+    "'now' is never earlier than a time stored in the row when the transaction %s",
     async (_, returning, attempts) => {
       const leader = leaderWith(
         "CREATE TABLE job (created, finished); INSERT INTO job VALUES (0, 0)",
@@ -194,7 +194,7 @@ describe("optimistic transactions", () => {
     const blind = [insert(false), insert(false)].map((run) => transact(requests, [], run));
     await requests.run(blind, () => 0);
     expect(await Promise.all(blind)).toEqual([1, 1]);
-    // The rowids of the commit, not those of the first execution, which were both 1.
+    // These are the rowids from the commit. In the first execution, both rowids were 1.
     expect(results.map(({ lastInsertRowid }) => lastInsertRowid).toSorted()).toEqual([1, 2]);
     const reading = [insert(true), insert(true)].map((run) => transact(requests, [], run));
     await requests.run(reading, () => 0);
@@ -205,7 +205,7 @@ describe("optimistic transactions", () => {
     ]);
   });
 
-  test("a transaction that changes the schema asks to hold the writer, and leaves nothing", async () => {
+  test("an optimistic transaction that changes the schema fails with needsWriter and changes nothing", async () => {
     const leader = leaderWith(ACCOUNTS, TEXTS);
     for (const sql of [
       "CREATE TABLE other(x)",
@@ -227,7 +227,7 @@ describe("optimistic transactions", () => {
     expectAgreement(leader);
   });
 
-  test("the serial order of the commits explains every result of concurrent transactions", async () => {
+  test("concurrent transactions return the same results as a serial execution in commit order", async () => {
     const statement = fc.constantFrom(
       "INSERT INTO a(k, v) VALUES (abs(random()) % 7, ?)",
       "INSERT OR REPLACE INTO a(k, v) VALUES (abs(random()) % 5, ?) RETURNING id, k",
@@ -251,7 +251,7 @@ describe("optimistic transactions", () => {
           const leader = leaderWith(TEXTS);
           const requests = new Requests(leader);
           const order: Attempt[] = [];
-          /** By transaction: what its last run has read is still so after the commit. */
+          /** For each transaction, checks that the values read by its last attempt still hold after the commit. */
           const checks = new Map<number, (() => void)[]>();
           const all = plans.map((plan, at) =>
             transact(requests, order, async (run) => {
@@ -299,12 +299,12 @@ describe("optimistic transactions", () => {
       expect(failureOf(leader.execute(encodeReplay(wrong))).code).toBe(code);
     }
     expect(leader.all("SELECT * FROM history")).toEqual([]);
-    // Without the results of the steps.
+    // A valid replay succeeds even without the checksums of the steps.
     expect(leader.execute(encodeReplay(replay))).toMatchObject({ kind: "proposal" });
     expectAgreement(leader);
   });
 
-  test("the errors of one request count as results", () => {
+  test("error messages count towards the resultBytes limit of a request", () => {
     const leader = leaderWith(`CREATE TABLE g (x);
       CREATE TRIGGER gt AFTER INSERT ON g BEGIN SELECT RAISE(ABORT, hex(zeroblob(new.x))); END`);
     const batch = encodeBatch([{ sql: "INSERT INTO g VALUES (1000000)" }]);
@@ -315,7 +315,7 @@ describe("optimistic transactions", () => {
     expect(bytes).toBeLessThanOrEqual(DEFAULT_LIMITS.resultBytes);
   });
 
-  test("a transaction whose time is out of date conflicts", () => {
+  test("a transaction whose timestamp is too old fails with a conflict", () => {
     const leader = leaderWith(ACCOUNTS);
     const batch = encodeBatch([{ sql: "SELECT unixepoch()" }]);
     const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };

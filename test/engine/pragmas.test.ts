@@ -1,4 +1,4 @@
-/** No text of a client, accepted or rejected, changes the settings of a connection. SQLite itself is the judge. */
+/** No SQL from a client, whether accepted or rejected, may change a connection's settings. SQLite itself is the test oracle. */
 
 import { inspect } from "node:util";
 import Database from "better-sqlite3";
@@ -26,7 +26,7 @@ function open(): Database.Database {
 const ALL_PRAGMAS = (new Database(":memory:").pragma("pragma_list") as { name: string }[]).map(
   ({ name }) => name,
 );
-/** They report on the data, or act, instead of showing a setting. */
+/** Pragmas that report on the data or perform an action instead of returning a setting. */
 const NOT_SETTINGS =
   /_(check|list|info|xinfo|count|version|options)$|^(optimize|application_id|wal_checkpoint|incremental_vacuum|shrink_memory)$/;
 const SETTINGS = [
@@ -47,7 +47,7 @@ const quoted = (name: string) =>
   fc.constantFrom(name, name.toUpperCase(), `"${name}"`, `'${name}'`, `[${name}]`, `\`${name}\``);
 const value = fc.constantFrom("ON", "1", "OFF", "0", "-77", "+77", "'on'", "0x11", "1_1", "t", "");
 
-/** Mostly pragmas that SQLite accepts, in every spelling; some with a syntax error after the value. */
+/** Generates pragmas in every spelling. SQLite accepts most of them, but some have a syntax error after the value. */
 const pragmaLike = fc
   .tuple(
     fc.constantFrom("", "", "", "EXPLAIN ", "EXPLAIN QUERY PLAN ", "EXPLAIN \v", ";", "SELECT 1;"),
@@ -71,7 +71,7 @@ const tableLike = fc
 
 const hostile = fc.oneof({ arbitrary: pragmaLike, weight: 9 }, { arbitrary: tableLike, weight: 1 });
 
-/** Whether some text changes a setting of the connection when `run` is given it. */
+/** Searches for SQL that changes a connection setting when passed to `run`. Returns null if there is none. */
 function findChange(database: Database.Database, run: (sql: string) => unknown): string | null {
   const before = inspect(settingsOf(database), { depth: 4 });
   const property = fc.property(fc.array(hostile, { minLength: 20, maxLength: 20 }), (texts) => {
@@ -79,7 +79,7 @@ function findChange(database: Database.Database, run: (sql: string) => unknown):
       try {
         run(sql);
       } catch {
-        // A refusal must not change a setting either.
+        // A rejected statement must not change a setting either.
       }
     }
     return inspect(settingsOf(database), { depth: 4 }) === before;
@@ -88,14 +88,14 @@ function findChange(database: Database.Database, run: (sql: string) => unknown):
   return counterexample && JSON.stringify(counterexample);
 }
 
-test("the generated texts change the settings of plain SQLite", () => {
+test("the generated SQL does change settings in plain SQLite", () => {
   const database = open();
-  // These would limit the memory of the whole process.
+  // The heap_limit pragmas would limit the memory of the whole process.
   const run = (sql: string) => /heap_limit/i.test(sql) || database.prepare(sql);
   expect(findChange(database, run)).not.toBeNull();
 });
 
-test("no text changes a setting of a reader's connection", () => {
+test("no SQL can change a setting on a reader's connection", () => {
   const database = open();
   const cache = new StatementCache(database, "read");
   expect(
@@ -105,7 +105,7 @@ test("no text changes a setting of a reader's connection", () => {
 });
 
 test.each([false, true])(
-  "no text changes a setting of the writer's connection (script: %s)",
+  "no SQL can change a setting on the writer's connection (script: %s)",
   (script) => {
     const database = open();
     const executor = new RequestExecutor(database, {
@@ -131,7 +131,7 @@ test("the tokenizer finds an illegal token exactly where SQLite does", () => {
   const piece = fc.constantFrom(
     ..." \t\n\v\f\r\uFEFF\u00A0'\"`[]xX01._eE+-*/!|<>=?:@$\\^{é".split(""),
   );
-  // The arguments of a virtual table may be any tokens, so that no syntax error comes first.
+  // A virtual table accepts arbitrary tokens as arguments, so no syntax error can mask the illegal token.
   const property = fc.property(fc.array(piece, { maxLength: 6 }), (pieces) => {
     const sql = `CREATE VIRTUAL TABLE v USING m(${pieces.join("")}\n)`;
     const isIllegal = tokenize(sql).some(({ kind }) => kind === "illegal");
@@ -163,7 +163,7 @@ test.each([
   "SELECT 1\v",
   "SELECT 'open",
   "SELECT a AS pragma_x FROM t",
-])("%j gives the rows or the error that SQLite gives", (sql) => {
+])("%j returns the same rows or the same error as in SQLite", (sql) => {
   const database = open();
   const cache = new StatementCache(database, "read");
   const outcome = (run: () => unknown) => {
@@ -195,7 +195,7 @@ test("a pragma that writes cannot be run as a table, with EXPLAIN, or on the tem
   }
 });
 
-test("the writer compiles the statements of clients in defensive mode", () => {
+test("the writer compiles client statements in defensive mode", () => {
   const modes = new Map<string, boolean>();
   let isUnsafe = false;
   const { unsafeMode, prepare } = Database.prototype as Database.Database;
@@ -214,10 +214,10 @@ test("the writer compiles the statements of clients in defensive mode", () => {
   expect(statements.map((sql) => modes.get(sql))).toEqual([false, false, false]);
 });
 
-test("no table of Balsa's can be read or changed, however its name is quoted", () => {
+test("Balsa's internal tables cannot be read or modified, however their names are quoted", () => {
   const leader = leaderWithSchema("CREATE VIRTUAL TABLE f USING fts5(x)");
   expect(JSON.stringify(leader.all("PRAGMA table_list"))).not.toContain("balsa_");
-  // With an argument, it is SQLite's own list.
+  // With an argument, pragma_table_list returns SQLite's unfiltered list.
   const listed = leader
     .all("SELECT * FROM pragma_table_list(NULL)")
     .filter(({ type }) => type !== "view");

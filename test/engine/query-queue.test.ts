@@ -1,4 +1,4 @@
-/** The queue of queries that wait for a reader. */
+/** Tests the queue of queries that are waiting for a reader. */
 
 import { expect, test } from "vitest";
 import { PooledQuery } from "../../src/engine/reader/pooled-query.ts";
@@ -35,7 +35,7 @@ function takeAll(waiting: QueryQueue): PooledQuery[] {
   return taken;
 }
 
-test("queries leave the queue in order, after those that were put back", () => {
+test("queries leave the queue in order, and requeued queries go first", () => {
   const { waiting, add } = queue();
   const [one, two, three] = [add(), add(), add()];
   expect(waiting.first()).toBe(one);
@@ -48,7 +48,7 @@ test("queries leave the queue in order, after those that were put back", () => {
   expect([waiting.size, waiting.first()]).toEqual([0, null]);
 });
 
-test("a held query is overtaken, counts towards the size, and rejoins at the end", () => {
+test("a held query lets others pass, counts towards the queue size, and rejoins at the back", () => {
   const { waiting, add } = queue();
   const [held, late, next] = [add(true), add(), add()];
   late.hold(true);
@@ -69,7 +69,7 @@ test("a query that is released before others overtake it keeps its place", () =>
   expect(takeAll(waiting)).toEqual([one, two]);
 });
 
-test("drain returns all queries that have not ended", () => {
+test("drain() returns all unfinished queries", () => {
   const { waiting, add } = queue();
   const [held, gone, here] = [add(true), add(), add()];
   expect(waiting.first()).toBe(gone);

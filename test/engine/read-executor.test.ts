@@ -1,4 +1,4 @@
-/** Queries that return their rows in chunks, each in its own snapshot. */
+/** Tests queries that return their rows in chunks. Each query runs in its own snapshot. */
 
 import { expect, test } from "vitest";
 import { STEP_ANSWER } from "../../src/engine/ipc/pipe-messages.ts";
@@ -25,7 +25,7 @@ function leaderWithTable(): TestLeader {
   return leader;
 }
 
-test("rows are returned in chunks of about the given size, with the columns in the first", () => {
+test("rows are returned in chunks of roughly the configured size, and the first chunk includes the column names", () => {
   const reader = openReader(leaderWithTable().path, 1000);
   let chunk = reader.start(encodeStatement({ sql: `${NUMBERS} SELECT i AS x, 'text' FROM n` }));
   const sizes: number[] = [];
@@ -43,7 +43,7 @@ test("rows are returned in chunks of about the given size, with the columns in t
   expect(sizes.length).toBeGreaterThan(100);
 });
 
-test("a query without rows returns one chunk with the columns", () => {
+test("a query with no rows returns a single chunk with the column names", () => {
   const reader = openReader(leaderWithTable().path);
   const chunk = reader.start(encodeStatement({ sql: "SELECT * FROM t WHERE id = 9" }));
   expect(chunk.done).toBe(true);
@@ -64,7 +64,7 @@ test("an open query keeps its snapshot, and the next one sees later writes", () 
   reader.stop();
 });
 
-test("queries in a held snapshot do not see later writes, and those after it do", () => {
+test("queries do not see later writes until the held snapshot is released", () => {
   const leader = leaderWithTable();
   const reader = openReader(leader.path);
   const count = () => readAll(reader, "SELECT count(*) AS n FROM t");
@@ -92,7 +92,7 @@ test("a stopped query releases its snapshot", () => {
   reader.stop();
 });
 
-test("a query that fails after its first rows ends, and the next one works", () => {
+test("a query that fails partway through does not affect the next query", () => {
   const leader = leaderWithTable();
   const reader = openReader(leader.path, 1);
   const overflow = "SELECT CASE id WHEN 1 THEN 1 ELSE abs(-9223372036854775808) END FROM t";
@@ -115,7 +115,7 @@ test("a cached statement returns the columns of the current schema", () => {
   expect(readAll(reader, "SELECT * FROM t WHERE id = 1")).toStrictEqual([]);
 });
 
-test("a row larger than resultBytes is refused", () => {
+test("a row larger than resultBytes is rejected", () => {
   const { path } = leaderWithTable();
   const reader = new ReadExecutor({ path, limits: { ...DEFAULT_LIMITS, resultBytes: 200_000 } });
   const huge = encodeStatement({ sql: "SELECT 1 UNION ALL SELECT zeroblob(300000)" });
@@ -125,14 +125,14 @@ test("a row larger than resultBytes is refused", () => {
   reader.close();
 });
 
-test("a reader does not see an open transaction of the writer", () => {
+test("a reader does not see the writer's uncommitted changes", () => {
   const leader = leaderWithTable();
   const reader = openReader(leader.path);
   leader.run("DELETE FROM t");
   expect(readAll(reader, "SELECT count(*) AS n FROM t")).toStrictEqual([{ n: 2 }]);
 });
 
-test("values keep their types", () => {
+test("a reader preserves the types of values", () => {
   const reader = openReader(leaderWithTable().path);
   const sql = "SELECT 1 AS a, 1.0 AS b, 9007199254740993 AS c, 'é' AS d, x'00ff' AS e, NULL AS f";
   expect(readAll(reader, sql)).toStrictEqual([
@@ -158,7 +158,7 @@ test("a cached statement is prepared again after a schema change", () => {
   for (let times = 0; times < 4; times += 1) {
     expect(read(2)).toStrictEqual([{ id: 2, u: "b", w: "new" }]);
   }
-  // The column is no key any more, so there may be two rows.
+  // The column is no longer a key, so the query can return two rows.
   leader.exec("DROP TABLE t; CREATE TABLE t (id, v); INSERT INTO t VALUES (2, 'x'), (2, 'y')");
   leader.commit();
   for (let times = 0; times < 4; times += 1) {
@@ -169,7 +169,7 @@ test("a cached statement is prepared again after a schema change", () => {
   }
 });
 
-test("a statement that returns one row for some values returns all rows for others", () => {
+test("a statement that returns a single row for some parameters still returns every row for other parameters", () => {
   const leader = new TestLeader();
   leader.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, mail, active);
     INSERT INTO t VALUES (1, 'a', 1), (2, 'a', 0), (3, 'a', 0), (4, 'a', 0);
@@ -189,7 +189,7 @@ test("a statement that returns one row for some values returns all rows for othe
   reader.release();
 });
 
-test("a single row larger than a chunk is returned whole, one beyond the limit is refused", () => {
+test("a row larger than a chunk is returned whole, unless it exceeds resultBytes", () => {
   const leader = leaderWithTable();
   leader.exec("INSERT INTO t VALUES (3, hex(zeroblob(5000)))");
   leader.commit();
@@ -207,7 +207,7 @@ test("a single row larger than a chunk is returned whole, one beyond the limit i
   reader.close();
 });
 
-/** The answer to a step of a snapshot. */
+/** Runs one step of a read-only transaction and returns its results or its failure. */
 function answerOf(reader: ReadExecutor, batch: Uint8Array): DecodedResult[] | Failure {
   const { bytes } = reader.next(batch);
   const rest = bytes.subarray(1);
@@ -220,7 +220,7 @@ test("all steps of a read-only transaction see the same snapshot", () => {
   reader.start(new Uint8Array(0));
   const count = encodeBatch([{ sql: "SELECT count(*) AS n FROM t" }]);
   const seen = { columns: ["n"], types: [null], rows: [{ n: 2 }] };
-  // The first query after the change.
+  // Change the database before the transaction's first query.
   leader.run("INSERT INTO t VALUES (3, 'c')");
   leader.exec("ALTER TABLE t ADD COLUMN w; CREATE TABLE u (a)");
   leader.commit();
@@ -240,15 +240,18 @@ test.each([
   "INSERT INTO t VALUES (3, 'c')",
   "WITH x AS (SELECT 1) DELETE FROM t RETURNING id",
   "PRAGMA user_version = 5",
-])("a write in a read-only transaction fails because of the transaction: %s", (sql) => {
-  const reader = openReader(leaderWithTable().path);
-  reader.start(new Uint8Array(0));
-  expect(answerOf(reader, encodeBatch([{ sql }]))).toMatchObject({
-    code: "REFUSED",
-    message: expect.stringMatching(/^the transaction is read-only.* omit the readOnly option\)$/),
-  });
-  reader.stop();
-});
+])(
+  "%s is rejected in a read-only transaction with an error that mentions the readOnly option",
+  (sql) => {
+    const reader = openReader(leaderWithTable().path);
+    reader.start(new Uint8Array(0));
+    expect(answerOf(reader, encodeBatch([{ sql }]))).toMatchObject({
+      code: "REFUSED",
+      message: expect.stringMatching(/^the transaction is read-only.* omit the readOnly option\)$/),
+    });
+    reader.stop();
+  },
+);
 
 test("a step of a read-only transaction is subject to the limits of a request", () => {
   const limits = { ...DEFAULT_LIMITS, statements: 3, parameters: 2, statementBytes: 40 };

@@ -1,4 +1,4 @@
-/** When the reader pool starts a process, and when a stream loses its reader. Virtual time, fake processes. */
+/** Tests when the reader pool starts a process and when a stream loses its reader, using fake timers and fake processes. */
 
 import { availableParallelism } from "node:os";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -77,7 +77,7 @@ function pool(readersMax: number) {
     const running = readers.query(new Uint8Array(1), { deadlineMs: 3_600_000, window, user }, sink);
     return { sink, running };
   };
-  /** A stream that has a reader and waits for its client. */
+  /** Starts a stream that occupies a reader while it waits for its client. */
   const stream = (child: FakeChild | undefined) => {
     const asked = ask(1);
     const id = child?.queries.at(-1) ?? 0;
@@ -88,7 +88,7 @@ function pool(readersMax: number) {
   return { children, ask, stream };
 }
 
-test("a slow stream keeps its reader until no further process may be started for other reads", () => {
+test("a slow stream keeps its reader until other reads are waiting and the pool is at its maximum size", () => {
   const { children, ask, stream } = pool(2);
   const slow = stream(children[0]);
   vi.advanceTimersByTime(5_000);
@@ -99,14 +99,14 @@ test("a slow stream keeps its reader until no further process may be started for
   second?.receive(FROM_READER.ready, 0);
   second?.receive(FROM_READER.chunk, second.queries.at(-1) ?? 0);
   expect(other.sink.chunks).toBe(1);
-  // No further process may start: the stream that has been paused for the longest time ends.
+  // The pool is at its maximum size, so the stream that has been paused the longest is terminated.
   ask();
   vi.advanceTimersByTime(100);
   expect(slow.sink.failure?.code).toBe("SNAPSHOT_TOO_OLD");
   expect(other.sink.failure).toBe(null);
 });
 
-test("no process is started for the reads of a client that receives nothing", () => {
+test("the pool does not start a process for a client that is not consuming its results", () => {
   const { children, ask, stream } = pool(3);
   const full = stream(children[0]);
   full.running.hold?.(true);
@@ -122,11 +122,11 @@ test("no process is started for the reads of a client that receives nothing", ()
   expect(children.length).toBe(2);
 });
 
-test("a reader process is started when reads have waited for 50 ms, not for a short burst", () => {
+test("the pool starts a reader process when reads have waited for 50 ms, but not for a short burst", () => {
   const { children, ask } = pool(4);
   const [reader] = children;
   let done = 0;
-  /** Answers a burst; the pool sends the reads that wait as soon as the reader has room. */
+  /** Answers a burst. The pool dispatches waiting reads as soon as the reader has capacity. */
   const answer = () => {
     for (const last = done + 200; done < last; done += 1) {
       reader?.receive(FROM_READER.last, reader.queries[done] ?? 0);
@@ -144,7 +144,7 @@ test("a reader process is started when reads have waited for 50 ms, not for a sh
   expect(children.length).toBe(Math.min(2, availableParallelism()));
 });
 
-test("a user that occupies all readers loses one to another user, but not to its own reads", () => {
+test("a user who occupies every reader is preempted by another user's read, but not by their own reads", () => {
   const { children, ask } = pool(2);
   const first = ask(1, "greedy");
   vi.advanceTimersByTime(100);

@@ -1,6 +1,6 @@
 /**
- * Cached statements compared with newly prepared ones in plain SQLite, for random indexes, schema changes and values. SQLite
- * itself returns wrong rows for a statement that is older than a schema change.
+ * Compares cached statements with freshly prepared statements in plain SQLite, using random indexes, schema changes and values.
+ * SQLite itself can return wrong rows for a statement that was prepared before a schema change.
  */
 
 import Database from "better-sqlite3";
@@ -30,7 +30,7 @@ const VIEWS = [
   "SELECT id, b AS a, a AS b, c FROM t",
 ];
 const KEYS = ["a", "b", "c", "a, b", "lower(c)", "b + 1"];
-/** Conditions of partial indexes: one with a parameter implies it for a single value. */
+/** Conditions for partial indexes. A parameterized condition implies one of these for only a single value. */
 const PARTS = ["a = 1", "a = 1", "b = 1", "b = 2", "c = 'a'", "a IS 1", "b > 1", "a IS NOT NULL"];
 const CONDITIONS = [
   ...["a = ?", "a = ?", "a = ?", "b = ?", "b = ?", "b = ?", "c = ?"],
@@ -40,7 +40,7 @@ const SOURCES = ["t", "t", "t", "v", "t JOIN (SELECT id AS other FROM t) ON othe
 
 class Scenario {
   readonly #random: () => number;
-  /** Prepares each statement again. */
+  /** The reference database, which prepares every statement afresh. */
   readonly #plain = new Database(":memory:").defaultSafeIntegers(true);
   readonly #leader = new TestLeader();
   readonly #reader = openReader(this.#leader.path);
@@ -83,7 +83,7 @@ class Scenario {
     this.#plain.close();
   }
 
-  /** Replaces rows that were deleted or refused. */
+  /** Reinserts rows that were deleted or rejected. */
   #fill(): void {
     for (let id = 1; id <= 20; id += 1) {
       this.#runBoth("INSERT OR IGNORE INTO t VALUES (?, ?, ?, ?)", [id, ...this.#values(3)]);
@@ -174,7 +174,7 @@ class Scenario {
     const expected = sorted(this.#fresh(sql, values));
     for (const [way, read] of Object.entries(this.#ways)) {
       const found = sorted(read(sql, values));
-      // Each expect() takes longer than the read.
+      // Call expect() only on a mismatch, because it takes longer than the read.
       if (found !== expected)
         expect(found, `${way}: ${sql} ${JSON.stringify(values)}`).toBe(expected);
     }
@@ -206,7 +206,7 @@ function sorted(rows: readonly object[]): string {
     .join("\n");
 }
 
-test("a cached statement returns the same rows as a new one, after any schema changes and values", () => {
+test("a cached statement returns the same rows as a fresh one, for any schema changes and parameters", () => {
   fc.assert(
     fc.property(fc.integer({ min: 0 }), (seed) => new Scenario(seed).run(8)),
     { numRuns: cases(12), endOnFailure: true },

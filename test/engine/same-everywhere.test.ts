@@ -1,7 +1,7 @@
 /**
- * Behaviour that SQLite leaves undefined, or that depends on a connection, is the same on the leader, on followers with other
- * commits, and on one that restarts after every entry. The last tests fail if a newer SQLite has functions, modules or pragmas
- * that are not classified yet.
+ * Behavior that SQLite leaves undefined, or that depends on the connection, must be the same on the leader, on followers with
+ * different commit boundaries, and on a follower that restarts after every entry. The last tests fail if a newer SQLite adds
+ * functions, modules or pragmas that have not been classified yet.
  */
 
 import Database from "better-sqlite3";
@@ -40,9 +40,9 @@ const ROWS = `
 describe("rows without ORDER BY have the same order on all nodes", () => {
   test.each([
     ["INSERT … SELECT with LIMIT", "INSERT INTO s SELECT g, v FROM t WHERE g > 3 LIMIT 9"],
-    ["ties", "INSERT INTO s SELECT id, v FROM t ORDER BY v LIMIT 30"],
+    ["ORDER BY with ties", "INSERT INTO s SELECT id, v FROM t ORDER BY v LIMIT 30"],
     [
-      "GROUP BY, DISTINCT, UNION",
+      "a query with GROUP BY, DISTINCT and UNION",
       "INSERT INTO s SELECT g, count(*) FROM t GROUP BY g UNION SELECT DISTINCT v, 1 FROM t",
     ],
     ["group_concat()", "INSERT INTO s SELECT g, group_concat(id) FROM t WHERE v > 'f' GROUP BY g"],
@@ -58,11 +58,11 @@ describe("rows without ORDER BY have the same order on all nodes", () => {
     ["UPDATE with LIMIT", "UPDATE t SET w = w + 1 WHERE g = 4 LIMIT 7"],
     ["DELETE with LIMIT", "DELETE FROM t WHERE v > 'c' LIMIT 7"],
     ["UPDATE FROM with several matches", "UPDATE s SET b = t.id FROM t WHERE t.g = s.a"],
-    ["a bare column beside an aggregate", "INSERT INTO s SELECT id, count(*) FROM t GROUP BY g"],
-    ["a scalar subquery of many rows", "UPDATE s SET b = (SELECT id FROM t WHERE g = 5)"],
+    ["a bare column next to an aggregate", "INSERT INTO s SELECT id, count(*) FROM t GROUP BY g"],
+    ["a scalar subquery with many rows", "UPDATE s SET b = (SELECT id FROM t WHERE g = 5)"],
     ["ORDER BY random()", "DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY random() LIMIT 5)"],
     ["RETURNING", "DELETE FROM t WHERE g IN (2, 9) RETURNING id, v"],
-  ])("%s", (_what, sql) => {
+  ])("%s has the same result on all nodes", (_what, sql) => {
     const leader = leaderWith(ROWS);
     leader.run("INSERT INTO s SELECT g, v FROM t LIMIT 40");
     leader.run(sql);
@@ -73,7 +73,7 @@ describe("rows without ORDER BY have the same order on all nodes", () => {
   });
 });
 
-test("double quotes name columns on every node", () => {
+test("double-quoted strings are treated as column names on every node", () => {
   const leader = leaderWith("CREATE TABLE t (a, \"b c\" DEFAULT 'x')");
   expect(leader.fail('INSERT INTO t(a) VALUES ("no column")').message).toMatch(/no such column/);
   expect(leader.fail('CREATE INDEX i ON t("no column")').message).toMatch(/no such column/);
@@ -83,7 +83,7 @@ test("double quotes name columns on every node", () => {
 });
 
 describe("values that depend on how they are computed", () => {
-  test("floating point sums and their texts are the same on all nodes", () => {
+  test("floating-point sums and their text representations are the same on all nodes", () => {
     const leader = leaderWith(ROWS);
     const sum = "INSERT INTO s SELECT sum(w * 0.1), avg(w) FROM t";
     leader.run(sum);
@@ -112,7 +112,7 @@ describe("values that depend on how they are computed", () => {
     expectSameEverywhere(leader);
   });
 
-  test("rowids have the same types, and are reused in the same way, on all nodes", () => {
+  test("rowids have the same types and are reused in the same way on all nodes", () => {
     const leader = leaderWith(
       "CREATE TABLE t (a); CREATE TABLE s (a); INSERT INTO t VALUES (1), (2), (3)",
     );
@@ -126,7 +126,7 @@ describe("values that depend on how they are computed", () => {
     expectSameEverywhere(leader);
   });
 
-  test("an AUTOINCREMENT sequence at its end is the same error on all nodes", () => {
+  test("an exhausted AUTOINCREMENT sequence causes the same error on all nodes", () => {
     const leader = leaderWith("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a)");
     leader.run("INSERT INTO t(a) VALUES (1)");
     leader.run("UPDATE sqlite_sequence SET seq = 9223372036854775807");
@@ -136,7 +136,7 @@ describe("values that depend on how they are computed", () => {
       message: expect.stringContaining("AUTOINCREMENT"),
     });
     leader.reopen();
-    // The key can reach the end without the sequence.
+    // The key can reach the maximum even though the sequence has not.
     leader.run("UPDATE sqlite_sequence SET seq = 1");
     leader.run("UPDATE t SET id = 9223372036854775806");
     leader.commit();
@@ -160,7 +160,7 @@ describe("values that depend on how they are computed", () => {
     expectSameEverywhere(leader);
   });
 
-  test("collations and LIKE ignore the case of ASCII letters only", () => {
+  test("collations and LIKE are case-insensitive only for ASCII letters", () => {
     const leader = leaderWith(
       "CREATE TABLE t (a TEXT COLLATE NOCASE UNIQUE, b TEXT COLLATE RTRIM)",
     );
@@ -180,12 +180,12 @@ describe("time, random values and connection state are the same on all nodes", (
   const NOW = "strftime('%Y-%m-%d %H:%M:%f', 'now')";
   test.each([
     [
-      "DEFAULT",
+      "a DEFAULT clause",
       `CREATE TABLE x (id INTEGER PRIMARY KEY, a DEFAULT (${NOW}), r DEFAULT (random()))`,
       "INSERT INTO x DEFAULT VALUES",
     ],
     [
-      "CHECK",
+      "a CHECK constraint",
       "CREATE TABLE x (a CHECK (a <= unixepoch(CURRENT_TIMESTAMP) AND abs(random()) >= 0))",
       "INSERT INTO x VALUES (unixepoch())",
     ],
@@ -195,7 +195,7 @@ describe("time, random values and connection state are the same on all nodes", (
       "INSERT INTO s VALUES (1, 2), (3, 4)",
     ],
     [
-      "a trigger's WHEN",
+      "a trigger's WHEN clause",
       `CREATE TABLE x (a); CREATE TRIGGER xt AFTER INSERT ON s WHEN random() % 2 = 0 AND date() > '2' BEGIN
         INSERT INTO x VALUES (new.a); END`,
       "INSERT INTO s SELECT id, 1 FROM t",
@@ -211,7 +211,7 @@ describe("time, random values and connection state are the same on all nodes", (
       `INSERT INTO t(id) VALUES (3), (4) ON CONFLICT(id) DO UPDATE SET v = ${NOW} || random()`,
     ],
     [
-      "full text",
+      "an FTS5 insert",
       "CREATE VIRTUAL TABLE x USING fts5(a)",
       `INSERT INTO x VALUES (${NOW} || ' ' || hex(randomblob(3)))`,
     ],
@@ -221,7 +221,7 @@ describe("time, random values and connection state are the same on all nodes", (
       "INSERT INTO s SELECT rowid, a FROM x WHERE x MATCH strftime('%Y', 'now')",
     ],
     [
-      "R*Tree",
+      "an R*Tree insert",
       "CREATE VIRTUAL TABLE x USING rtree(id, x0, x1)",
       "INSERT INTO x SELECT NULL, abs(random()) % 9, unixepoch() FROM t LIMIT 9",
     ],
@@ -231,7 +231,7 @@ describe("time, random values and connection state are the same on all nodes", (
       "INSERT INTO x SELECT id FROM t LIMIT abs(random()) % 20 OFFSET unixepoch() % 7",
     ],
     [
-      "IN, EXISTS, CASE",
+      "IN, EXISTS and CASE",
       "CREATE TABLE x (a)",
       `INSERT INTO x SELECT CASE WHEN id IN (SELECT abs(random()) % 50 FROM t) THEN random() ELSE date() END
         FROM t WHERE EXISTS (SELECT random())`,
@@ -243,30 +243,33 @@ describe("time, random values and connection state are the same on all nodes", (
         INTO x SELECT r || date() FROM n`,
     ],
     [
-      "a window's frame",
+      "a window frame",
       "CREATE TABLE x (a)",
       "INSERT INTO x SELECT max(random()) OVER (ORDER BY id ROWS 1 PRECEDING) FROM t",
     ],
     ["CREATE TABLE AS", "SELECT 1", `CREATE TABLE x AS SELECT random() AS r, ${NOW} AS at FROM t`],
     [
-      "last_insert_rowid() and changes() in a trigger",
+      "a trigger that calls last_insert_rowid() and changes()",
       `CREATE TABLE x (a, b); CREATE TRIGGER xt AFTER UPDATE ON t BEGIN INSERT INTO x VALUES
         (last_insert_rowid(), changes()); END`,
       "UPDATE t SET v = last_insert_rowid() || changes() WHERE id < 5",
     ],
-  ])("%s", (_where, schema, sql) => {
-    const leader = leaderWith(ROWS);
-    if (schema !== "SELECT 1") leader.exec(schema);
-    leader.connection = NEW_CONNECTION;
-    leader.timeMs += 86_400_123;
-    leader.run(sql);
-    leader.timeMs += 5;
-    if (!sql.startsWith("CREATE")) leader.run(sql);
-    expectSameEverywhere(leader);
-  });
+  ])(
+    "nondeterministic functions in %s return the same values on all nodes",
+    (_where, schema, sql) => {
+      const leader = leaderWith(ROWS);
+      if (schema !== "SELECT 1") leader.exec(schema);
+      leader.connection = NEW_CONNECTION;
+      leader.timeMs += 86_400_123;
+      leader.run(sql);
+      leader.timeMs += 5;
+      if (!sql.startsWith("CREATE")) leader.run(sql);
+      expectSameEverywhere(leader);
+    },
+  );
 
   test.each(["random()", "randomblob(3)", "CURRENT_TIMESTAMP", "last_insert_rowid()", "changes()"])(
-    "%s is refused in an index and in a generated column",
+    "%s is rejected in an index and in a generated column",
     (expression) => {
       const leader = leaderWith("CREATE TABLE t (a, b)");
       for (const sql of [
@@ -282,11 +285,11 @@ describe("time, random values and connection state are the same on all nodes", (
 });
 
 /**
- * All functions, modules and pragmas of this SQLite. Classify a new one, in statement-policy.ts if it describes a node, and add
- * it.
+ * All functions, modules and pragmas in this version of SQLite. When a new one appears, add it here, and also add it to
+ * statement-policy.ts if its result is node-specific.
  */
 const CLASSIFIED = {
-  /** Deterministic, replaced by Balsa, or allowed only in reads (statement-policy.ts). */
+  /** Each function is deterministic, replaced by Balsa, or allowed only in reads (see statement-policy.ts). */
   functions: `-> ->> abs acos acosh asin asinh atan atan2 atanh avg bm25 ceil ceiling changes char coalesce concat concat_ws cos
     cosh
     count cume_dist current_date current_time current_timestamp date datetime degrees dense_rank exp first_value floor format
@@ -320,11 +323,11 @@ const words = (text: string) => text.split(/\s+/);
 describe("this SQLite has no unknown functions, modules or pragmas", () => {
   test.each([
     ["functions", "SELECT DISTINCT name FROM pragma_function_list ORDER BY name"],
-    // SQLite registers the modules of pragmas when they are used.
+    // SQLite registers a pragma's module on first use.
     ["modules", "SELECT name FROM pragma_module_list WHERE name NOT LIKE 'pragma%' ORDER BY name"],
     ["pragmas", "SELECT name FROM pragma_pragma_list ORDER BY name"],
     ["collations", "SELECT name FROM pragma_collation_list ORDER BY name"],
-  ] as const)("its %s", (kind, sql) => {
+  ] as const)("all of SQLite's %s have been classified", (kind, sql) => {
     const database = new Database(":memory:");
     const found = database.prepare(sql).pluck().all();
     database.close();
@@ -334,14 +337,14 @@ describe("this SQLite has no unknown functions, modules or pragmas", () => {
   const SHARED = ["table_info(t)", "table_xinfo(t)", "index_list(t)", "foreign_key_list(t)"];
   const WRITES = ["application_id", "incremental_vacuum", "user_version"];
 
-  /** Accepted and ignored (statement-policy.ts). */
+  /** Pragmas that are accepted but ignored (see statement-policy.ts). */
   const ACCEPTED = words(
     `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill checkpoint_fullfsync fullfsync journal_mode
       journal_size_limit mmap_size optimize page_size read_uncommitted shrink_memory soft_heap_limit synchronous temp_store
       threads wal_autocheckpoint wal_checkpoint`,
   );
 
-  test("a pragma with a value is refused, unless it is replicated or ignored", () => {
+  test("a pragma with a value is rejected unless it is replicated or ignored", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     leader.commit();
     const known = new Set([...SHARED.map((text) => text.split("(")[0]), ...WRITES]);
@@ -353,7 +356,7 @@ describe("this SQLite has no unknown functions, modules or pragmas", () => {
     expect(taken).toStrictEqual(ACCEPTED);
   });
 
-  test("a pragma's table is refused in a write, unless it depends only on the schema", () => {
+  test("a table-valued pragma is rejected in a write unless it depends only on the schema", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     const shared = /^(table_x?info|index_(list|x?info)|foreign_key_list)$/;
     for (const name of words(CLASSIFIED.pragmas).filter((each) => !shared.test(each))) {
@@ -364,7 +367,7 @@ describe("this SQLite has no unknown functions, modules or pragmas", () => {
     }
   });
 
-  test("every function either returns the same on followers, or is refused in a write", () => {
+  test("every function either returns the same result on followers or is rejected in a write", () => {
     const leader = leaderWith(
       "CREATE TABLE t (a); CREATE TABLE s (a); INSERT INTO t VALUES (1), (2), (0.5)",
     );

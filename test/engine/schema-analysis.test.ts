@@ -1,4 +1,4 @@
-/** Statements and schemas are parsed in linear time: in quadratic time, these tests would take minutes. */
+/** Statements and schemas must be parsed in linear time. With a quadratic parser, these tests would take minutes. */
 
 import { expect, test } from "vitest";
 import { kindOf } from "../../src/cli/commands/sql.ts";
@@ -11,7 +11,7 @@ const WORDS = [
   ...["values (1),(", "'", '"', "`", "x'0", "/* ", "; end", "$a ", "pragma a  ", "        "],
 ];
 
-test.each(WORDS)("a text that repeats %j many times is parsed in linear time", (word) => {
+test.each(WORDS)("SQL that repeats %j many times is parsed in linear time", (word) => {
   const many = word.repeat(10_000);
   const leader = new TestLeader();
   leader.run(`CREATE TABLE t (a /* ${many} */)`);
@@ -25,7 +25,7 @@ test.each(WORDS)("a text that repeats %j many times is parsed in linear time", (
   }
 });
 
-test("views over views are found in any order", () => {
+test("dependencies between views are resolved regardless of the order in which the views were created", () => {
   const leader = new TestLeader();
   const views = Array.from({ length: 1_000 }, (_, at) => {
     return `CREATE VIEW v${at} AS SELECT * FROM ${at === 999 ? "f_data" : `v${at + 1}`};`;
@@ -34,7 +34,7 @@ test("views over views are found in any order", () => {
   expect(leader.fail("INSERT INTO t SELECT id FROM v990").message).toContain("FTS5");
 });
 
-test("a script with 600 tables and as many triggers is executed in time", () => {
+test("a script with 600 tables and 600 triggers finishes within the test timeout", () => {
   const leader = new TestLeader();
   const tables = Array.from({ length: 600 }, (_, at) => {
     return `CREATE TABLE t${at} (id INTEGER PRIMARY KEY, a REFERENCES t0 ON DELETE CASCADE);`;

@@ -1,4 +1,4 @@
-/** One user's sessions and stored answers must not harm those of others. */
+/** One user's sessions and stored responses must not evict another user's. */
 
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
@@ -21,7 +21,7 @@ function firstWrite(session: number, user: string): WriteContext {
 }
 
 test.each([{ sessions: 4 }, { allRememberedBytes: 5_000 }])(
-  "a user that exceeds %o ends only its own sessions",
+  "a user who exceeds %o loses only their own sessions",
   (limits) => {
     const { sessions } = open(limits);
     for (let id = 1; id <= 20; id += 1) {
@@ -34,7 +34,7 @@ test.each([{ sessions: 4 }, { allRememberedBytes: 5_000 }])(
   },
 );
 
-test("a large answer is stored in small rows, and is complete after a restart", () => {
+test("a large response is stored in small rows and is intact after a restart", () => {
   const { database, sessions } = open({});
   const answer = Buffer.alloc(200_000, "abcdefg");
   sessions.open(1, 1, "app");

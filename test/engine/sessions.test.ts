@@ -1,4 +1,4 @@
-/** Writes that take effect exactly once: duplicates, late writes, expiry and limits of sessions, the same on all nodes. */
+/** Tests exactly-once writes: duplicates, late writes, session expiry and session limits must behave identically on all nodes. */
 
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -23,7 +23,7 @@ function leaderWithTable(options: ConstructorParameters<typeof TestLeader>[0] = 
 
 const rowsOf = (leader: TestLeader) => leader.all("SELECT count(*) AS n FROM t")[0]?.["n"];
 
-test("sessions have the same numbers on all nodes, from 1", () => {
+test("sessions are numbered consecutively from 1, even across a restart", () => {
   const leader = leaderWithTable();
   expect([leader.openSession(), leader.openSession()]).toStrictEqual([1, 2]);
   leader.commit();
@@ -31,7 +31,7 @@ test("sessions have the same numbers on all nodes, from 1", () => {
   expect(leader.openSession()).toBe(3);
 });
 
-test("a session of another cluster is unknown, although both have opened the same number", () => {
+test("a session from another cluster is rejected even if both clusters have opened the same number of sessions", () => {
   const [former, restored] = [leaderWithTable(), leaderWithTable()];
   const session = former.openSession(TIME_MS, 123_456_789);
   const other = restored.openSession(TIME_MS, 987_654_321);
@@ -43,7 +43,7 @@ test("a session of another cluster is unknown, although both have opened the sam
   restored.follower();
 });
 
-test("a duplicate in the same SQLite transaction returns the first answer, and changes nothing", () => {
+test("a duplicate in the same SQLite transaction returns the original response and changes nothing", () => {
   const leader = leaderWithTable();
   const session = leader.openSession();
   const first = leader.batch(INSERT, { session, sequence: 1 });
@@ -54,7 +54,7 @@ test("a duplicate in the same SQLite transaction returns the first answer, and c
   expect(leader.log).toHaveLength(3);
 });
 
-test("a duplicate after a commit, after a restart or on another node returns the first answer", () => {
+test("a duplicate returns the original response after a commit, after a restart and on another node", () => {
   const leader = leaderWithTable();
   const session = leader.openSession();
   const first = leader.batch(INSERT, { session, sequence: 1 });
@@ -77,18 +77,18 @@ test("a duplicate after a commit, after a restart or on another node returns the
   expect(rowsOf(successor)).toBe(1);
 });
 
-test("a write that was not committed is not remembered", () => {
+test("an uncommitted write is executed again when it is retried", () => {
   const leader = leaderWithTable();
   const session = leader.openSession();
   leader.commit();
   leader.batch(INSERT, { session, sequence: 1 });
-  // Not committed, and not in the log of the next writer.
+  // The write is uncommitted and missing from the next writer's log.
   leader.log.length = 2;
   leader.reopen();
   expect(leader.batch(INSERT, { session, sequence: 1 }).kind).toBe("proposal");
 });
 
-test("writes are accepted in any order, but refused after their answer was acknowledged", () => {
+test("writes are accepted in any order, but are rejected once their responses have been acknowledged", () => {
   const leader = leaderWithTable();
   const session = leader.openSession();
   const write = (sequence: number, acknowledgedThrough = 0) =>
@@ -103,13 +103,13 @@ test("writes are accepted in any order, but refused after their answer was ackno
   expect(failureOf(write(1)).code).toBe("SEQUENCE_EXPIRED");
   expect(write(2).kind).toBe("answer");
   expect(write(3).kind).toBe("answer");
-  // A sequence can be acknowledged before it arrives: then it is refused.
+  // A write whose sequence number was acknowledged before it arrived is rejected.
   expect(write(9, 8).kind).toBe("proposal");
   expect(failureOf(write(5))).toMatchObject({ code: "SEQUENCE_EXPIRED", outcome: "unknown" });
   expect(write(10, 8).kind).toBe("proposal");
 });
 
-test("a failed write can be repeated with the same sequence", () => {
+test("a failed write can be retried with the same sequence number", () => {
   const leader = leaderWithTable();
   const session = leader.openSession();
   const insert = (a: number) =>
@@ -120,7 +120,7 @@ test("a failed write can be repeated with the same sequence", () => {
   expect(insert(5).kind).toBe("answer");
 });
 
-test("the answers of reads are not stored", () => {
+test("the results of reads are not stored in the session", () => {
   const leader = leaderWithTable();
   const session = leader.openSession();
   const read = [{ sql: "SELECT count(*) AS n FROM t" }];
@@ -131,13 +131,13 @@ test("the answers of reads are not stored", () => {
 
 test.each([
   ["an unknown session", { session: 77, sequence: 1 }, "SESSION_EXPIRED"],
-  ["no sequence", { session: 1, sequence: 0 }, "INVALID_ARGUMENT"],
+  ["no sequence number", { session: 1, sequence: 0 }, "INVALID_ARGUMENT"],
   [
-    "its own answer acknowledged",
+    "an acknowledgment of its own response",
     { session: 1, sequence: 3, acknowledgedThrough: 3 },
     "INVALID_ARGUMENT",
   ],
-])("%s is refused and not executed", (_what, request, code) => {
+])("a write with %s is rejected without being executed", (_what, request, code) => {
   const leader = leaderWithTable();
   leader.openSession();
   expect(failureOf(leader.batch(INSERT, request)).code).toBe(code);
@@ -161,7 +161,7 @@ describe("expiry", () => {
     expect(write(3, TIME_MS + 2 * HOUR_MS + 1).kind).toBe("proposal");
   });
 
-  test("the row of an expired session is deleted when another session is opened", () => {
+  test("an expired session's row is deleted when another session is opened", () => {
     const leader = leaderWithTable();
     leader.openSession();
     leader.openSession(TIME_MS + HOUR_MS + 1);
@@ -176,7 +176,7 @@ describe("expiry", () => {
     expect(ids(leader.follower())).toStrictEqual([2]);
   });
 
-  test("a clock that runs backwards does not extend or end a session", () => {
+  test("log time does not move back when the clock runs backwards", () => {
     const leader = leaderWithTable();
     const at = (timeMs: number) =>
       leader.run("INSERT INTO t(a) VALUES (unixepoch('subsec')) RETURNING a", [], { timeMs })
@@ -194,7 +194,7 @@ describe("expiry", () => {
     expect(leader.core.state.timeMs).toBe(TIME_MS + 5000);
   });
 
-  test("at the limit, the least recently used session ends", () => {
+  test("the least recently used session is evicted when the session limit is reached", () => {
     const sessionLimits = { ...DEFAULT_SESSION_LIMITS, sessions: 2 };
     const leader = leaderWithTable({ sessionLimits });
     const [one, two] = [leader.openSession(), leader.openSession()];
@@ -207,11 +207,11 @@ describe("expiry", () => {
   });
 });
 
-describe("a session whose answers are not acknowledged", () => {
+describe("a session whose responses are not acknowledged", () => {
   const update = [{ sql: "UPDATE t SET a = a" }];
   const large = [{ sql: "INSERT INTO t(a) VALUES (random()) RETURNING hex(zeroblob(300))" }];
 
-  test("a write that is too far ahead of the acknowledged ones is refused", () => {
+  test("a write that is too far ahead of the last acknowledged write is rejected", () => {
     const sessionLimits = { ...DEFAULT_SESSION_LIMITS, remembered: 3 };
     const leader = leaderWithTable({ sessionLimits });
     const session = leader.openSession();
@@ -226,7 +226,7 @@ describe("a session whose answers are not acknowledged", () => {
     expect(failureOf(write(5, 4)).code).toBe("SEQUENCE_EXPIRED");
   });
 
-  test("writes are refused while the stored answers are at the limit, except for the oldest one", () => {
+  test("while stored responses are at their size limit, only the oldest outstanding write is accepted", () => {
     const sessionLimits = { ...DEFAULT_SESSION_LIMITS, rememberedBytes: 1000 };
     const leader = leaderWithTable({ sessionLimits });
     const session = leader.openSession();
@@ -242,11 +242,11 @@ describe("a session whose answers are not acknowledged", () => {
     expect(rowsOf(leader)).toBe(2);
     expect(write(1).kind).toBe("proposal");
     expect(failureOf(write(4))).toMatchObject(refusal);
-    // The refused sequence can be used again.
+    // The rejected sequence number can be reused.
     expect(write(4, 3).kind).toBe("proposal");
   });
 
-  test("a write whose answer alone exceeds the limit is refused", () => {
+  test("a write is rejected if its response alone exceeds the limit", () => {
     const sessionLimits = { ...DEFAULT_SESSION_LIMITS, rememberedBytes: 500 };
     const leader = leaderWithTable({ sessionLimits });
     const session = leader.openSession();
@@ -254,7 +254,7 @@ describe("a session whose answers are not acknowledged", () => {
     expect(rowsOf(leader)).toBe(0);
   });
 
-  test("a COMMIT writes only new answers", () => {
+  test("a COMMIT writes only the new responses to disk", () => {
     const leader = leaderWithTable();
     const session = leader.openSession();
     const write = (sequence: number, length: number) =>
@@ -269,12 +269,12 @@ describe("a session whose answers are not acknowledged", () => {
       write(i, 20);
       leader.commit();
     }
-    // A few pages and an open block; all answers have 1.6 MB.
+    // Each commit writes a few pages and the open block, whereas all responses together take 1.6 MB.
     expect(leader.core.walSize().uncopied).toBeLessThan(10 * 64 * 1024);
   });
 });
 
-test("the answers of all sessions are limited, also after a restart", () => {
+test("the total size of all sessions' responses is limited, even across a restart", () => {
   const sessionLimits = { ...DEFAULT_SESSION_LIMITS, allRememberedBytes: 4_000 };
   const leader = leaderWithTable({ sessionLimits });
   const large = [{ sql: "INSERT INTO t(a) VALUES (random()) RETURNING hex(zeroblob(500))" }];
@@ -291,7 +291,7 @@ test("the answers of all sessions are limited, also after a restart", () => {
       leader.core.close();
       leader.core = openCore({ path: leader.path, sessionLimits });
     }
-    // Acknowledged answers do not count.
+    // Acknowledged responses do not count.
     if (session <= 2) write(session, 2, 1);
   }
   const small = [{ sql: "UPDATE t SET a = a" }];
@@ -303,7 +303,7 @@ test("the answers of all sessions are limited, also after a restart", () => {
   expect(ends).toStrictEqual([...expired, "proposal", "proposal", "proposal"]);
 });
 
-test("sessions with more than the average size end before smaller ones", () => {
+test("larger-than-average sessions are evicted before smaller ones", () => {
   const sessionLimits = { ...DEFAULT_SESSION_LIMITS, allRememberedBytes: 40_000 };
   const leader = leaderWithTable({ sessionLimits });
   const write = (session: number, sequence: number, bytes: number) => {
@@ -323,13 +323,13 @@ test("sessions with more than the average size end before smaller ones", () => {
   leader.commit();
 });
 
-test("the table of sessions is the same for any commit boundary, and returns the first answers", () => {
+test("the session table is identical regardless of commit boundaries and returns the original responses", () => {
   const leader = leaderWithTable();
   const sessions = [leader.openSession(), leader.openSession(), leader.openSession()];
   const lengths = [1, 40, 900, 3_000, 9_000];
   const answers = new Map<string, unknown>();
   for (let i = 1; i <= 40; i++) {
-    // Pairs are swapped.
+    // Swap each pair of sequence numbers.
     const sequence = i % 2 === 0 ? i - 1 : i + 1;
     const timeMs = TIME_MS + i * 10;
     for (const session of sessions) {

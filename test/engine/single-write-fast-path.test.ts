@@ -1,6 +1,6 @@
 /**
- * The fast path of a single write (single-write-fast-path.ts) has the same result, digest, stored answers and file as the full
- * path. Requests with two statements, and statements that are new, take the full path.
+ * The fast path for single writes (single-write-fast-path.ts) must produce the same result, digest, stored responses and file as
+ * the full path. Requests with several statements, and statements that have not been seen before, take the full path.
  */
 
 import fc from "fast-check";
@@ -117,7 +117,7 @@ describe("the fast path and the full path", () => {
         for (const statement of statements) {
           const batch = encodeBatch([statement]);
           const [outcome, expected] = [short.run(batch, false), long.run(batch, true)];
-          // The connection cannot be used any more.
+          // The connection is no longer usable.
           isBroken = outcome.kind === "broken";
           if (isBroken) break;
           // Only the full path opens a savepoint.
@@ -141,7 +141,7 @@ describe("the fast path and the full path", () => {
       const request = { session, sequence: i, acknowledgedThrough: Math.max(0, i - 5) };
       const statement = { sql: "INSERT INTO a(k, v) VALUES (?, random())", args: [i] };
       leader.batch([statement], request);
-      // Another statement removes the first one from the cache.
+      // A schema change evicts the statement from the cache.
       if (i % 7 === 0) leader.run(`CREATE TABLE t${i}(x)`);
       if (i % 9 === 0) leader.reopen();
     }
@@ -154,9 +154,12 @@ describe("the fast path and the full path", () => {
 
   test.each([
     ["a trigger", "CREATE TRIGGER tr AFTER INSERT ON a BEGIN INSERT INTO b(x) VALUES (9); END"],
-    ["full text", "CREATE VIRTUAL TABLE f USING fts5(text)"],
+    ["an FTS5 table", "CREATE VIRTUAL TABLE f USING fts5(text)"],
     ["a foreign key", "CREATE TABLE c (a REFERENCES a(id) ON DELETE CASCADE)"],
-    ["a default that looks at the connection", "CREATE TABLE d (x DEFAULT (last_insert_rowid()))"],
+    [
+      "a default that depends on connection state",
+      "CREATE TABLE d (x DEFAULT (last_insert_rowid()))",
+    ],
   ])("%s disables the fast path until it is removed", (_what, sql) => {
     const executor = new Executor();
     const insert = (k: number) => encodeBatch([{ sql: PLAIN[0] as string, args: [k, k] }]);
@@ -189,7 +192,7 @@ describe("the fast path and the full path", () => {
     executor.close();
   });
 
-  test("after a rollback, the executor knows that no transaction is open", () => {
+  test("a write throws if the open transaction was rolled back instead of committed", () => {
     const leader = new TestLeader();
     leader.run("CREATE TABLE t (x)");
     for (const x of [1, 2, 3]) leader.run("INSERT INTO t VALUES (?)", [x]);
@@ -197,7 +200,7 @@ describe("the fast path and the full path", () => {
     expect(() => leader.run("INSERT INTO t VALUES (4)")).toThrow("ends by commit");
   });
 
-  test("a rowid beyond the safe integers is exact, and the largest one is refused", () => {
+  test("a rowid outside the safe integer range is returned exactly, and the largest rowid is rejected", () => {
     const executor = new Executor();
     const insert = (id: number | bigint) =>
       executor.run(
@@ -215,7 +218,7 @@ describe("the fast path and the full path", () => {
     executor.close();
   });
 
-  test("a write that exceeds a limit is refused by the full path", () => {
+  test("a write that exceeds a limit is rejected by the full path", () => {
     const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, valueBytes: 50 } });
     leader.run("CREATE TABLE t (x)");
     for (const x of [1, 2]) leader.run("INSERT INTO t VALUES (?)", [x]);
@@ -225,7 +228,7 @@ describe("the fast path and the full path", () => {
   });
 });
 
-test("the result of the fast path has the same bytes as that of the full path", () => {
+test("the fast path and the full path encode a result to the same bytes", () => {
   const numbers = fc.oneof(fc.nat(300), fc.maxSafeNat(), fc.nat());
   const rowid = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });
   const writer = new BatchResultWriter();
@@ -244,7 +247,7 @@ test("the result of the fast path has the same bytes as that of the full path", 
   );
 });
 
-test("the memory of a result is not reused", () => {
+test("the memory that holds a result is not reused for later results", () => {
   const results = Array.from({ length: 3_000 }, (_, at) => encodePlainResult(1, at + 2 ** 40));
   results.forEach((result, at) => {
     expect(decodeBatchResult(result, "auto")).toMatchObject([{ lastInsertRowid: at + 2 ** 40 }]);
@@ -252,7 +255,7 @@ test("the memory of a result is not reused", () => {
 });
 
 test("the digest of effects never changes between versions", () => {
-  // CRC-32 of the result, then u64 changes, u32 statements and four reserved bytes.
+  // The digest is the CRC-32 of the result followed by the changes (u64), the statements (u32) and four reserved bytes.
   const cases: [Uint8Array, number, number][] = [
     [Buffer.from("0a041801203f", "hex"), 1, 1],
     [Buffer.alloc(0), 0, 1],
@@ -264,7 +267,7 @@ test("the digest of effects never changes between versions", () => {
   expect(digests).toStrictEqual(["47c81679", "20114bcb", "3eba4cee", "16020cbd", "6fad1c14"]);
 });
 
-test("a statement that leaves the cache is executed on the full path", () => {
+test("a statement that was evicted from the cache is executed on the full path", () => {
   const executor = new Executor(5);
   const insert = (r: number) => {
     const batch = encodeBatch([{ sql: `INSERT INTO b(x, r) VALUES (?, ${r})`, args: [10] }]);
@@ -274,7 +277,7 @@ test("a statement that leaves the cache is executed on the full path", () => {
     insert(0);
     insert(r);
   }
-  // The statement in use stays in the cache, which holds five.
+  // The frequently used statement stays in the cache, which holds five statements.
   expect(executor.plain).toBe(19);
   insert(1);
   expect(executor.plain).toBe(19);

@@ -1,6 +1,6 @@
 /**
- * The fast path of a single write compared with the full path, for random histories with schema changes, settings, transactions
- * and invalid requests.
+ * Compares the fast path for single writes with the full path, using random histories that include schema changes, settings,
+ * transactions and invalid requests.
  */
 
 import { afterEach, expect, test } from "vitest";
@@ -20,7 +20,7 @@ const STEPS = 200;
 const short = RequestExecutor.prototype.runFast;
 let taken = 0;
 
-/** Disables the fast path. */
+/** Disables or re-enables the fast path. */
 function forceLong(isLong: boolean): void {
   RequestExecutor.prototype.runFast = isLong
     ? () => null
@@ -41,7 +41,7 @@ const SCHEMA = [
   "CREATE TABLE w (p, q, PRIMARY KEY (p, q)) WITHOUT ROWID",
   "CREATE TABLE g (x, y AS (x || 'y') STORED, z AS (length(x)))",
 ];
-/** Objects that are created and dropped. */
+/** Pairs of statements that make a schema change and undo it. */
 const CHANGES: readonly [string, string][] = [
   [
     "CREATE TRIGGER tr AFTER INSERT ON a BEGIN INSERT INTO b(x) VALUES (new.k); END",
@@ -123,7 +123,7 @@ const TEXTS = [
   "INSERT INTO nowhere VALUES (?, ?)",
 ];
 
-/** Reuses the memory of the request, as the writer process does. */
+/** Executes a request and then overwrites its memory, because the writer process reuses that memory too. */
 function execute(leader: TestLeader, batch: Uint8Array, request?: Request): ExecuteOutcome {
   const frame = Uint8Array.from(batch);
   const outcome = leader.execute(frame, request);
@@ -144,14 +144,14 @@ class Pair {
     this.sessions = this.sides.map((leader) => leader.openSession());
   }
 
-  /** @throws if the outcomes differ */
+  /** Runs `act` on both leaders and throws if the outcomes differ. */
   both(act: (leader: TestLeader) => ExecuteOutcome): ExecuteOutcome {
     const outcomes = this.sides.map((leader, at) => {
       forceLong(at === 1);
       return act(leader);
     });
     const [short, long] = outcomes as [ExecuteOutcome, ExecuteOutcome];
-    // A row that Balsa refuses breaks the connection on the fast path, which has no savepoint.
+    // The fast path has no savepoint, so a row that Balsa rejects breaks the connection.
     const isBroken = short.kind === "broken";
     expect(short).toStrictEqual(isBroken ? { ...long, kind: "broken" } : long);
     if (isBroken) this.#each((leader) => leader.reopen());
@@ -226,7 +226,7 @@ class Pair {
     this.both((leader) => leader.transact(verb));
   }
 
-  /** Encoded in a way that the client does not use. */
+  /** Returns a randomly corrupted encoding of the statement. */
   #bent(statement: StatementWithArgs): Buffer {
     const bytes = Buffer.from(encodeBatch([statement]));
     for (let count = 1 + this.#below(3); count > 0; count -= 1) {
@@ -269,7 +269,7 @@ class Pair {
     });
   }
 
-  /** Followers that use the other path than their leaders. */
+  /** Replays each leader's log on followers with and without the fast path. */
   replay(): void {
     const contents = this.sides.map((leader) => {
       leader.commit();
@@ -284,7 +284,7 @@ class Pair {
         );
       }
     }
-    // A follower that starts with the file of another one, and an empty cache.
+    // This follower reopens its file every 40 entries, so it keeps starting with an empty cache.
     forceLong(false);
     const leader = this.sides[0];
     const path = freshPath();
@@ -301,7 +301,7 @@ class Pair {
   }
 }
 
-test("a leader without the fast path and its followers have the same content as one with it", () => {
+test("leaders and followers end up with the same content with and without the fast path", () => {
   // Whether the fast path is used depends on the random schemas.
   for (let run = 0; run < RUNS || (taken === 0 && run < RUNS + 30); run += 1) {
     const pair = new Pair(seed + run);

@@ -1,4 +1,4 @@
-/** Copying and checking snapshot files. */
+/** Tests copying and verifying snapshot files. */
 
 import {
   closeSync,
@@ -29,7 +29,7 @@ function fresh(): string {
   return dir;
 }
 
-/** A writer whose every call is one more entry. */
+/** Returns a function that executes and commits one log entry per call. */
 function writer(path: string): (sql: string) => void {
   const core = new StateMachine({ path });
   onTestFinished(() => core.close());
@@ -45,7 +45,7 @@ function writer(path: string): (sql: string) => void {
   };
 }
 
-/** A copy of a small database, with what its source says of it. */
+/** Creates a copy of a small database and its manifest. */
 async function aCopy() {
   const dir = fresh();
   const write = writer(join(dir, "main.db"));
@@ -58,17 +58,17 @@ async function aCopy() {
   return { path, expected: manifest };
 }
 
-test("a copy passes its check, and has the entry that its manifest names", async () => {
+test("a copy passes verification and ends at the entry named in its manifest", async () => {
   const { path, expected } = await aCopy();
   expect(expected).toMatchObject({ index: 501, term: 2 });
   expect(() => checkSnapshot(path, expected)).not.toThrow();
 });
 
-test("E5: a copy contains one snapshot even during writes", async () => {
+test("E5: a copy is a consistent snapshot even if it is taken during writes", async () => {
   const dir = fresh();
   const write = writer(join(dir, "main.db"));
   write("CREATE TABLE t (x)");
-  // More pages than are copied at a time, so that the copying makes pauses.
+  // Write more pages than one step copies, so that the copy yields between steps.
   for (let row = 0; row < 40; row += 1) write("INSERT INTO t VALUES (zeroblob(500000))");
   const copying = copyDatabase(join(dir, "main.db"), join(dir, "copy.db"));
   let writes = 0;
@@ -89,7 +89,7 @@ test("E5: a copy contains one snapshot even during writes", async () => {
   expect(copy.prepare("SELECT count(*) FROM t").pluck().get()).toBe(ended.index - 1);
 });
 
-test("E9: a snapshot of another length is rejected", async () => {
+test("E9: a snapshot with the wrong length is rejected", async () => {
   const { path, expected } = await aCopy();
   writeFileSync(path, readFileSync(path).subarray(0, expected.bytes - 4096));
   expect(() => checkSnapshot(path, expected)).toThrow(/bytes instead of/);
@@ -98,7 +98,7 @@ test("E9: a snapshot of another length is rejected", async () => {
 test("E9: a snapshot with one changed byte is rejected", async () => {
   const { path, expected } = await aCopy();
   const file = openSync(path, "r+");
-  // In the middle of a row: SQLite's own check sees nothing in it.
+  // Change a byte in the middle of a row, where SQLite's integrity check cannot detect it.
   const at = readFileSync(path).lastIndexOf("of some length");
   expect(at).toBeGreaterThan(0);
   writeSync(file, Buffer.from("O"), 0, 1, at);
@@ -106,17 +106,17 @@ test("E9: a snapshot with one changed byte is rejected", async () => {
   expect(() => checkSnapshot(path, expected)).toThrow("the digest differs");
 });
 
-test("E9: a snapshot of a damaged database is rejected", async () => {
+test("E9: a snapshot of a corrupt database is rejected", async () => {
   const { path, expected } = await aCopy();
   const bytes = readFileSync(path);
-  // The last page's header, of a table or of its free list.
+  // Overwrite the header of the last page, which belongs to a table or to the freelist.
   bytes.fill(0xff, expected.bytes - 4096, expected.bytes - 4096 + 16);
   writeFileSync(path, bytes);
   const damaged = manifestOf(expected, path, `${path}.hashes`);
   expect(() => checkSnapshot(path, damaged)).toThrow(/damaged|malformed/);
 });
 
-test("E9: a snapshot of another log entry is rejected", async () => {
+test("E9: a snapshot taken at a different log entry is rejected", async () => {
   const { path, expected } = await aCopy();
   expect(() => checkSnapshot(path, { ...expected, index: 500 })).toThrow(
     "it holds entry 501 of term 2",

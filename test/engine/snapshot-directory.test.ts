@@ -1,4 +1,4 @@
-/** Replacing the database by a snapshot, with a crash before each step. */
+/** Tests replacing the database with a snapshot, with a simulated crash before each step. */
 
 import {
   existsSync,
@@ -37,10 +37,13 @@ function fresh(): string {
   return dir;
 }
 
-/** Never closed, as a killed process closes nothing; held, as collecting one would close it and empty the WAL. */
+/**
+ * Writers that are never closed, as in a killed process. Garbage collection would close them and empty the WAL, so keep them
+ * here.
+ */
 const killed: StateMachine[] = [];
 
-/** A writer that has put `marks` into a table, one entry each, and is then killed: nothing is checkpointed. */
+/** Inserts `marks` into a table, one entry each, and abandons the writer without a checkpoint. */
 function write(path: string, marks: readonly string[]): void {
   const core = new StateMachine({ path });
   killed.push(core);
@@ -67,7 +70,7 @@ function marks(path: string): string[] {
   return rows;
 }
 
-/** A node's directory with a database whose WAL is full, and a snapshot of another database ready to be installed. */
+/** Creates a data directory with an uncheckpointed database and a snapshot of another database that is ready to install. */
 async function prepared(): Promise<{ dir: string; directory: SnapshotDirectory }> {
   const dir = fresh();
   const other = fresh();
@@ -86,14 +89,14 @@ const MARK = { index: 5, term: 3 };
 const NEW = ["new 1", "new 2", "new 3", "new 4"];
 
 describe("a snapshot", () => {
-  test("a snapshot replaces a database with a WAL", async () => {
+  test("a snapshot replaces a database that has a WAL", async () => {
     const { dir, directory } = await prepared();
     await directory.install(MARK);
     expect(marks(join(dir, "main.db"))).toEqual(NEW);
     expect(readdirSync(directory.path)).toEqual([]);
   });
 
-  test("the snapshot is renamed after the WAL and the seal of the old database were removed", async () => {
+  test("the snapshot is renamed only after the old database's WAL and seal have been removed", async () => {
     const { dir, directory } = await prepared();
     const database = join(dir, "main.db");
     const old = statSync(database).ino;
@@ -117,7 +120,7 @@ describe("a snapshot", () => {
   });
 
   test.each(STEPS)(
-    "the next start finishes an installation that crashed before the step: %s",
+    'an installation that crashed before the step "%s" is finished at the next startup',
     async (at) => {
       const { dir, directory } = await prepared();
       directory.onStep = (step) => {
@@ -134,7 +137,7 @@ describe("a snapshot", () => {
   );
 
   test.each(STEPS)(
-    "an installation is finished even if the next start crashes before the step: %s",
+    'an installation is finished even if the next startup also crashes before the step "%s"',
     async (at) => {
       const { dir, directory } = await prepared();
       const crash = (step: string): void => {
@@ -150,7 +153,7 @@ describe("a snapshot", () => {
     },
   );
 
-  test("after a crash a snapshot that the log does not start after is deleted, and the database stays", async () => {
+  test("after a crash, a snapshot that does not match the start of the log is deleted and the database is kept", async () => {
     const { dir, directory } = await prepared();
     const restarted = new SnapshotDirectory(dir);
     expect(await restarted.recover({ index: 2, term: 3 }, () => false)).toBe(false);
@@ -160,9 +163,9 @@ describe("a snapshot", () => {
   });
 });
 
-describe("a snapshot for an unchanged log", () => {
+describe("a snapshot that replaces the database but not the log", () => {
   test.each(["sync the choice", ...STEPS])(
-    "the next start finishes an exchange that crashed before the step: %s",
+    'an exchange that crashed before the step "%s" is finished at the next startup',
     async (at) => {
       const { dir, directory } = await prepared();
       directory.onStep = (step) => {
@@ -176,7 +179,7 @@ describe("a snapshot for an unchanged log", () => {
     },
   );
 
-  test("a snapshot that was not chosen, or belongs to another log, is deleted", async () => {
+  test("a snapshot that was not chosen or belongs to a different log is deleted", async () => {
     const { dir, directory } = await prepared();
     directory.onStep = () => {
       throw new Error("crash");
@@ -194,8 +197,8 @@ describe("a snapshot for an unchanged log", () => {
   });
 });
 
-describe("files of an earlier run", () => {
-  test("old files are deleted at the start, except for an unfinished transfer", async () => {
+describe("files left by an earlier run", () => {
+  test("old snapshot files are deleted at startup, except for a recent unfinished transfer", async () => {
     const dir = fresh();
     const path = join(dir, "snapshots");
     mkdirSync(path);

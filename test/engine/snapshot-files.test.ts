@@ -1,4 +1,4 @@
-/** Checking a fetched snapshot. Fake process. */
+/** Tests the verification of a fetched snapshot, using a fake process. */
 
 import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,7 +22,7 @@ const manifest: SnapshotManifest = {
   digest: "d".repeat(64),
 };
 
-/** `verdict`: what the checking process finds. */
+/** `verdict` is the error that the verifying process reports, or an empty string for success. */
 function files(verdict: string) {
   const dir = mkdtempSync(join(tmpdir(), "balsa-files-"));
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
@@ -53,7 +53,7 @@ async function fetched(snapshots: ProcessSnapshotFiles): Promise<Error | null> {
   return new Promise((resolve) => incoming.finish(resolve));
 }
 
-test("a fetched snapshot gets its final name after it was checked", async () => {
+test("a fetched snapshot gets its final name after it has been verified", async () => {
   const { directory, tasks, snapshots } = files("");
   expect(await fetched(snapshots)).toBeNull();
   const { index, term, bytes, digest } = manifest;
@@ -63,7 +63,7 @@ test("a fetched snapshot gets its final name after it was checked", async () => 
   expect(existsSync(directory.ready(manifest))).toBe(true);
 });
 
-test("a fetched snapshot that fails its check is deleted, and the error has the reason", async () => {
+test("a fetched snapshot that fails verification is deleted, and the error gives the reason", async () => {
   const { directory, snapshots } = files("the digest differs");
   expect(await fetched(snapshots)).toMatchObject({ message: "the digest differs" });
   expect(readdirSync(directory.path)).toEqual([]);

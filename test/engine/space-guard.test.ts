@@ -1,4 +1,4 @@
-/** The writer on a disk without space: with a minimum of 1 TiB, only the pages of the database file are usable. */
+/** Tests the writer on a full disk. Requiring 1 TiB of free space leaves only the file's existing pages usable. */
 
 import { readdirSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -22,7 +22,7 @@ const SCHEMA = `CREATE TABLE t (id INTEGER PRIMARY KEY, n DEFAULT 0, content);
 const history = (value: string) =>
   `CREATE TRIGGER keep AFTER DELETE ON t BEGIN INSERT INTO other VALUES (${value}); END`;
 
-/** A leader whose own disk became full after these statements. */
+/** Returns a leader whose disk filled up after it executed `schema`. */
 function fullLeader(schema = SCHEMA): TestLeader {
   const before = leaderWithSchema(schema);
   before.core.close();
@@ -39,7 +39,7 @@ describe("a leader with a full disk", () => {
     "UPDATE t SET content = zeroblob(90000)",
     `WITH c AS (SELECT 1) ${INSERT}`,
     `DELETE FROM t WHERE id = 0; ${INSERT}`,
-  ])("refuses %s, and keeps its transaction", (sql) => {
+  ])("a leader with a full disk rejects %s and keeps its transaction open", (sql) => {
     const leader = fullLeader();
     expect(leader.script(sql)).toMatchObject({
       kind: "failure",
@@ -50,7 +50,7 @@ describe("a leader with a full disk", () => {
   });
 
   it.each(["DELETE FROM t WHERE id < 3", "DROP TABLE other"])(
-    "accepts new rows after %s, until the free pages are used",
+    "a leader with a full disk accepts new rows after %s, until the free pages run out",
     (sql) => {
       const leader = fullLeader();
       leader.run(sql);
@@ -62,7 +62,7 @@ describe("a leader with a full disk", () => {
   );
 
   it.each(["DELETE FROM t WHERE id = 1", "WITH c AS (SELECT 1) DELETE FROM t WHERE id IN c"])(
-    "refuses %s while a trigger stores more than the row",
+    "a leader with a full disk rejects %s if a trigger adds more data than it removes",
     (sql) => {
       const leader = fullLeader(SCHEMA + history("hex(old.content)"));
       expect(leader.fail(sql)).toMatchObject({
@@ -75,7 +75,7 @@ describe("a leader with a full disk", () => {
     },
   );
 
-  it("refuses one step of a transaction, which can continue", () => {
+  it("a transaction can continue after one of its steps is rejected for lack of space", () => {
     const leader = fullLeader();
     leader.transact("begin");
     expect(failureOf(leader.step(INSERT)).code).toBe("NO_SPACE");
@@ -85,7 +85,7 @@ describe("a leader with a full disk", () => {
     expectSameOnFollowers(leader);
   });
 
-  it("returns the WAL space of a refused write, also while a reader prevents a checkpoint", () => {
+  it("a rejected write releases its WAL space, even while a reader blocks checkpoints", () => {
     const leader = fullLeader();
     const reader = new Database(leader.path, { readonly: true }).exec("BEGIN; SELECT * FROM t");
     leader.run("UPDATE t SET n = 1");
@@ -97,7 +97,7 @@ describe("a leader with a full disk", () => {
     expectSameOnFollowers(leader);
   });
 
-  it("applies committed entries as a follower, and truncates its WAL", () => {
+  it("a follower with a full disk applies committed entries and truncates its WAL", () => {
     const { log } = leaderWithSchema(
       `CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(${5 * MIB}))`,
     );
@@ -110,7 +110,7 @@ describe("a leader with a full disk", () => {
 });
 
 describe("a leader whose followers have full disks", () => {
-  it("refuses a statement that has used the fast path, and names these nodes", () => {
+  it("a write on the fast path is rejected with an error that names the full nodes", () => {
     const leader = leaderWithSchema(SCHEMA);
     for (let round = 0; round < 3; round += 1) leader.run(INSERT);
     leader.core.space.setLimit({
@@ -124,7 +124,7 @@ describe("a leader whose followers have full disks", () => {
     });
   });
 
-  it("accepts only deletions if they have no space at all, also those whose triggers add less than they remove", () => {
+  it("when followers have no space at all, the leader accepts only deletions that shrink the database", () => {
     const leader = leaderWithSchema(SCHEMA + history("zeroblob(9000)"));
     leader.core.space.setLimit({ bytes: 0, reason: "" });
     expect(leader.fail("UPDATE t SET n = 1").code).toBe("NO_SPACE");
@@ -133,15 +133,15 @@ describe("a leader whose followers have full disks", () => {
   });
 });
 
-it("a writer whose transaction was lost does not take its new data version for a foreign write", () => {
+it("a writer that lost its transaction does not mistake the new data version for an external write", () => {
   const leader = leaderWithSchema(SCHEMA);
   expect(leader.script("INSERT OR ROLLBACK INTO t (id) VALUES (1)").kind).toBe("broken");
-  // SQLite changes the version by itself only after ENOSPC.
+  // SQLite changes the version on its own only after ENOSPC, so simulate that with another connection.
   new Database(leader.path).exec("DELETE FROM other").close();
   expect(() => leader.core.detectChange()).not.toThrow();
 });
 
-it("the lock of a data directory needs no disk space", () => {
+it("locking a data directory needs no disk space", () => {
   const dir = dirname(freshPath());
   const lock = DirectoryLock.take(dir);
   const files = readdirSync(dir).filter((name) => name.startsWith("node.lock"));
@@ -150,7 +150,7 @@ it("the lock of a data directory needs no disk space", () => {
   lock.release();
 });
 
-it("a step of a node's start gets the reserve only if the disk is full", async () => {
+it("a startup step may use the reserve only if the disk is full", async () => {
   const dir = dirname(freshPath());
   const reserve = new DiskReserve(dir, 4096);
   writeFileSync(join(dir, "reserve"), Buffer.alloc(4096));
@@ -162,7 +162,7 @@ it("a step of a node's start gets the reserve only if the disk is full", async (
   expect(await reserve.withSpace(failingWith("ENOSPC"))).toBe("started");
 });
 
-it("the reserve is released in two halves, does not count as free space meanwhile, and is filled again", async () => {
+it("the reserve is released in two halves, is not counted as free space, and is refilled later", async () => {
   const dir = dirname(freshPath());
   const reserve = new DiskReserve(dir, 4096);
   const missing = () => reserve.measure()?.missingBytes;

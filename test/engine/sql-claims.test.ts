@@ -1,6 +1,6 @@
 /**
- * Executes every example in the tables of docs/SQL.md on a leader, a follower and a reader, and checks what its section says.
- * Also checks the sentences about time, random values and a request's own changes.
+ * Runs every example in the tables of docs/SQL.md on a leader, a follower and a reader, and checks the documented behavior.
+ * Also checks the page's claims about time, random values and a request's own changes.
  */
 
 import { describe, expect, test } from "vitest";
@@ -42,7 +42,7 @@ test("docs/SQL.md has the tables that these tests read", () => {
   expect(examplesOf(REFUSED).length).toBeGreaterThan(50);
 });
 
-test("statements that work as in SQLite have the same result on followers", () => {
+test("statements documented to work as in SQLite have the same result on followers", () => {
   const leader = new TestLeader();
   for (const sql of examplesOf(WORKS)) {
     expect(leader.script(sql), sql).toMatchObject({ kind: "proposal" });
@@ -51,7 +51,7 @@ test("statements that work as in SQLite have the same result on followers", () =
   expectSameOnFollowers(leader);
 });
 
-test("a reader accepts all statements that the page allows in reads", () => {
+test("a reader accepts every statement that docs/SQL.md allows in reads", () => {
   const elsewhere = [
     "SELECT file FROM pragma_database_list",
     "SELECT name FROM pragma_table_info('a')",
@@ -67,7 +67,7 @@ test("a reader accepts all statements that the page allows in reads", () => {
   }
 });
 
-test("reads that the page allows in a write return the same on all nodes", () => {
+test("reads that docs/SQL.md allows in a write return the same result on all nodes", () => {
   const leader = leaderWithAll();
   for (const sql of examplesOf(ANYWHERE)) {
     const outcome = leader.batch([{ sql }, { sql: "INSERT INTO seq(v) VALUES (1)" }]);
@@ -76,7 +76,7 @@ test("reads that the page allows in a write return the same on all nodes", () =>
   expectSameOnFollowers(leader);
 });
 
-test("statements that are allowed only in reads are refused in a write", () => {
+test("statements that are allowed only in reads are rejected in a write", () => {
   const leader = leaderWithAll();
   for (const sql of examplesOf(ALONE)) {
     expect(leader.batch([{ sql }]).kind, sql).toBe("answer");
@@ -88,7 +88,7 @@ test("statements that are allowed only in reads are refused in a write", () => {
   }
 });
 
-test("a refused statement has an error with an alternative, and leaves no changes", () => {
+test("a rejected statement changes nothing, and its error suggests an alternative", () => {
   const leader = leaderWithAll();
   leader.commit();
   const before = readFileContent(leader.path);
@@ -141,7 +141,7 @@ describe("time, random values and the request's own changes", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("last_insert_rowid() and changes() are 0 on a new connection, and then as in SQLite", () => {
+  test("last_insert_rowid() and changes() start at 0 on a new connection and then behave as in SQLite", () => {
     const leader = new TestLeader();
     leader.exec(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, v);
@@ -165,7 +165,7 @@ describe("time, random values and the request's own changes", () => {
       { v: "8/2" },
       { v: "8/1" },
     ]);
-    // The same statements in better-sqlite3, on new connections.
+    // better-sqlite3 returns these values when each request runs on a new connection.
     expect(leader.all("SELECT * FROM seen ORDER BY at")).toStrictEqual([
       { at: 5, rowid_: 5, changes_: 0 },
       { at: 6, rowid_: 6, changes_: 0 },
@@ -176,7 +176,7 @@ describe("time, random values and the request's own changes", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("the schema contains the text that was sent", () => {
+  test("the schema stores a CREATE statement exactly as it was sent", () => {
     const leader = new TestLeader();
     const sql = "CREATE TABLE t (a /* why */ DEFAULT (random()),  b DEFAULT CURRENT_TIMESTAMP)";
     leader.run(sql);
@@ -184,7 +184,7 @@ describe("time, random values and the request's own changes", () => {
   });
 });
 
-test("the limits on the page are those of the program", () => {
+test("the limits in docs/SQL.md match the defaults in the code", () => {
   for (const [limit, value] of Object.entries(DEFAULT_LIMITS)) {
     const shown = value % 2 ** 20 === 0 ? `${value / 2 ** 20} MiB` : value.toLocaleString("en-US");
     expect(PAGE).toMatch(new RegExp(`^\\|[^|]*\`${limit}\`[^|]*\\| ${shown} \\|`, "m"));

@@ -1,9 +1,9 @@
-/** A minimal leader and follower: requests, the log entries they make, and their effects. */
+/** Tests a minimal leader and follower: requests, the log entries they produce, and their effects. */
 
 import { expect, test } from "vitest";
 import { openReader, readAll, TestLeader } from "./support/engine-harness.ts";
 
-test("a write is proposed, committed, and read by a reader", () => {
+test("a write is visible to a reader once it has been proposed and committed", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT); CREATE INDEX i ON t(v)");
   const { changes, lastInsertRowid } = leader.run("INSERT INTO t(v) VALUES (?)", ["Lisboa"]);
@@ -16,7 +16,7 @@ test("a write is proposed, committed, and read by a reader", () => {
   expect(leader.core.state).toMatchObject({ appliedIndex: 2, appliedTerm: 1 });
 });
 
-test("a follower applies what the leader proposed", () => {
+test("a follower applies the entries that the leader proposed", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)");
   for (let i = 0; i < 10; i++) leader.run("INSERT INTO t(v) VALUES (?)", [`n${i}`]);

@@ -1,4 +1,4 @@
-/** The cache of prepared statements keeps those used recently, up to its size. */
+/** The prepared statement cache keeps recently used statements, up to its size limit. */
 
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
@@ -8,7 +8,7 @@ function prepare(cache: StatementCache, text: string) {
   return cache.prepare(text, cache.find(text));
 }
 
-test("a full cache removes the oldest statement that was not used recently", () => {
+test("a full cache evicts the oldest statement that has not been used recently", () => {
   const cache = new StatementCache(new Database(":memory:"), "read", { size: 3 });
   const isKnown = (text: string) => cache.known(text) !== null;
   const [a, b] = [prepare(cache, "SELECT 'a'"), prepare(cache, "SELECT 'b'")];
@@ -21,7 +21,7 @@ test("a full cache removes the oldest statement that was not used recently", () 
   expect(cache.known("SELECT 'b'")).toBe(b);
 });
 
-test("the cache never exceeds its size, even if all statements are used", () => {
+test("the cache never exceeds its size limit, even if every statement is in use", () => {
   const size = 10;
   const cache = new StatementCache(new Database(":memory:"), "read", { size });
   const texts = Array.from({ length: 50 }, (_, at) => `SELECT ${at}`);

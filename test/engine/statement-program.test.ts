@@ -1,4 +1,4 @@
-/** Which statements return at most one row for any data. */
+/** Tests the detection of statements that return at most one row, whatever the data. */
 
 import Database from "better-sqlite3";
 import { afterAll, expect, test } from "vitest";

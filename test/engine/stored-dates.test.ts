@@ -1,4 +1,4 @@
-/** Date functions in indexes, generated columns and CHECKs, compared with plain SQLite. */
+/** Compares date functions in indexes, generated columns and CHECK constraints with plain SQLite. */
 
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -46,7 +46,7 @@ const STATEMENTS: readonly (readonly [sql: string, ...args: (string | Buffer | n
   ["REINDEX"],
 ];
 
-/** Executes the statements on both, and compares their errors and the rows that they leave. */
+/** Executes the statements on Balsa and on plain SQLite, and compares the errors and the resulting rows. */
 function expectAsInSqlite(schema: string, statements: typeof STATEMENTS): void {
   const leader = leaderWithSchema(schema);
   const plain = new Database(":memory:").exec(schema);
@@ -75,7 +75,7 @@ test.each(SCHEMAS)("writes succeed and fail as in SQLite after %s", (schema) => 
   expectAsInSqlite(schema, STATEMENTS);
 });
 
-test("a change of the schema fails as in SQLite if it would store the current time", () => {
+test("a schema change that would store the current time fails as it does in SQLite", () => {
   expectAsInSqlite(`${TABLE}; INSERT INTO t (at) VALUES ('now')`, [
     ["CREATE INDEX i ON t (date(at))"],
     ["CREATE INDEX i ON t (id) WHERE other > date('now')"],
@@ -88,7 +88,7 @@ test("a change of the schema fails as in SQLite if it would store the current ti
   ]);
 });
 
-test("a new column fails if its CHECK meets 'now' in an existing row", () => {
+test("adding a column fails if its CHECK constraint encounters 'now' in an existing row", () => {
   const leader = leaderWithSchema(`${TABLE}; INSERT INTO t (at) VALUES ('now')`);
   expect(leader.fail("ALTER TABLE t ADD COLUMN c CHECK (date(at) > 0)").code).toBe("SQLITE_ERROR");
 });
@@ -115,7 +115,7 @@ test("columns and tables with stored dates can be renamed and dropped", () => {
   expectSameOnFollowers(leader);
 });
 
-test("the writer and readers use an index on a date", () => {
+test("both the writer and readers use an index on a date expression", () => {
   const leader = leaderWithSchema(`${TABLE}; CREATE INDEX by_day ON t (date(at))`);
   const plan = "EXPLAIN QUERY PLAN SELECT id FROM t WHERE date(at) = date('now')";
   for (const [row] of [leader.all(plan), readAll(openReader(leader.path), plan)]) {
@@ -132,7 +132,7 @@ describe("the current time in a condition", () => {
     },
   );
 
-  test("a plan that was chosen by the time is not kept, because a new connection would choose another", () => {
+  test("a query plan that depends on the current time is not cached, because a new connection could choose another", () => {
     const leader = leaderWithSchema(`
       CREATE TABLE t (at, kind, padding);
       CREATE TABLE seen (id);

@@ -1,4 +1,4 @@
-/** SQL as dumps, migration files and starting applications send it. */
+/** Tests the SQL found in dumps, migration files and application startup code. */
 
 import { expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
@@ -10,7 +10,7 @@ import {
   TestLeader,
 } from "./support/engine-harness.ts";
 
-test("a script may stand between BEGIN and COMMIT, and takes effect as a whole", () => {
+test("a script may be wrapped in BEGIN and COMMIT, and takes effect atomically", () => {
   const leader = new TestLeader();
   leader.exec("BEGIN TRANSACTION; CREATE TABLE t (a); INSERT INTO t VALUES (1); COMMIT;");
   leader.exec("begin /* now */ immediate; INSERT INTO t VALUES (2); END; INSERT INTO t VALUES (3)");
@@ -26,7 +26,7 @@ test.each([
   ["INSERT INTO t VALUES (1); COMMIT", /COMMIT is not allowed/],
   ["BEGIN; BEGIN; COMMIT", /BEGIN is not allowed/],
   ["BEGIN; INSERT INTO t VALUES (1); ROLLBACK", /not allowed/],
-])("%s is refused as a whole", (script, message) => {
+])("the script %s is rejected as a whole", (script, message) => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a)");
   expect(leader.script(script)).toMatchObject({
@@ -36,7 +36,7 @@ test.each([
 });
 
 test.each(["", "  \n", "-- nothing to do for SQLite", "/* a */ ; ; -- b"])(
-  "a script without a statement does nothing: %j",
+  "the script %j, which contains no statements, does nothing",
   (script) => expect(new TestLeader().script(script)).toMatchObject({ kind: "answer" }),
 );
 
@@ -46,7 +46,7 @@ const AT_START = [
   ...["locking_mode = normal", "encoding = 'UTF-8'", "query_only = OFF"],
 ];
 
-test("what an application sets when it opens a file is accepted, in a script with writes too", () => {
+test("the pragmas that applications typically set at startup are accepted, even in a script that writes", () => {
   const leader = new TestLeader();
   leader.exec(`${AT_START.map((pragma) => `PRAGMA ${pragma};`).join("\n")} CREATE TABLE t (a)`);
   for (const pragma of AT_START) {
@@ -69,14 +69,14 @@ test("PRAGMA optimize is accepted as a read, although SQLite would write statist
 });
 
 test.each(["secure_delete = ON", "locking_mode = EXCLUSIVE", "query_only = ON"])(
-  "PRAGMA %s asks for what is not so, and is refused",
+  "PRAGMA %s is rejected because Balsa cannot honor it",
   (pragma) => {
     const outcome = new TestLeader().batch([{ sql: `PRAGMA ${pragma}` }]);
     expect(outcome).toMatchObject({ kind: "failure", failure: { code: "REFUSED" } });
   },
 );
 
-test("a migration may step out of its tool's transaction: COMMIT before it, BEGIN after it", () => {
+test("a migration may leave its tool's transaction by starting with COMMIT and ending with BEGIN", () => {
   const leader = new TestLeader();
   leader.exec(`
     CREATE TABLE a (id INTEGER PRIMARY KEY); CREATE TABLE b (a REFERENCES a(id) ON DELETE CASCADE);
@@ -89,7 +89,7 @@ test("a migration may step out of its tool's transaction: COMMIT before it, BEGI
   expect(leader.all("SELECT count(*) AS n FROM b")).toEqual([{ n: 1 }]);
 });
 
-test("a pragma that only shows something may stand in a script that writes", () => {
+test("a read-only pragma may appear in a script that writes", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a); PRAGMA foreign_key_check; PRAGMA integrity_check(t)");
   leader.exec('INSERT INTO t VALUES (1); PRAGMA foreign_key_check("t"); PRAGMA table_list');
@@ -97,7 +97,7 @@ test("a pragma that only shows something may stand in a script that writes", () 
   leader.follower();
 });
 
-test("pragma_table_info() and its like give rows in batches, writes and transactions", () => {
+test("pragma_table_info() and similar functions return rows in batches, writes and transactions", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a, b); CREATE INDEX i ON t (b); CREATE TABLE seen (name)");
   const columns =
@@ -119,7 +119,7 @@ test("pragma_table_info() and its like give rows in batches, writes and transact
   );
 });
 
-test("a tool that lists the schema does not see Balsa's own tables, and has nothing to drop", () => {
+test("a tool that lists the schema does not see Balsa's internal tables", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)");
   leader.commit();
@@ -153,7 +153,7 @@ test("a tool that lists the schema does not see Balsa's own tables, and has noth
 
 const BACKUP = "CREATE TEMPORARY TABLE `old rows` AS SELECT * FROM t";
 
-test("a temporary table lives as long as its script, on every node", () => {
+test("a temporary table exists only for the duration of its script, on every node", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a); INSERT INTO t VALUES (1), (2)");
   leader.exec(`${BACKUP}; DELETE FROM t; INSERT INTO t SELECT a + 1 FROM \`old rows\``);
@@ -178,7 +178,7 @@ test("a script with a temporary table returns one result for each of its stateme
   ]);
 });
 
-test("an error that is found at the end of a script names its last statement", () => {
+test("an error detected at the end of a script is attributed to the last statement", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE p (id INTEGER PRIMARY KEY)");
   leader.exec("CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED)");
@@ -188,23 +188,23 @@ test("an error that is found at the end of a script names its last statement", (
 });
 
 test.each([
-  ["an ordinary one has its name", "CREATE TEMP TABLE IF NOT EXISTS t (b); DELETE FROM t"],
+  ["an ordinary table has the same name", "CREATE TEMP TABLE IF NOT EXISTS t (b); DELETE FROM t"],
   [
-    "an ordinary one is made of its name",
+    "the script creates an ordinary table with the same name",
     "CREATE TEMP TABLE x (b); CREATE TABLE IF NOT EXISTS x (c)",
   ],
-  ["it gets another name", "CREATE TEMP TABLE x (b); ALTER TABLE x RENAME TO y"],
-  ["it stands alone", "CREATE TEMP TABLE x (b)"],
-  ["it has a schema", "CREATE TEMP TABLE main.x (b)"],
-  ["it would outlive its statement", "CREATE TEMP TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END"],
-])("a temporary table is refused where %s", (_why, script) => {
+  ["it is renamed", "CREATE TEMP TABLE x (b); ALTER TABLE x RENAME TO y"],
+  ["the script contains nothing else", "CREATE TEMP TABLE x (b)"],
+  ["its name is qualified with a schema", "CREATE TEMP TABLE main.x (b)"],
+  ["it is a trigger", "CREATE TEMP TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END"],
+])("a temporary object is rejected if %s", (_why, script) => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a); INSERT INTO t VALUES (1)");
   expect(leader.script(script).kind).toBe("failure");
   expect(leader.all("SELECT a FROM t")).toEqual([{ a: 1 }]);
 });
 
-test("an ordinary table with the earlier name of a script's temporary one is not dropped", () => {
+test("an ordinary table is not dropped when it takes the former name of a temporary table", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a); INSERT INTO t VALUES ('kept')");
   leader.script(

@@ -1,6 +1,6 @@
 /**
- * Interactive transactions, and batches that continue after an error: followers execute them from one log entry, with the same
- * content and stored answers. Steps that failed or were rolled back leave no changes.
+ * Tests interactive transactions and batches that continue on error. Followers execute each from a single log entry and must end
+ * up with the same content and stored responses. Steps that failed or were rolled back leave no changes.
  */
 
 import fc from "fast-check";
@@ -27,7 +27,7 @@ function expectDone(outcome: ExecuteOutcome): void {
 }
 
 describe("a transaction", () => {
-  test("a transaction sees its own writes, and becomes one log entry", () => {
+  test("a transaction sees its own writes and becomes a single log entry", () => {
     const leader = leaderWith();
     const before = leader.log.length;
     expectDone(leader.transact("begin"));
@@ -55,7 +55,7 @@ describe("a transaction", () => {
   });
 
   test.each(["COMMIT", "ROLLBACK", "BEGIN"])(
-    "%s in a transaction is refused, and the error says how it ends",
+    "%s is rejected in a transaction, and the error explains how to end the transaction",
     (sql) => {
       const leader = leaderWith();
       leader.transact("begin");
@@ -93,7 +93,7 @@ describe("a transaction", () => {
     expectAgreement(leader);
   });
 
-  test("each statement of a transaction has the time of its step, and its own random numbers", () => {
+  test("each statement in a transaction gets the timestamp of its step and its own random numbers", () => {
     const leader = leaderWith();
     leader.transact("begin");
     const read = onlyResult(leader.step("SELECT random() AS r")).rows[0]?.["r"];
@@ -140,7 +140,7 @@ describe("a transaction", () => {
     expectAgreement(leader);
   });
 
-  test("a transaction larger than a log entry is refused", () => {
+  test("a step is rejected if it would make the transaction too large for one log entry", () => {
     const leader = leaderWith();
     leader.transact("begin");
     const mib = new Uint8Array(2 ** 20);
@@ -191,7 +191,7 @@ describe("a schema change that is rolled back", () => {
 
   function used(changes: string) {
     const leader = leaderWith(TEXTS, DEFERRED);
-    // Even if the statement is not used again.
+    // Open a session that is never used again.
     leader.openSession();
     const session = leader.openSession();
     for (const sql of USE) leader.run(sql);
@@ -199,25 +199,28 @@ describe("a schema change that is rolled back", () => {
     return { leader, request: { session, sequence: 1 }, script };
   }
 
-  test.each(CHANGES)("a schema change in a nested transaction is rolled back alone: %s", (sql) => {
-    const { leader, request, script } = used(sql);
-    leader.transact("begin", request);
-    leader.step("INSERT INTO a(k) VALUES (-1)");
-    leader.transact("savepoint");
-    leader.transact("savepoint");
-    leader.transact({ kind: "run", batch: script });
-    for (const text of USE) leader.step(text);
-    expectDone(leader.transact("release"));
-    expectDone(leader.transact("rollbackTo"));
-    for (const text of USE) expectDone(leader.step(text));
-    expect(leader.transact("commit").kind).toBe("proposal");
-    expect(leader.fail("INSERT INTO child VALUES (7)").code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
-    expect(leader.all("SELECT name FROM sqlite_schema WHERE name IN ('z', 'av')")).toEqual([]);
-    for (const text of USE) leader.run(text);
-    expectAgreement(leader);
-  });
+  test.each(CHANGES)(
+    "rolling back a nested transaction undoes only its schema change (%s)",
+    (sql) => {
+      const { leader, request, script } = used(sql);
+      leader.transact("begin", request);
+      leader.step("INSERT INTO a(k) VALUES (-1)");
+      leader.transact("savepoint");
+      leader.transact("savepoint");
+      leader.transact({ kind: "run", batch: script });
+      for (const text of USE) leader.step(text);
+      expectDone(leader.transact("release"));
+      expectDone(leader.transact("rollbackTo"));
+      for (const text of USE) expectDone(leader.step(text));
+      expect(leader.transact("commit").kind).toBe("proposal");
+      expect(leader.fail("INSERT INTO child VALUES (7)").code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+      expect(leader.all("SELECT name FROM sqlite_schema WHERE name IN ('z', 'av')")).toEqual([]);
+      for (const text of USE) leader.run(text);
+      expectAgreement(leader);
+    },
+  );
 
-  test.each(CHANGES)("a schema change is rolled back with its transaction: %s", (sql) => {
+  test.each(CHANGES)("rolling back a transaction undoes its schema change (%s)", (sql) => {
     const { leader, request, script } = used(sql);
     leader.transact("begin", request);
     leader.transact({ kind: "run", batch: script });
@@ -241,7 +244,7 @@ test("a transaction continues after a schema change that fails", () => {
   expectAgreement(leader);
 });
 
-test("a rollback after a refused begin does nothing", () => {
+test("a rollback after a rejected begin does nothing", () => {
   const leader = leaderWith();
   const request = { session: 9, sequence: 1 };
   expect(failureOf(leader.transact("begin", request)).code).toBe("SESSION_EXPIRED");
@@ -262,7 +265,7 @@ describe("errors that break the writer", () => {
 });
 
 describe("nested transactions", () => {
-  test("a nested transaction is rolled back alone, also on followers", () => {
+  test("rolling back a nested transaction keeps the outer transaction's changes, including on followers", () => {
     const leader = leaderWith(TEXTS);
     leader.transact("begin");
     leader.step("INSERT INTO f VALUES ('kept')");
@@ -282,7 +285,7 @@ describe("nested transactions", () => {
     expectAgreement(leader);
   });
 
-  test("a commit with an open nested transaction is refused, and so is the end of one that is not open", () => {
+  test("committing with a nested transaction open is rejected, as is releasing one that was never opened", () => {
     const leader = leaderWith();
     leader.transact("begin");
     expect(failureOf(leader.transact("release")).code).toBe("INVALID_ARGUMENT");
@@ -295,7 +298,7 @@ describe("nested transactions", () => {
 });
 
 describe("exactly once", () => {
-  test("the outcome of a committed transaction can be requested", () => {
+  test("a client can query the outcome of a committed transaction", () => {
     const leader = leaderWith();
     const session = leader.openSession();
     const request = { session, sequence: 1 };
@@ -310,7 +313,7 @@ describe("exactly once", () => {
     expectAgreement(leader);
   });
 
-  test("a transaction cannot be committed after its outcome was requested", () => {
+  test("a transaction cannot be committed after its outcome has been queried", () => {
     const leader = leaderWith();
     const session = leader.openSession();
     const request = { session, sequence: 1 };
@@ -322,7 +325,7 @@ describe("exactly once", () => {
     expectAgreement(leader);
   });
 
-  test("a transaction in an expired session does not begin", () => {
+  test("a transaction cannot begin in an expired session", () => {
     const leader = leaderWith();
     const failure = failureOf(leader.transact("begin", { session: 9, sequence: 1 }));
     expect(failure.code).toBe("SESSION_EXPIRED");
@@ -332,7 +335,7 @@ describe("exactly once", () => {
   });
 });
 
-test("a follower reports a transaction if one of its steps has another result", () => {
+test("a follower reports a mismatch if a step of a transaction has a different result", () => {
   const leader = leaderWith();
   leader.transact("begin");
   leader.step("INSERT INTO a(k) VALUES (1)");
@@ -364,7 +367,7 @@ describe("a batch that continues after an error", () => {
   const continuing = (statements: readonly StatementWithArgs[]) =>
     encodeBatch(statements, undefined, "continue");
 
-  test("a batch that continues keeps the successful statements, and is the same on followers", () => {
+  test("a batch that continues on error keeps its successful statements, including on followers", () => {
     const leader = leaderWith(TEXTS);
     const session = leader.openSession();
     const batch = continuing([
@@ -394,7 +397,7 @@ describe("a batch that continues after an error", () => {
     expectAgreement(leader);
   });
 
-  test("a batch that continues and wrote nothing has no log entry", () => {
+  test("a batch that continues on error has no log entry if it wrote nothing", () => {
     const leader = leaderWith();
     const before = leader.log.length;
     const outcome = leader.execute(
@@ -404,7 +407,7 @@ describe("a batch that continues after an error", () => {
     expect(leader.log).toHaveLength(before);
   });
 
-  test("a deferred key that is violated in a dropped column is found before COMMIT", () => {
+  test("a deferred foreign key violation in a dropped column is detected before COMMIT", () => {
     const dropped =
       "INSERT INTO child VALUES (8); ALTER TABLE child ADD COLUMN b; ALTER TABLE child DROP COLUMN p";
     const leader = leaderWith(DEFERRED);
@@ -416,7 +419,7 @@ describe("a batch that continues after an error", () => {
     expectAgreement(leader);
   });
 
-  test("a batch that continues fails as a whole if the error belongs to no single statement", () => {
+  test("a batch that continues on error fails as a whole if the error cannot be attributed to one statement", () => {
     const leader = leaderWith(DEFERRED);
     const mixed = continuing([
       { sql: "INSERT INTO a(k) VALUES (1)" },
@@ -496,7 +499,7 @@ test("followers have the same content after random transactions", () => {
         expectAgreement(leader);
       },
     ),
-    // Fewer do not always produce each outcome.
+    // Fewer runs do not always produce every outcome.
     { numRuns: 60 },
   );
   for (const count of Object.values(seen)) expect(count).toBeGreaterThan(0);

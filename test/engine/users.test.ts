@@ -1,4 +1,4 @@
-/** What the writer checks for each user when it executes a request, and which entries carry a seed. */
+/** Tests the per-user checks that the writer makes when it executes a request, and which entries carry a seed. */
 
 import { expect, test } from "vitest";
 import { decodeCommand } from "../../src/wire/log-codec.ts";
@@ -13,7 +13,7 @@ function leaderWithUsers() {
   return leader;
 }
 
-test("a session cannot be used by another user, also after a restart", () => {
+test("a session cannot be used by another user, even after a restart", () => {
   const leader = leaderWithUsers();
   const first = leader.openSession();
   leader.transact("openSession", { user: "ana" });
@@ -36,7 +36,7 @@ test("a session cannot be used by another user, also after a restart", () => {
 });
 
 test.each(["", "read"])(
-  "a request that waited is refused if its user's role has become %j",
+  "a queued write is rejected if its user's role has changed to %j",
   (role) => {
     const leader = leaderWithUsers();
     leader.set("user.ana", role);
@@ -50,7 +50,7 @@ test.each(["", "read"])(
   },
 );
 
-test("a write is refused if its token was removed while it waited", () => {
+test("a queued write is rejected if its token has been removed", () => {
   const leader = leaderWithUsers();
   const withToken = { user: "ana", token: "a".repeat(64) };
   leader.set(`token.${withToken.token}`, "ana 0");
@@ -62,14 +62,14 @@ test("a write is refused if its token was removed while it waited", () => {
   }
 });
 
-test("a write is refused if its token expired while it waited", () => {
+test("a queued write is rejected if its token has expired", () => {
   const leader = leaderWithUsers();
   const withToken = { user: "ana", token: "a".repeat(64) };
   leader.set(`token.${withToken.token}`, "ana 1");
   expect(failureOf(leader.batch(INSERT, withToken))).toMatchObject({ code: "UNAUTHENTICATED" });
 });
 
-test("a setting is refused unless its user is an administrator when it is executed", () => {
+test("a settings change is rejected unless its user is an administrator at execution time", () => {
   const leader = leaderWithUsers();
   leader.commit();
   const promote = { kind: "setting", setting: { name: "user.ana", value: "admin" } } as const;

@@ -1,4 +1,4 @@
-/** Entries under a majority verdict: a node with other effects stops. */
+/** Tests entries covered by a majority verdict. A node whose effects differ from the majority's stops. */
 
 import Database from "better-sqlite3";
 import { beforeEach, describe, expect, test } from "vitest";
@@ -13,7 +13,9 @@ describe("a leader whose database was changed", () => {
   let leader: TestLeader;
   let verdict: Verdict;
 
-  /** Entry 3 is the first that the leader executed on changed data, 4 fails on other nodes, 6 is the verdict. */
+  /**
+   * Entry 3 is the first one that the leader executed on modified data, entry 4 fails on other nodes, and entry 6 is the verdict.
+   */
   beforeEach(() => {
     leader = new TestLeader();
     leader.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER UNIQUE)");
@@ -73,7 +75,7 @@ describe("a leader whose database was changed", () => {
     expect(rowsOf(path)).toEqual(EXPECTED);
   });
 
-  test("a node with the leader's effects stops at the verdict", () => {
+  test("a node that had the same effects as the diverged leader stops at the verdict", () => {
     const known = leader.core.apply([log[5] as Entry]);
     expect(known.last.index).toBe(5);
     expect(known.mismatch).toMatchObject({ index: 6, detail: expect.stringMatching(/majority/) });

@@ -1,4 +1,4 @@
-/** Uses of virtual tables that SQLite accepts, but that would make nodes differ, or stop them at COMMIT. */
+/** Tests uses of virtual tables that SQLite accepts, but that would make nodes diverge or fail at COMMIT. */
 
 import { expect, test } from "vitest";
 import { compactDatabase, inspectDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
@@ -10,7 +10,7 @@ import {
 } from "./support/engine-harness.ts";
 
 test.each(["CREATE VIRTUAL TABLE f USING fts4(x)", `CREATE VIRTUAL TABLE f USING "FTS3"(x)`])(
-  "older full-text tables, which write during COMMIT, are refused: %s",
+  "%s is rejected because FTS3 and FTS4 tables write during COMMIT",
   (sql) => {
     expect(leaderWithSchema("CREATE TABLE t (a)").fail(sql)).toMatchObject({
       code: "REFUSED",
@@ -27,15 +27,15 @@ test.each([
   "CREATE TRIGGER bad AFTER INSERT ON t BEGIN DELETE FROM f_data; END",
   `CREATE TRIGGER bad AFTER INSERT ON t BEGIN INSERT OR REPLACE INTO g_config VALUES ('pgsz', 64); END;
    CREATE VIRTUAL TABLE g USING fts5(x)`,
-])("an object on a virtual table's own tables is refused: %s", (sql) => {
+])("a schema object that refers to a shadow table is rejected (%s)", (sql) => {
   const leader = leaderWithSchema("CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts5(x)");
   expect(failureOf(leader.script(sql)).code).toMatch(/REFUSED|SQLITE_ERROR/);
   leader.run("INSERT INTO f VALUES ('a')");
   expectSameOnFollowers(leader);
 });
 
-test("names that only look like those of a virtual table's own tables can be used", () => {
-  // FTS5 writes person_data at a savepoint. With a trigger on it, that write would begin another one, without end.
+test("names that merely resemble shadow table names can be used", () => {
+  // FTS5 writes to person_data at each savepoint. A trigger on that table would open another savepoint and recurse forever.
   const leader = leaderWithSchema(`CREATE VIRTUAL TABLE person USING fts5(name);
     CREATE TABLE log (person_data); CREATE TABLE u (person_data); CREATE TABLE person_note (a);
     CREATE INDEX notes ON person_note(a); CREATE TABLE child (a REFERENCES person_note);
@@ -55,7 +55,7 @@ test("a trigger can write to sqlite_sequence", () => {
   expectSameOnFollowers(leader);
 });
 
-test("external content cannot have the name of a full-text table's own content", () => {
+test("an external content table cannot have the name of the FTS5 table's own content table", () => {
   const leader = leaderWithSchema("CREATE TABLE post_content (title)");
   const sql = "CREATE VIRTUAL TABLE post USING fts5(title, content='post_content')";
   expect(leader.fail(sql).message).toMatch(/choose another name/);
@@ -64,7 +64,7 @@ test("external content cannot have the name of a full-text table's own content",
   expectSameOnFollowers(leader);
 });
 
-test("a full-text table without its external content does not prevent checks and copies", () => {
+test("a database can be checked and copied even if an FTS5 table's external content table is missing", () => {
   const leader =
     leaderWithSchema(`CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts5(a, content='t');
     CREATE VIRTUAL TABLE v USING fts5vocab(f, row)`);

@@ -1,4 +1,7 @@
-/** Checks and compact copies of a whole database file: valid content is no damage, and a copy behaves as its original. */
+/**
+ * Tests checking and compacting a whole database file. Valid content is not reported as corrupt, and a copy behaves like the
+ * original.
+ */
 
 import { closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import Database from "better-sqlite3";
@@ -24,7 +27,7 @@ function rowsOf(path: string, sql: string): unknown[] {
   }
 }
 
-test("a snapshot can have a CHECK that is violated by now", () => {
+test("a snapshot is valid even if a time-dependent CHECK constraint no longer holds", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a CHECK (a > CURRENT_TIMESTAMP))");
   leader.run("INSERT INTO t VALUES ('2024-03-01')");
@@ -57,7 +60,7 @@ test.each([
   ["(body, v UNIQUE)", ""],
   ["(body, v)", "CREATE INDEX i ON t (body, substr(v, 1, 9) || '' DESC) WHERE (t.v >= 'm') -- end"],
   ["(body PRIMARY KEY, v) WITHOUT ROWID", "CREATE INDEX i ON t (v)"],
-])("a failing column does not hide a damaged index of t %s: %s", (columns, index) => {
+])("a generated column that fails does not hide a corrupt index on t %s (%s)", (columns, index) => {
   const path = freshPath();
   const file = new Database(path);
   file.exec(`PRAGMA synchronous = OFF; CREATE TABLE t ${columns}; ${index}`);
@@ -78,7 +81,7 @@ test.each([
 test.each([
   ["INSERT INTO names SELECT name FROM sqlite_schema", "names"],
   ["ANALYZE", "sqlite_stat1"],
-])("after balsa vacuum on one node, %s has the same effects there", (sql, table) => {
+])("%s has the same effects on a node that has run balsa vacuum", (sql, table) => {
   const leader = new TestLeader();
   leader.exec(`CREATE VIEW v AS SELECT 1; CREATE TABLE a (x UNIQUE); CREATE TABLE b (x UNIQUE);
     CREATE TABLE c (x UNIQUE); CREATE TABLE names (n);
@@ -96,7 +99,10 @@ test.each([
   expect(rowsOf(after, rows)).toEqual(rowsOf(leader.path, rows));
 });
 
-/** A file of schema format 1, as SQLite wrote it until 2012: DESC in indexes has no effect. `VACUUM INTO` makes it format 4. */
+/**
+ * Imports a file in schema format 1, which SQLite wrote until 2012 and which ignores DESC in indexes. `VACUUM INTO` upgrades it
+ * to format 4.
+ */
 function importLegacy(path: string): void {
   let file = new Database(path);
   file.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t(a) VALUES (1), (2), (3)");

@@ -2,11 +2,11 @@ import Database from "better-sqlite3";
 import { expect, it } from "vitest";
 import { MetaTable, prepareFile } from "../../src/engine/state-machine/meta-table.ts";
 
-it("a claim whose COMMIT fails throws immediately", () => {
+it("claiming the file throws immediately if the COMMIT fails", () => {
   const database = new Database(":memory:");
   database.defaultSafeIntegers(true);
   prepareFile(database);
-  // Like a full disk, this fails only at the COMMIT.
+  // As on a full disk, the failure occurs only at COMMIT.
   database.exec(`
     CREATE TABLE parent (id INTEGER PRIMARY KEY);
     CREATE TABLE child (parent REFERENCES parent DEFERRABLE INITIALLY DEFERRED);

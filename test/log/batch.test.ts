@@ -1,4 +1,4 @@
-/** Batches at the end of a chunk of memory, and the reuse of chunks. */
+/** Tests batches at the end of a memory chunk, and the reuse of chunks. */
 
 import { describe, expect, test } from "vitest";
 import { Arena, Batch, type PooledBuffer } from "../../src/log/batch.ts";
@@ -7,7 +7,7 @@ import { entry, hard } from "./harness.ts";
 
 const CHUNK_BYTES = 1024 * 1024;
 
-/** Types of a batch's records. @throws if one is damaged */
+/** Returns the types of a batch's records. Throws if a record is corrupt. */
 function typesIn(batch: Batch): number[] {
   const bytes = batch.close();
   const types: number[] = [];
@@ -21,7 +21,7 @@ function typesIn(batch: Batch): number[] {
   return types;
 }
 
-/** An arena in whose chunk `left` bytes are free, and the batch that fills the rest of it. */
+/** Creates an arena whose chunk has `left` bytes free, and the batch that fills the rest of the chunk. */
 function filledTo(left: number): { arena: Arena; before: Batch } {
   const arena = new Arena();
   const before = new Batch(arena, 0);
@@ -32,15 +32,15 @@ function filledTo(left: number): { arena: Arena; before: Batch } {
 
 describe("a batch at the end of a chunk", () => {
   const records = {
-    "a hard state": (batch: Batch) => batch.addHardState(hard(3, 1, 2)),
-    "a base": (batch: Batch) => batch.addBase({ index: 1, term: 1 }),
-    "a restart": (batch: Batch) => batch.addRestart({ index: 1, term: 1 }),
+    "a hard state record": (batch: Batch) => batch.addHardState(hard(3, 1, 2)),
+    "a base record": (batch: Batch) => batch.addBase({ index: 1, term: 1 }),
+    "a restart record": (batch: Batch) => batch.addRestart({ index: 1, term: 1 }),
     "an entry": (batch: Batch) => batch.addEntry(entry(2, 1)),
   };
   const kinds = [RecordType.HardState, RecordType.Base, RecordType.Restart, RecordType.Entry];
 
   for (const [at, [name, add]] of Object.entries(records).entries()) {
-    test(`${name} that does not fit in a chunk moves with its batch to the next one`, () => {
+    test(`${name} that does not fit in a chunk moves to the next chunk along with its batch`, () => {
       for (let left = 0; left <= 256; left += 8) {
         const { arena, before } = filledTo(left);
         const kept = Buffer.from(before.close());
@@ -55,7 +55,7 @@ describe("a batch at the end of a chunk", () => {
 });
 
 describe("the arena", () => {
-  /** Fills most of a chunk, so that the next batch needs another one. */
+  /** Fills most of a chunk, so that the next batch needs a new chunk. */
   const written = (arena: Arena): PooledBuffer => {
     const batch = new Batch(arena, 0);
     batch.addEntry(entry(1, 1, new Uint8Array(CHUNK_BYTES - 4_096)));
@@ -64,7 +64,7 @@ describe("the arena", () => {
     return batch.chunk;
   };
 
-  test("the arena reuses a chunk that no batch and no entry holds", () => {
+  test("the arena reuses a chunk once no batch or entry refers to it", () => {
     const arena = new Arena();
     const first = written(arena);
     const second = written(arena);
@@ -73,7 +73,7 @@ describe("the arena", () => {
     expect(written(arena)).toBe(second);
   });
 
-  test("the arena does not reuse a chunk while a recent entry is in it", () => {
+  test("the arena does not reuse a chunk that still holds a recent entry", () => {
     const arena = new Arena();
     const first = written(arena);
     first.hold();
@@ -83,7 +83,7 @@ describe("the arena", () => {
     expect([written(arena), written(arena), written(arena)]).toContain(first);
   });
 
-  test("the arena does not reuse a chunk until its batches are written or have moved", () => {
+  test("the arena does not reuse a chunk until its batches have been written or moved", () => {
     const arena = new Arena();
     const batch = new Batch(arena, 0);
     batch.addEntry(entry(1, 1, new Uint8Array(8_192)));

@@ -1,4 +1,4 @@
-/** Compaction of the log, with power cuts. */
+/** Tests log compaction, including under power cuts. */
 
 import { describe, expect, test } from "vitest";
 import type { SimulatedDisk } from "../sim/disk.ts";
@@ -27,7 +27,7 @@ function compact(bench: Bench, log: ReturnType<Bench["open"]>, index: number): v
 }
 
 describe("compaction", () => {
-  test("compaction keeps later entries and the base's term, deletes segments, and survives reopening", () => {
+  test("compaction keeps later entries and the base's term, deletes old segments, and survives reopening", () => {
     const { bench, log } = filled(100);
     const before = segments(bench.disk);
     compact(bench, log, 70);
@@ -44,7 +44,7 @@ describe("compaction", () => {
     }
   });
 
-  test("compaction waits while too many files are open, and appends continue", () => {
+  test("compaction is retried while the process is out of file descriptors, and appends still work", () => {
     const { bench, log } = filled(100);
     let attempts = 0;
     bench.disk.onOperation = (operation) => {
@@ -60,7 +60,7 @@ describe("compaction", () => {
     expect([log.firstIndex(), log.lastIndex()]).toEqual([71, 101]);
   });
 
-  test("a compaction of all entries leaves an empty log that continues after its base", () => {
+  test("compacting all entries leaves an empty log that continues from its base", () => {
     const { bench, log } = filled(40);
     compact(bench, log, 40);
     const again = bench.open(SMALL);
@@ -71,13 +71,13 @@ describe("compaction", () => {
     expect(third.hardState).toEqual(hard(4));
   });
 
-  test("a missing first segment without a compaction is corruption", () => {
+  test("a missing first segment is reported as corruption if the log was never compacted", () => {
     const { bench } = filled(40);
     bench.disk.removeNow(`${DIR}/00000001.wal`);
     expect(() => bench.open(SMALL)).toThrow(/missing/);
   });
 
-  test("a power cut during compaction loses no entry that is to be kept", () => {
+  test("a power cut during compaction does not lose any entry that should be kept", () => {
     const bench = new Bench(5);
     const log = bench.open(SMALL);
     const moments: {
@@ -100,7 +100,7 @@ describe("compaction", () => {
       });
       drain();
       if (index % 9 !== 0) continue;
-      // A later term replaces the last two entries, and all earlier ones are dropped.
+      // A later term overwrites the last two entries, and older entries are compacted away.
       startedBase = index - 3;
       term += 1;
       log.append(hard(term), [entry(index - 1, term), entry(index, term)], () => {});

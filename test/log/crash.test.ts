@@ -1,4 +1,4 @@
-/** Crashes after each disk operation, with every subset of unsynced sectors. */
+/** Simulates a crash after each disk operation, with every subset of the unsynced sectors. */
 
 import { describe, expect, test } from "vitest";
 import { LogCorruptionError } from "../../src/log/errors.ts";
@@ -6,17 +6,17 @@ import type { CrashChoices, SimulatedDisk } from "../sim/disk.ts";
 import { stride } from "../support/cases.ts";
 import { Bench, contentOf, entry, Model, type Step, script } from "./harness.ts";
 
-/** Up to this many dirty sectors, all subsets are tried. */
+/** All subsets are tried if there are at most this many dirty sectors. */
 const ALL_SUBSETS_UP_TO = 6;
 
 interface Moment {
   readonly disk: SimulatedDisk;
-  /** Number of steps that were acknowledged, and that were started. */
+  /** The number of steps that had been acknowledged and started at this moment. */
   readonly acknowledged: number;
   readonly started: number;
 }
 
-/** Runs the steps, some of them with a shared sync, and copies the disk after each operation. */
+/** Runs the steps, some of which share a sync, and copies the disk after each operation. */
 function record(steps: readonly Step[], seed: number): Moment[] {
   const bench = new Bench(seed);
   const moments: Moment[] = [];
@@ -47,7 +47,10 @@ function record(steps: readonly Step[], seed: number): Moment[] {
   return moments;
 }
 
-/** Choices of the sectors that survive. Random for a segment that is being prepared, which contains only zeros. */
+/**
+ * Yields the combinations of sectors that survive a crash. A segment that is being prepared holds only zeros, so its sectors are
+ * picked at random.
+ */
 function* fates(disk: SimulatedDisk, random: () => number): Generator<CrashChoices> {
   const dirty = disk.unsynced().filter(({ path }) => !path.endsWith(".new"));
   const changes = disk.unsyncedDirectoryChanges;
@@ -83,7 +86,7 @@ function* fates(disk: SimulatedDisk, random: () => number): Generator<CrashChoic
   }
 }
 
-/** Opens the log and checks that it contains everything acknowledged, and nothing that was not started. */
+/** Opens the log and checks that it contains every acknowledged step and no step that was never started. */
 function check(bench: Bench, model: Model, moment: Moment): void {
   const log = bench.open();
   const content = contentOf(log);
@@ -95,7 +98,7 @@ function check(bench: Bench, model: Model, moment: Moment): void {
 }
 
 describe("after a power cut", () => {
-  test("F1: a power cut at any operation, with any unsynced sectors lost, loses no acknowledged entry", () => {
+  test("F1: no acknowledged entry is lost in a power cut at any operation, whichever unsynced sectors survive", () => {
     const steps = script(4, 200);
     const model = new Model();
     for (const step of steps) model.add(step);
@@ -112,7 +115,7 @@ describe("after a power cut", () => {
     expect(tried).toBeGreaterThan(1_000);
   });
 
-  test("a log continues after a power cut, and a second one during opening loses nothing", () => {
+  test("a log is usable after a power cut, and a second power cut during recovery loses nothing", () => {
     const steps = script(9, 60, 400);
     const model = new Model();
     for (const step of steps) model.add(step);
@@ -134,7 +137,7 @@ describe("after a power cut", () => {
         const again = copy.open();
         expect(again.lastIndex()).toBe(last + 1);
         expect(again.hardState.currentTerm).toBe(term);
-        // A second power cut, at a random operation of the opening.
+        // Cut the power again at a random operation during recovery.
         const limit = 1 + Math.floor(bench.random.next() * (copy.disk.operations - opened));
         bench.disk.onOperation = (_operation, _path, count) =>
           count - opened > limit ? new Error("power cut") : null;
@@ -168,7 +171,7 @@ describe("after the process was killed", () => {
   });
 });
 
-describe("a payload with almost only zeros", () => {
+describe("a payload that is almost all zeros", () => {
   const options = { segmentBytes: 4096 };
   const sparse = Buffer.alloc(2_500);
   sparse[700] = 4;
@@ -195,12 +198,12 @@ describe("a payload with almost only zeros", () => {
     return { bench, model, before };
   }
 
-  test("a payload of zeros is read back unchanged, from memory and from the disk", () => {
+  test("a payload of zeros is read back unchanged from the disk", () => {
     const { bench, model } = written();
     expect(contentOf(bench.open(options))).toBe(model.now);
   });
 
-  test("a flipped bit in a payload of zeros is corruption, not a torn write", () => {
+  test("a flipped bit in a payload of zeros is reported as corruption, not as a torn write", () => {
     const { bench } = written();
     const path = "log/00000001.wal";
     const length = bench.disk.content(path).findLastIndex((byte) => byte !== 0) + 1;
@@ -212,7 +215,7 @@ describe("a payload with almost only zeros", () => {
     }
   });
 
-  test("a torn write with a payload of zeros is not corruption", () => {
+  test("a torn write with a payload of zeros is not reported as corruption", () => {
     const { model, before } = written();
     const random = new Bench(8).random;
     const kept = new Set<number>();
@@ -229,7 +232,7 @@ describe("a payload with almost only zeros", () => {
 });
 
 describe("a flipped bit", () => {
-  /** Opens the log with one flipped bit. It must have the same content, or fail with a typed error. */
+  /** Opens the log with one bit flipped. The log must either have the same content or fail with a typed error. */
   function flip(
     disk: SimulatedDisk,
     path: string,
@@ -249,7 +252,7 @@ describe("a flipped bit", () => {
     }
   }
 
-  test("a flipped bit in any byte of any file is reported or changes nothing", () => {
+  test("a flipped bit anywhere in any file is either reported or harmless", () => {
     const steps = script(3, 30, 120);
     const model = new Model();
     for (const step of steps) model.add(step);
@@ -266,7 +269,7 @@ describe("a flipped bit", () => {
     expect(refused).toBeGreaterThan(400);
   });
 
-  test("a flipped bit in an acknowledged batch is reported, even before a torn write", () => {
+  test("a flipped bit in an acknowledged batch is reported even if a torn write follows it", () => {
     const steps = script(5, 30, 200);
     const model = new Model();
     for (const step of steps) model.add(step);

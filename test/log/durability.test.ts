@@ -1,4 +1,4 @@
-/** Edge cases between torn writes and corruption. */
+/** Tests edge cases in telling torn writes from corruption. */
 
 import { describe, expect, test } from "vitest";
 import { LogCorruptionError } from "../../src/log/errors.ts";
@@ -23,7 +23,7 @@ test("an identity that was only in the page cache is durable once the log is ope
   }
 });
 
-test("F4: a sector with a single bit that flips to zero is corruption, not a torn write", () => {
+test("F4: a sector whose only set bit flips to zero is reported as corruption, not as a torn write", () => {
   const options = { segmentBytes: 8192 };
   const sparse = Buffer.alloc(3_000);
   for (let at = 0; at < sparse.length; at += 300) sparse[at] = 1;
@@ -34,7 +34,7 @@ test("F4: a sector with a single bit that flips to zero is corruption, not a tor
   const bytes = Buffer.from(bench.disk.content(path));
   for (let at = 0; at < bytes.length; at += 1) {
     const byte = bytes[at] as number;
-    // A byte of one bit becomes zero.
+    // Consider only bytes with a single bit set, which the flip turns into zero.
     if (byte === 0 || (byte & (byte - 1)) !== 0) continue;
     const copy = new Bench(1, bench.disk);
     copy.disk.flipBit(path, at, Math.log2(byte));
@@ -42,12 +42,12 @@ test("F4: a sector with a single bit that flips to zero is corruption, not a tor
   }
 });
 
-test("F3: a batch that is missing at a segment's end is found by the next segment", () => {
+test("F3: a batch missing from the end of a segment is detected through the next segment", () => {
   const bench = new Bench(5);
   const options = { segmentBytes: 1024 };
   const log = bench.open(options);
   bench.append(log, hard(1), [entry(1, 1, Buffer.alloc(400, "x"))]);
-  // Only a vote: the following indexes do not depend on it.
+  // This batch holds only a vote, so the following indexes do not depend on it.
   bench.append(log, hard(2, 3), []);
   bench.append(log, null, [entry(2, 2, Buffer.alloc(600, "y"))]);
   expect(bench.open(options).hardState).toEqual(hard(2, 3));
@@ -62,7 +62,7 @@ test("F3: a batch that is missing at a segment's end is found by the next segmen
 describe("F5: a forged payload", () => {
   const options = { segmentBytes: 8192 };
 
-  /** A valid batch header from another log, with a high sequence. */
+  /** Returns a valid batch header with a high sequence number, taken from another log. */
   function header(): Buffer {
     const bench = new Bench(77);
     const log = bench.open();
@@ -77,7 +77,7 @@ describe("F5: a forged payload", () => {
     return found;
   }
 
-  test("F5: a payload that looks like a batch of another segment is not taken for a batch", () => {
+  test("F5: a payload that looks like a batch from another segment is not mistaken for a batch", () => {
     const forged = header();
     let aligned = 0;
     for (let shift = 0; shift < 64; shift += 1) {
@@ -86,7 +86,7 @@ describe("F5: a forged payload", () => {
       bench.append(log, hard(1), [entry(1, 1)]);
       const payload = Buffer.concat([Buffer.alloc(shift, "x"), ...Array(40).fill(forged)]);
       log.append(null, [entry(2, 1, payload)], () => {});
-      // The sector with the batch header is lost: the write is torn.
+      // Tear the write by losing the sector that holds the batch header.
       bench.disk.crash({ sector: (_path, sector, states) => (sector === 0 ? 0 : states - 1) });
       const bytes = bench.disk.content(`${DIR}/00000001.wal`);
       for (let at = 1024; at < bytes.length; at += 64) {

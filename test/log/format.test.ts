@@ -1,4 +1,4 @@
-/** Golden bytes of the log format. A change needs a new format version. */
+/** Golden tests for the log format. Any change to these bytes requires a new format version. */
 
 import { crc32 } from "node:zlib";
 import { describe, expect, test } from "vitest";
@@ -47,8 +47,8 @@ function lines(bytes: Buffer): string[] {
   return bytes.toString("hex").match(/.{1,32}/g) ?? [];
 }
 
-describe("the format of a segment", () => {
-  test("a segment header has its documented bytes", () => {
+describe("the segment format", () => {
+  test("a segment header is encoded as documented", () => {
     const bytes = Buffer.alloc(64);
     const crc = encodeSegmentHeader(bytes, 0, segmentHeader);
     expect(lines(bytes)).toEqual([
@@ -62,7 +62,7 @@ describe("the format of a segment", () => {
     expect(decodeSegmentHeader(bytes, 0)).toEqual(segmentHeader);
   });
 
-  test("a batch header has its documented bytes", () => {
+  test("a batch header is encoded as documented", () => {
     const bytes = Buffer.alloc(64);
     encodeBatchHeader(bytes, 0, batchHeader);
     expect(lines(bytes)).toEqual([
@@ -75,7 +75,7 @@ describe("the format of a segment", () => {
     expect(decodeBatchHeader(bytes, 0)).toEqual(batchHeader);
   });
 
-  test("the records of a batch have their documented bytes", () => {
+  test("the records in a batch are encoded as documented", () => {
     const bytes = Buffer.alloc(40 + 40 + 32 + 32);
     bytes.write("hello", 32);
     let at = encodeEntry(bytes, 0, { kind: "configuration", index: 80, term: 5 }, 5);
@@ -112,7 +112,7 @@ describe("the format of a segment", () => {
     expect(readRecord(bytes, 0, 39)).toBe(null);
   });
 
-  test("a mask has fixed bytes for its segment and number", () => {
+  test("a mask is determined by its segment id and its number", () => {
     expect(Buffer.from(maskOf(BIG, 1).subarray(0, 16)).toString("hex")).toBe(
       "dbcee29e305ee7a75dc175a87fcfb0ae",
     );
@@ -120,7 +120,7 @@ describe("the format of a segment", () => {
     expect(maskOf(BIG, 1)).toHaveLength(512);
   });
 
-  test("a segment of another version is not reported as damaged", () => {
+  test("a segment with a different format version is not reported as corrupt", () => {
     const bytes = Buffer.alloc(64);
     encodeSegmentHeader(bytes, 0, segmentHeader);
     bytes[8] = 2;
@@ -135,7 +135,7 @@ describe("the format of a segment", () => {
   });
 });
 
-describe("the format of an identity", () => {
+describe("the identity format", () => {
   const identity = {
     nodeId: 3,
     incarnation: "000102030405060708090a0b0c0d0e0f",
@@ -146,7 +146,7 @@ describe("the format of an identity", () => {
     seed: "5eed".repeat(16),
   } as const;
 
-  test("an identity has its documented bytes", () => {
+  test("an identity is encoded as documented", () => {
     const bytes = encodeIdentity(identity, 8);
     expect(lines(bytes).slice(0, 6)).toEqual([
       "42414c53414d45540100000003000000",
@@ -163,7 +163,7 @@ describe("the format of an identity", () => {
     expect(decodeIdentity(bytes, "meta.a")).toEqual({ identity, sequence: 8 });
   });
 
-  test("an identity of another version is not reported as damaged", () => {
+  test("an identity with a different format version is not reported as corrupt", () => {
     const bytes = encodeIdentity(identity, 8);
     bytes[8] = 2;
     expect(decodeIdentity(bytes, "meta.a")).toBe(null);
@@ -172,7 +172,7 @@ describe("the format of an identity", () => {
   });
 });
 
-test("the checksum of headers is CRC-32 at any length", () => {
+test("the header checksum matches CRC-32 for any length", () => {
   const bytes = Buffer.from(Array.from({ length: 300 }, (_, at) => (at * 31) & 0xff));
   for (let length = 0; length < 250; length += 1) {
     expect(checksum(bytes, 7, 7 + length)).toBe(crc32(bytes.subarray(7, 7 + length)));

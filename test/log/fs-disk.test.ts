@@ -1,4 +1,4 @@
-/** The log on a real file system. */
+/** Tests the log on a real file system. */
 
 import {
   constants,
@@ -39,7 +39,7 @@ async function append(log: Log, from: number, to: number): Promise<void> {
   });
 }
 
-/** The disk as it would be on another platform. */
+/** Creates a disk that behaves as it would on the given platform. */
 function diskOf(platform: string): FsDisk {
   vi.stubGlobal("process", Object.create(process, { platform: { value: platform } }));
   const disk = new FsDisk();
@@ -53,7 +53,7 @@ test.for([
   ["linux", true],
   ["darwin", false],
 ] as const)(
-  "a log file on %s is opened with O_DSYNC: %s",
+  "a log file is opened with O_DSYNC only on Linux (platform: %s, O_DSYNC: %s)",
   { tags: ["linux"] },
   ([platform, isSynchronous]) => {
     const path = join(dir, "a");
@@ -76,8 +76,8 @@ function linkOf(fd: string): string {
   }
 }
 
-describe.each(["linux", "darwin"])("with the durable writes of %s", (platform) => {
-  test("a log is unchanged after closing and opening", async () => {
+describe.each(["linux", "darwin"])("with durable writes as implemented on %s", (platform) => {
+  test("a log is unchanged after it is closed and reopened", async () => {
     const options = {
       dir: join(dir, "deep", "log"),
       nodeId: 4,
@@ -128,7 +128,7 @@ test("opening a log fails if the directory cannot be created", async () => {
   );
 });
 
-test("opening a log with a damaged segment fails and changes nothing", async () => {
+test("opening a log with a corrupt segment fails and changes nothing", async () => {
   const log = openLog({ dir, nodeId: 1, segmentBytes: 4096 });
   await append(log, 1, 50);
   await close(log);

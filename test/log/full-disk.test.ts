@@ -1,4 +1,4 @@
-/** A log on a full disk: it waits for space and continues by itself. */
+/** On a full disk, the log waits for space and then resumes automatically. */
 
 import { describe, expect, test } from "vitest";
 import type { SegmentedLog } from "../../src/log/segmented-log.ts";
@@ -13,7 +13,7 @@ function noSpace(syscall: string, code = "ENOSPC"): Error {
   });
 }
 
-/** While `isFull`, the given operation fails on a segment that is being prepared. */
+/** While `isFull` is set, the given operation fails on any segment that is being prepared. */
 class FullBench extends Bench {
   isFull = false;
   attempts = 0;
@@ -68,7 +68,7 @@ const ways: [string, string][] = [
 
 describe("on a full disk", () => {
   for (const [failing, code] of ways) {
-    test(`F6: entries wait while preparing a segment fails (${failing}: ${code}), and are written afterwards`, () => {
+    test(`F6: entries wait while a segment cannot be prepared (${failing}: ${code}) and are written once it can`, () => {
       const bench = new FullBench(failing, code);
       const watch = watched(bench);
       const { log, acknowledged, space } = watch;
@@ -81,7 +81,7 @@ describe("on a full disk", () => {
       }
       expect(log.isFull).toBe(true);
       expect(space).toEqual([true]);
-      // The active segment and the prepared one are still filled.
+      // The active segment and the prepared segment can still be filled.
       expect(acknowledged.length).toBeGreaterThan(15);
       expect(acknowledged.length).toBeLessThan(80);
       expect(log.entries(1, 81, 1e9)).toHaveLength(80);
@@ -105,7 +105,7 @@ describe("on a full disk", () => {
     });
   }
 
-  test("entries larger than a segment wait for space, and are written in order", () => {
+  test("entries larger than a segment wait for space and are written in order", () => {
     const bench = new FullBench();
     const watch = watched(bench);
     bench.isFull = true;
@@ -124,7 +124,7 @@ describe("on a full disk", () => {
     expect(bench.open(SMALL).lastIndex()).toBe(5);
   });
 
-  test("closing the log does not wait for disk space, and loses no acknowledged entry", () => {
+  test("closing the log does not wait for disk space and does not lose acknowledged entries", () => {
     const bench = new FullBench();
     const watch = watched(bench);
     bench.isFull = true;
@@ -146,7 +146,7 @@ describe("on a full disk", () => {
     expect(bench.open(SMALL).lastIndex()).toBeGreaterThanOrEqual(durable);
   });
 
-  test("after a power cut the log opens on a full disk with all acknowledged entries", () => {
+  test("after a power cut, the log opens on a full disk with all acknowledged entries intact", () => {
     const bench = new FullBench();
     const watch = watched(bench);
     append(watch, 1, 3);
@@ -174,7 +174,7 @@ describe("on a full disk", () => {
     expect(watch.log.isFull).toBe(true);
   });
 
-  test("entries that wait for space can be overwritten, and compaction continues", () => {
+  test("entries that are waiting for space can be overwritten, and compaction still works", () => {
     const bench = new FullBench();
     const watch = watched(bench);
     const { log, acknowledged } = watch;

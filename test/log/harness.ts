@@ -1,4 +1,4 @@
-/** Test harness: a log on a simulated disk in virtual time, and a model of its content. */
+/** A test harness that runs a log on a simulated disk in virtual time, with a model of the log's content. */
 
 import { expect } from "vitest";
 import { type OpenLogOptions, openLog } from "../../src/log/open-log.ts";
@@ -32,12 +32,12 @@ export class Bench {
     return openLog({ dir: DIR, nodeId: 1, disk, random, segmentBytes: 2048, ...options });
   }
 
-  /** Files that contain removed incomplete writes. */
+  /** Returns the files in which discarded torn writes were saved. */
   broken(): string[] {
     return this.disk.paths().filter((path) => path.endsWith(".broken"));
   }
 
-  /** Runs the next event. @returns false if none is pending */
+  /** Runs the next event, or returns false if none is pending. */
   step(): boolean {
     return this.scheduler.step(this.scheduler.nowMs + 10_000);
   }
@@ -94,7 +94,7 @@ function describe(hardState: HardState, lines: readonly string[]): string {
   return [`${currentTerm} ${votedFor} ${commitIndex}`, ...lines].join("\n");
 }
 
-/** Hard state and entries as text, for a log that was never compacted. */
+/** Formats the hard state and the entries as text. The log must never have been compacted. */
 export function contentOf(log: SegmentedLog): string {
   const last = log.lastIndex();
   const entries = last === 0 ? [] : log.entries(1, last + 1, Number.MAX_SAFE_INTEGER);
@@ -104,7 +104,7 @@ export function contentOf(log: SegmentedLog): string {
 /** The expected content after each part of each step. A part is one hard state or one entry. */
 export class Model {
   readonly states: string[] = [];
-  /** Number of parts up to and including step i. */
+  /** The cumulative number of parts after each step. */
   readonly partsThrough: number[] = [];
   #hardState: HardState = hard(0);
   readonly #lines: string[] = [];
@@ -126,7 +126,7 @@ export class Model {
     this.partsThrough.push(this.states.length - 1);
   }
 
-  /** Parts contained in the first `steps` steps. */
+  /** Returns the number of parts in the first `steps` steps. */
   parts(steps: number): number {
     return steps === 0 ? 0 : (this.partsThrough[steps - 1] as number);
   }
@@ -140,7 +140,7 @@ export class Model {
   }
 }
 
-/** Random hard states and entries: small, large, empty and zero payloads, and overwritten suffixes. */
+/** Generates random hard states and entries, including small, large, empty and all-zero payloads and overwritten suffixes. */
 export function script(seed: number, entryCount: number, sizeMax = 260): Step[] {
   const random = new Prng(seed, "script");
   const below = (n: number): number => Math.floor(random.next() * n);
@@ -186,7 +186,7 @@ function payload(below: (n: number) => number, sizeMax: number): Buffer {
   }
 }
 
-/** @returns the error that `run` throws */
+/** Returns the error that `run` throws. */
 export function caught(run: () => unknown): unknown {
   try {
     run();

@@ -1,4 +1,4 @@
-/** Reading a stopped node's log, as `balsa log` does. */
+/** Tests reading a stopped node's log, as `balsa log` does. */
 
 import { describe, expect, test } from "vitest";
 import { inspectLog, readEntries } from "../../src/log/inspect.ts";
@@ -6,7 +6,7 @@ import { Bench, DIR, describeEntry, entry, hard, script } from "./harness.ts";
 
 const ALL = Number.MAX_SAFE_INTEGER;
 
-/** Fails the test on any change of the disk. */
+/** Makes the test fail if anything modifies the disk. */
 function frozen(bench: Bench): Bench {
   bench.disk.onOperation = (operation, path) => {
     if (operation === "read" || operation === "open") return null;
@@ -23,7 +23,7 @@ function filled(): Bench {
 }
 
 describe("inspecting a log", () => {
-  test("readEntries() returns the entries of the log, also overwritten and masked ones", () => {
+  test("readEntries() returns the log's current entries, even after overwrites and with masked payloads", () => {
     for (const seed of [1, 2, 3, 4, 5]) {
       const bench = new Bench(seed);
       const log = bench.open();
@@ -39,7 +39,7 @@ describe("inspecting a log", () => {
     }
   });
 
-  test("readEntries() leaves out entries that were compacted or dropped by a restart", () => {
+  test("readEntries() omits entries that were compacted or dropped by a restart", () => {
     const bench = filled();
     const log = bench.open({ segmentBytes: 1024 });
     log.compactTo(20, () => {});
@@ -52,7 +52,7 @@ describe("inspecting a log", () => {
     expect(indexes()).toEqual([41]);
   });
 
-  test("inspectLog() reports the indexes, hard state and segments that a start would find", () => {
+  test("inspectLog() reports the indexes and segments that the node would find at startup", () => {
     const bench = filled();
     const { segments, damages, start, identity } = inspectLog(DIR, frozen(bench).disk);
     expect(damages).toEqual([]);
@@ -68,7 +68,7 @@ describe("inspecting a log", () => {
     expect(last?.lastIndex).toBe(30);
   });
 
-  test("inspectLog() reports an incomplete last write with its size, not as damage", () => {
+  test("inspectLog() reports the size of an incomplete last write and does not treat it as corruption", () => {
     const bench = new Bench();
     const log = bench.open({ segmentBytes: 8192 });
     bench.append(log, hard(1), [entry(1, 1)]);
@@ -85,7 +85,7 @@ describe("inspecting a log", () => {
     expect(bench.disk.content(broken)).toHaveLength(start.cutBytes);
   });
 
-  test("inspectLog() reports damage by file, and still describes the intact segments", () => {
+  test("inspectLog() reports corruption per file and still describes the intact segments", () => {
     const bench = filled();
     const paths = bench.disk.paths().filter((path) => path.endsWith(".wal"));
     const hurt = [paths[1], paths[3]] as [string, string];
@@ -102,7 +102,7 @@ describe("inspecting a log", () => {
     expect(shown.length).toBeLessThan(30);
   });
 
-  test("inspectLog() reports every flipped bit in a segment in use", () => {
+  test("inspectLog() detects a flipped bit in any used byte of a segment", () => {
     const whole = filled();
     const path = `${DIR}/00000002.wal`;
     const { usedBytes } = inspectLog(DIR, whole.disk).segments[1] ?? { usedBytes: 0 };
@@ -119,7 +119,7 @@ describe("inspecting a log", () => {
     }
   });
 
-  test("inspectLog() reports the marker of a failed write", () => {
+  test("inspectLog() reports the marker left by a failed write", () => {
     const bench = filled();
     const log = bench.open({ segmentBytes: 1024 });
     bench.run();

@@ -1,4 +1,4 @@
-/** Appending to, reading and closing a running log. */
+/** Tests appending to, reading and closing an open log. */
 
 import { describe, expect, test } from "vitest";
 import { LogCorruptionError } from "../../src/log/errors.ts";
@@ -7,7 +7,7 @@ import { Bench, caught, DIR, describeEntry, entry, hard } from "./harness.ts";
 const SMALL = { segmentBytes: 1024, cacheBytes: 0 };
 
 describe("appending", () => {
-  test("an append can be read at once, and is acknowledged later, in order", () => {
+  test("appended entries are readable immediately and are acknowledged later, in order", () => {
     const bench = new Bench();
     const log = bench.open();
     const acknowledged: number[] = [];
@@ -22,11 +22,11 @@ describe("appending", () => {
     expect(acknowledged).toEqual([1, 2, 3]);
   });
 
-  test("an empty append is acknowledged later, after all earlier ones", () => {
+  test("an empty append is acknowledged asynchronously and in order", () => {
     const bench = new Bench();
     const log = bench.open();
     const acknowledged: string[] = [];
-    // Even if deferred callbacks run late.
+    // The order must hold even if deferred callbacks run late.
     bench.disk.defer = (run) => void bench.scheduler.after(100, run);
     log.append(null, [], () => acknowledged.push("nothing"));
     log.append(null, [entry(1, 1)], () => acknowledged.push("entry"));
@@ -36,7 +36,7 @@ describe("appending", () => {
     expect(acknowledged).toEqual(["nothing", "entry", "entry"]);
   });
 
-  test("appends that wait for a pending write share the next one", () => {
+  test("appends that queue behind a pending write are batched into the next write", () => {
     const bench = new Bench();
     const log = bench.open({ segmentBytes: 64 * 1024 });
     bench.run();
@@ -67,7 +67,7 @@ describe("appending", () => {
     expect(bench.open().entries(1, 2, 100)).toEqual([plain(entry(1, 1, "mine"))]);
   });
 
-  test("each segment is prepared before it is needed, so that appends do not wait", () => {
+  test("each segment is prepared ahead of time so that appends do not wait", () => {
     const bench = new Bench();
     const log = bench.open({ segmentBytes: 4096 });
     bench.run();
@@ -92,7 +92,7 @@ describe("appending", () => {
     expect(bench.open().lastIndex()).toBe(300);
   });
 
-  test("appends wait for a segment that is not ready, and none is lost", () => {
+  test("appends wait for a segment that is not ready yet, and none of them is lost", () => {
     const bench = new Bench();
     const log = bench.open({ segmentBytes: 1024 });
     bench.disk.onOperation = (operation) => (operation === "sync" ? 50 : null);
@@ -105,7 +105,7 @@ describe("appending", () => {
     expect(bench.open(SMALL).lastIndex()).toBe(50);
   });
 
-  test("an entry larger than a segment is stored", () => {
+  test("an entry larger than a segment is stored and read back", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     const large = entry(2, 1, Buffer.alloc(10_000, "L"));
@@ -117,7 +117,7 @@ describe("appending", () => {
     }
   });
 
-  test("an append with a gap, or after closing, throws", () => {
+  test("an append throws if it would leave a gap or if the log is closed", () => {
     const bench = new Bench();
     const log = bench.open();
     expect(() => log.append(null, [entry(2, 1)], () => {})).toThrow(/beyond the end/);
@@ -140,7 +140,7 @@ describe("appending", () => {
 });
 
 describe("reading", () => {
-  test("entries() returns at least one entry, then as many as fit in maxBytes", () => {
+  test("entries() returns as many entries as fit in maxBytes, but always at least one", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     const entries = [10, 20, 30, 0, 5].map((size, at) => entry(at + 1, 1, Buffer.alloc(size, "z")));
@@ -158,7 +158,7 @@ describe("reading", () => {
     expect(log.term(0)).toBe(0);
   });
 
-  test("recent entries are read from memory, within its limit, and older ones from the disk", () => {
+  test("recent entries are read from the cache, up to its size limit, and older entries from the disk", () => {
     const bench = new Bench();
     const log = bench.open({ cacheBytes: 10 * 300 });
     for (let index = 1; index <= 100; index += 1) bench.append(log, null, [entry(index, 1)]);
@@ -176,7 +176,7 @@ describe("reading", () => {
     expect(reads).toBeLessThan(20);
   });
 
-  test("entries stay in memory until they are durable, even beyond its limit", () => {
+  test("entries stay in memory until they are durable, even if they exceed the cache size", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     const entries = Array.from({ length: 30 }, (_, at) => entry(at + 1, 1));
@@ -189,7 +189,7 @@ describe("reading", () => {
     expect(log.entries(1, 6, 100_000).map(({ term }) => term)).toEqual([1, 1, 1, 1, 2]);
   });
 
-  test("reading a damaged entry throws an error with its file and offset", () => {
+  test("reading a corrupt entry throws an error that gives the file and the offset", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     bench.append(log, hard(1), [entry(1, 1), entry(2, 1)]);
@@ -247,7 +247,7 @@ describe("a failed disk", () => {
     });
   }
 
-  test("D2: an append with a stalled write is neither acknowledged nor failed", () => {
+  test("D2: an append is neither acknowledged nor failed while its write is stalled", () => {
     const bench = new Bench();
     const log = bench.open();
     bench.run();
@@ -263,7 +263,7 @@ describe("a failed disk", () => {
 describe("the identity", () => {
   const formed = { clusterId: "c".repeat(32), phase: "formed", members: [1, 2, 3] } as const;
 
-  test("an identity is created with the directory, and its changes are durable", () => {
+  test("an identity is created with the directory, and changes to it are durable", () => {
     const bench = new Bench();
     const log = bench.open();
     const { identity } = log;
@@ -288,7 +288,7 @@ describe("the identity", () => {
     );
   });
 
-  test("after a power cut during a change, the identity is the old or the new one", () => {
+  test("after a power cut during an update, the log has either the old identity or the new one", () => {
     for (let stop = 1; stop < 12; stop += 1) {
       for (let seed = 0; seed < 8; seed += 1) {
         const bench = new Bench(seed);
@@ -308,7 +308,7 @@ describe("the identity", () => {
     }
   });
 
-  test("an identity survives the loss of one file, and its log does not open without both", () => {
+  test("a log survives the loss of one identity file but does not open if both are missing", () => {
     for (const lost of ["meta.a", "meta.b"]) {
       const bench = new Bench();
       const log = bench.open();
@@ -323,7 +323,7 @@ describe("the identity", () => {
     }
   });
 
-  test("a log does not open with two damaged identity files, or without its segments", () => {
+  test("a log does not open if both identity files are corrupt or if its segments are missing", () => {
     const bench = new Bench();
     const log = bench.open();
     bench.run();

@@ -1,4 +1,4 @@
-/** The marker of a failed log, and the next start. */
+/** Tests the marker that a failed log leaves behind, and its effect on the next startup. */
 
 import { describe, expect, test } from "vitest";
 import { LogCorruptionError, LogPoisonedError, LogUntrustedError } from "../../src/log/errors.ts";
@@ -12,7 +12,7 @@ function eio(syscall: string): Error {
   return Object.assign(new Error(`EIO: i/o error, ${syscall}`), { code: "EIO", syscall });
 }
 
-/** A log whose next write or sync has failed, and the failures that it reported. */
+/** Creates a log in which a write or sync has failed, and returns the failures that the log reported. */
 function failed(failing: Operation, error = eio("write")): { bench: Bench; failures: Error[] } {
   const bench = new Bench();
   const log = bench.open(SMALL);
@@ -35,7 +35,7 @@ function marker(bench: Bench): unknown {
   return JSON.parse(Buffer.from(bench.disk.content(MARKER)).toString());
 }
 
-test("a log that is a copy is never trusted again, even after the machine has restarted", () => {
+test("a log found to be a copy is never trusted again, even after a reboot", () => {
   const bench = new Bench();
   const log = bench.open(SMALL);
   const failures: Error[] = [];
@@ -50,7 +50,7 @@ test("a log that is a copy is never trusted again, even after the machine has re
 
 describe("after a failed write or sync", () => {
   for (const failing of ["writeDurably", "sync", "write"] as const) {
-    test(`after a failed ${failing}, the log is not trusted until the machine has restarted`, () => {
+    test(`after a failed ${failing}, the log is not trusted until the machine has rebooted`, () => {
       const { bench, failures } = failed(failing);
       expect(failures).toHaveLength(1);
       expect(failures[0]).toBeInstanceOf(LogPoisonedError);
@@ -70,14 +70,14 @@ describe("after a failed write or sync", () => {
     });
   }
 
-  test("a failed log is not trusted if the boot id is not known", () => {
+  test("a failed log is not trusted if the boot id is unknown", () => {
     const { bench } = failed("writeDurably");
     bench.disk.crash();
     bench.disk.bootIdNow = () => null;
     expect(() => bench.open(SMALL)).toThrow(LogPoisonedError);
   });
 
-  test("an incomplete marker counts", () => {
+  test("an incomplete marker prevents the log from opening", () => {
     const { bench } = failed("writeDurably");
     const bytes = bench.disk.content(MARKER);
     bench.disk.put(MARKER, bytes.subarray(0, bytes.length >> 1));
@@ -85,7 +85,7 @@ describe("after a failed write or sync", () => {
     expect(() => bench.open(SMALL)).toThrow(/marker .* cannot be read/);
   });
 
-  test("closing a failed log waits for the marker", () => {
+  test("closing a failed log waits until the marker has been synced", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     bench.run();
@@ -114,7 +114,7 @@ describe("after a failed write or sync", () => {
     bench.close(log);
   });
 
-  test("a lack of file descriptors neither fails the log nor leaves a marker", () => {
+  test("running out of file descriptors neither fails the log nor leaves a marker", () => {
     const error = Object.assign(new Error("EMFILE"), { code: "EMFILE", syscall: "open" });
     const { bench, failures } = failed("create", error);
     expect(failures).toEqual([]);
@@ -123,7 +123,7 @@ describe("after a failed write or sync", () => {
   });
 });
 
-test("a power cut after a failed write loses no acknowledged entry, and an incomplete marker counts", () => {
+test("a power cut after a failed write loses no acknowledged entry, and a torn marker prevents opening", () => {
   const outcomes = new Set<string>();
   for (let steps = 0; steps < 12; steps += 1) {
     for (let seed = 0; seed < 12; seed += 1) {
@@ -152,7 +152,7 @@ test("a power cut after a failed write loses no acknowledged entry, and an incom
   expect([...outcomes].sort()).toEqual(["marker removed", "no marker", "torn marker"]);
 });
 
-test("F2: a failed sync during opening leaves a marker", () => {
+test("F2: a failed sync while the log is being opened leaves a marker", () => {
   const bench = new Bench();
   bench.append(bench.open(SMALL), hard(1), [entry(1, 1)]);
   bench.disk.kill();
@@ -165,8 +165,8 @@ test("F2: a failed sync during opening leaves a marker", () => {
   expect(bench.open(SMALL).lastIndex()).toBe(1);
 });
 
-describe("damage that a running log finds", () => {
-  test("damage found by a running log ends it, and no later start trusts it", () => {
+describe("corruption found by an open log", () => {
+  test("a log that finds corruption while it is open fails and is never trusted again", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     const failures: Error[] = [];
@@ -188,7 +188,7 @@ describe("damage that a running log finds", () => {
     expect(again).toMatchObject({ file: path, offset: at });
   });
 
-  test("a sector that the disk cannot read is reported as corruption", () => {
+  test("an unreadable sector is reported as corruption", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     const failures: Error[] = [];

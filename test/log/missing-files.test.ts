@@ -1,4 +1,4 @@
-/** A running log whose files another program deletes, moves or replaces acknowledges nothing more. */
+/** An open log must stop acknowledging appends once another program deletes, moves or replaces its files. */
 
 import {
   cpSync,
@@ -32,7 +32,7 @@ const older = (...names: string[]) => join(home, "older", ...names);
 const FIRST = segmentName(1);
 const ACTIVE = segmentName(2);
 
-/** @returns the log's error; null: the append was acknowledged */
+/** Appends an entry. Resolves to the log's error, or to null if the append was acknowledged. */
 function append(bytes = 10): Promise<Error | null> {
   return new Promise((resolve) => {
     log.onFailure = resolve;
@@ -58,7 +58,9 @@ afterEach(async () => {
   rmSync(home, { recursive: true, force: true });
 });
 
-/** The directory's time may have the resolution of a clock tick, within which the log has just changed it too. */
+/**
+ * Removes a file and makes sure that the directory's timestamp changes, even if the log modified it within the same clock tick.
+ */
 function remove(name: string): void {
   rmSync(data("log", name));
   const { mtimeMs } = statSync(data("log"));
@@ -69,7 +71,7 @@ function remove(name: string): void {
 
 const FAULTS: Record<string, () => void> = {
   "the data directory is deleted": () => rmSync(data(), { recursive: true }),
-  "the log's folder is renamed": () => renameSync(data("log"), data("moved")),
+  "the log directory is renamed": () => renameSync(data("log"), data("moved")),
   "only an empty mount point is left": () => {
     renameSync(data(), join(home, "volume"));
     mkdirSync(data());
@@ -87,14 +89,14 @@ const FAULTS: Record<string, () => void> = {
 };
 
 describe.each(Object.entries(FAULTS))("when %s", (_, inject) => {
-  test("the next append is not acknowledged, and nothing is created", async () => {
+  test("the next append is not acknowledged and no files are created", async () => {
     inject();
     const before = readdirSync(home, { recursive: true });
     expect(await append()).toBeInstanceOf(LogMissingError);
     expect(readdirSync(home, { recursive: true })).toEqual(before);
   });
 
-  test("an idle log notices it at the next check", () => {
+  test("an idle log detects the problem at its next check", () => {
     log.onFailure = () => {};
     expect(log.checkFiles()).toBe(true);
     inject();
@@ -102,7 +104,7 @@ describe.each(Object.entries(FAULTS))("when %s", (_, inject) => {
   });
 });
 
-test("compaction, a new identity and foreign files do not count as missing files", async () => {
+test("compaction, identity updates and unrelated files are not mistaken for missing files", async () => {
   writeFileSync(data("log", "notes.txt"), "");
   for (let round = 0; round < 4; round += 1) {
     await new Promise<void>((resolve) => log.compactTo(log.lastIndex(), resolve));

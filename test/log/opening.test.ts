@@ -1,4 +1,4 @@
-/** Opening a log: what it refuses and what it restores. */
+/** Tests which logs are rejected on opening and what is recovered. */
 
 import { crc32 } from "node:zlib";
 import fc from "fast-check";
@@ -10,7 +10,7 @@ import { Bench, caught, contentOf, DIR, describeEntry, entry, hard, Model } from
 
 const SMALL = { segmentBytes: 1024, cacheBytes: 0 };
 
-describe("opening refuses", () => {
+describe("opening an invalid log", () => {
   function filled(): Bench {
     const bench = new Bench();
     const log = bench.open(SMALL);
@@ -18,13 +18,13 @@ describe("opening refuses", () => {
     return bench;
   }
 
-  test("opening refuses the log of another node", () => {
+  test("a log that belongs to another node fails to open", () => {
     const fault = caught(() => filled().open({ nodeId: 2 }));
     expect(fault).toBeInstanceOf(LogOpenError);
     expect(fault).toMatchObject({ code: "OTHER_NODE" });
   });
 
-  test("opening refuses a segment of another version", () => {
+  test("a log fails to open if a segment has an unknown format version", () => {
     const bench = filled();
     const path = `${DIR}/00000001.wal`;
     const bytes = Buffer.from(bench.disk.content(path));
@@ -35,7 +35,7 @@ describe("opening refuses", () => {
     expect(fault).toMatchObject({ code: "UNKNOWN_VERSION" });
   });
 
-  test("opening asks for an upgrade at an intact entry of an unknown kind", () => {
+  test("opening a log with an intact entry of an unknown kind fails and asks for an upgrade", () => {
     const bench = new Bench();
     bench.append(bench.open(SMALL), hard(1), [entry(1, 1, "", "future" as EntryKind)]);
     expect(caught(() => bench.open())).toMatchObject({
@@ -44,7 +44,7 @@ describe("opening refuses", () => {
     });
   });
 
-  test("opening refuses a log without its first, a middle or its last segment", () => {
+  test("a log fails to open if its first, a middle or its last segment is missing", () => {
     const numbers = filled()
       .disk.paths()
       .filter((path) => path.endsWith(".wal"));
@@ -56,7 +56,7 @@ describe("opening refuses", () => {
     }
   });
 
-  test("opening refuses a segment of another log, and a truncated one", () => {
+  test("a log fails to open if a segment is truncated or belongs to another log", () => {
     const bench = filled();
     const other = new Bench(2);
     const log = other.open(SMALL);
@@ -69,7 +69,7 @@ describe("opening refuses", () => {
     expect(() => bench.open()).toThrow(LogCorruptionError);
   });
 
-  test("opening refuses a batch with zeroed sectors if a later segment exists", () => {
+  test("a log fails to open if a batch has zeroed sectors and a later segment exists", () => {
     const bench = filled();
     const path = `${DIR}/00000002.wal`;
     const bytes = Buffer.from(bench.disk.content(path));
@@ -86,7 +86,7 @@ describe("opening refuses", () => {
   });
 });
 
-test("opening refuses a batch that looks torn if a later batch of its segment is intact", () => {
+test("a log fails to open if a batch looks torn but a later batch in the same segment is intact", () => {
   const bench = new Bench();
   const options = { segmentBytes: 16 * 1024 };
   const log = bench.open(options);
@@ -102,7 +102,7 @@ test("opening refuses a batch that looks torn if a later batch of its segment is
     if ((sector + 1) * 512 <= last) {
       expect(() => bench.open(options), `sector ${sector}`).toThrow(LogCorruptionError);
     } else {
-      // The last batch looks like a torn write. Earlier ones are kept.
+      // The last batch looks like a torn write, so the earlier batches are kept.
       expect(bench.open(options).lastIndex()).toBeGreaterThanOrEqual(3);
     }
   }
@@ -123,7 +123,7 @@ test("an incomplete write is saved in a .broken file and removed from the log", 
   expect(bench.open({ segmentBytes: 8192 }).term(2)).toBe(2);
 });
 
-test("after any appends, overwrites and reopenings, the log equals a model", () => {
+test("the log matches a model after any sequence of appends, overwrites and reopens", () => {
   const command = fc.oneof(
     {
       weight: 8,
@@ -183,5 +183,3 @@ test("after any appends, overwrites and reopenings, the log equals a model", () 
     { numRuns: cases(150) },
   );
 });
-
-/** With a Uint8Array as payload, as the log returns it. */

@@ -1,4 +1,4 @@
-/** Power cuts on real files: FsDisk must make the system calls that durability needs. */
+/** Simulates power cuts on real files to check that FsDisk makes the system calls required for durability. */
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, realpathSync, rmSync } from "node:fs";
@@ -12,7 +12,7 @@ import { PowerCut } from "../support/power-cut.ts";
 
 const SOURCE = new URL("../../src/log/", import.meta.url).href;
 
-/** Runs `program` with an open log in ROOT/a/log until it calls `die()`. @returns its output */
+/** Runs `program` with an open log in ROOT/a/log until it calls `die()`, and returns its output. */
 function run(root: string, cut: PowerCut, platform: string, program: string): string {
   const code = `
     import { FsDisk } from "${SOURCE}fs-disk.ts";
@@ -45,7 +45,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     mkdirSync(root);
     const cut = new PowerCut(root, { realSync: false });
     onTestFinished(async () => {
-      // Logs prepare segments in the background, which must end before the directory is removed.
+      // Logs prepare segments in the background, and that work must finish before the directory is removed.
       await Promise.all(
         opened.splice(0).map((log) => new Promise<void>((done) => log.close(done))),
       );
@@ -63,28 +63,31 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     return log;
   };
 
-  test.each(["linux", "darwin"])("F1: a power cut leaves acknowledged entries (%s)", (platform) => {
-    const { root, cut } = begin();
-    run(
-      root,
-      cut,
-      platform,
-      // Enough for several segments, so that prepared ones are used.
-      `const next = (index) => {
+  test.each(["linux", "darwin"])(
+    "F1: acknowledged entries survive a power cut (%s)",
+    (platform) => {
+      const { root, cut } = begin();
+      run(
+        root,
+        cut,
+        platform,
+        // Write enough entries to fill several segments, so that prepared segments are used.
+        `const next = (index) => {
          if (index > 12) die();
          log.append({ currentTerm: 1, votedFor: 1, commitIndex: 0 }, [entry(index)], () => next(index + 1));
        };
        next(1);`,
-    );
-    cut.rewind();
-    const log = reopen(root);
-    expect(log.lastIndex()).toBe(12);
-    expect(log.hardState.currentTerm).toBe(1);
-    expect(log.entries(12, 13, 1e9)[0]?.payload[0]).toBe(12);
-  });
+      );
+      cut.rewind();
+      const log = reopen(root);
+      expect(log.lastIndex()).toBe(12);
+      expect(log.hardState.currentTerm).toBe(1);
+      expect(log.entries(12, 13, 1e9)[0]?.payload[0]).toBe(12);
+    },
+  );
 
   test.each(["linux", "darwin"])(
-    "F1: a power cut leaves an acknowledged identity (%s)",
+    "F1: an acknowledged identity survives a power cut (%s)",
     (platform) => {
       const { root, cut } = begin();
       run(
@@ -99,7 +102,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     },
   );
 
-  test("F1: a power cut leaves the identity that a first start created", () => {
+  test("F1: the identity created at first startup survives a power cut", () => {
     const { root, cut } = begin();
     const printed = run(
       root,
@@ -111,7 +114,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(`${reopen(root).identity.incarnation}\n`).toBe(printed);
   });
 
-  test("F1: a start makes durable what a killed process left in the page cache", () => {
+  test("F1: opening a log makes durable any data that a killed process left in the page cache", () => {
     const { root, cut } = begin();
     run(root, cut, "darwin", "die();");
     cut.rewind();

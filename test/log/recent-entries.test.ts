@@ -1,4 +1,4 @@
-/** The cache of the newest entries. */
+/** Tests the cache of recent entries. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -9,7 +9,7 @@ import { cases } from "../support/cases.ts";
 
 const BYTES_MAX = 400_000;
 const RECORD_BYTES = 256;
-/** Entries of several blocks, of which the cache can hold only some. */
+/** The steps add several blocks of entries, more than the cache can hold. */
 const step = fc.oneof(
   fc.record({ kind: fc.constant("put" as const), count: fc.nat(1_500), bytes: fc.nat(200) }),
   fc.record({ kind: fc.constant("over" as const), back: fc.nat(3_000) }),
@@ -17,7 +17,7 @@ const step = fc.oneof(
   fc.record({ kind: fc.constant("clear" as const), ahead: fc.nat(10) }),
 );
 
-test("the cache returns the same entries as a model after any changes", () => {
+test("the cache returns the same entries as a model after any sequence of changes", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
       const recent = new RecentEntries(BYTES_MAX, 1);
@@ -31,7 +31,7 @@ test("the cache returns the same entries as a model after any changes", () => {
         return found;
       };
       const put = (bytes: number): void => {
-        // Ten adjacent records, then another chunk.
+        // Start a new chunk after every ten records.
         if (next % 10 === 0) memory = new PooledBuffer(Buffer.alloc(10 * RECORD_BYTES));
         const at = (next % 10) * RECORD_BYTES + 7;
         const payload = new Uint8Array(bytes).fill(next % 251);
@@ -45,7 +45,7 @@ test("the cache returns the same entries as a model after any changes", () => {
       for (const one of steps) {
         if (one.kind === "put") for (let n = 0; n < one.count; n += 1) put(one.bytes);
         if (one.kind === "over") {
-          // A new leader's entry replaces this one and all later ones.
+          // A new leader's entry overwrites this entry and all later ones.
           next = Math.max(1, next - one.back);
           term += 1;
           model = model.filter(({ index }) => index < next);

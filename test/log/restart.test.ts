@@ -1,4 +1,4 @@
-/** Restarting the log after a snapshot, with power cuts. */
+/** Tests restarting the log after a snapshot, including under power cuts. */
 
 import { describe, expect, test } from "vitest";
 import { EntryIndex } from "../../src/log/entry-index.ts";
@@ -24,7 +24,7 @@ function restart(bench: Bench, log: Log, index: number, term: number): void {
   expect(isDone).toBe(true);
 }
 
-/** Base and entries, as text. */
+/** Formats the base and the entries as text. */
 function content(log: Log): string {
   const [first, last] = [log.firstIndex(), log.lastIndex()];
   const entries = first > last ? [] : log.entries(first, last + 1, 1e9);
@@ -35,36 +35,33 @@ function segments(disk: SimulatedDisk): number {
   return disk.paths().filter((path) => path.endsWith(".wal")).length;
 }
 
-describe("a restart of the log", () => {
+describe("restarting the log", () => {
   test.each([
-    ["far ahead of its end", 500],
+    ["far beyond its end", 500],
     ["just after its end", 41],
     ["at its end", 40],
-    ["in its middle, where the terms differ", 20],
-  ])(
-    "a restart of the log %s empties it, and the next entries follow the new base",
-    (_where, at) => {
-      const { bench, log } = filled(40);
-      restart(bench, log, at, 3);
-      expect(segments(bench.disk)).toBeLessThan(4);
-      for (const reader of [log, bench.open(SMALL)]) {
-        expect(content(reader)).toBe(`${at}/3`);
-        expect([reader.firstIndex(), reader.lastIndex()]).toEqual([at + 1, at]);
-        expect(() => reader.term(at - 1)).toThrow(/is not in the log/);
-        expect(() => reader.term(at + 1)).toThrow(/is not in the log/);
-      }
-      const again = bench.open(SMALL);
-      for (let index = at + 1; index <= at + 30; index += 1) {
-        bench.append(again, hard(4), [entry(index, 4)]);
-      }
-      const expected = Array.from({ length: 30 }, (_, k) => describeEntry(entry(at + 1 + k, 4)));
-      for (const reader of [again, bench.open(SMALL)]) {
-        expect(content(reader)).toBe([`${at}/3`, ...expected].join("\n"));
-      }
-    },
-  );
+    ["in the middle with a different term", 20],
+  ])("restarting the log %s empties it, and later entries follow the new base", (_where, at) => {
+    const { bench, log } = filled(40);
+    restart(bench, log, at, 3);
+    expect(segments(bench.disk)).toBeLessThan(4);
+    for (const reader of [log, bench.open(SMALL)]) {
+      expect(content(reader)).toBe(`${at}/3`);
+      expect([reader.firstIndex(), reader.lastIndex()]).toEqual([at + 1, at]);
+      expect(() => reader.term(at - 1)).toThrow(/is not in the log/);
+      expect(() => reader.term(at + 1)).toThrow(/is not in the log/);
+    }
+    const again = bench.open(SMALL);
+    for (let index = at + 1; index <= at + 30; index += 1) {
+      bench.append(again, hard(4), [entry(index, 4)]);
+    }
+    const expected = Array.from({ length: 30 }, (_, k) => describeEntry(entry(at + 1 + k, 4)));
+    for (const reader of [again, bench.open(SMALL)]) {
+      expect(content(reader)).toBe([`${at}/3`, ...expected].join("\n"));
+    }
+  });
 
-  test("a restart shares a write with earlier and later appends", () => {
+  test("a restart can be batched with earlier and later appends", () => {
     const { bench, log } = filled(5);
     log.append(hard(3), [entry(6, 3), entry(7, 3)], () => {});
     log.restart({ index: 6, term: 4 }, () => {});
@@ -80,14 +77,14 @@ describe("a restart of the log", () => {
     expect(opened.hardState).toEqual(hard(5));
   });
 
-  test("a restart before the log's base throws", () => {
+  test("restarting at an index before the log's base throws", () => {
     const { bench, log } = filled(40);
     log.compactTo(30, () => {});
     bench.run();
     expect(() => log.restart({ index: 29, term: 9 }, () => {})).toThrow(/must not go backwards/);
   });
 
-  test("a power cut during a restart leaves the old or the new log", () => {
+  test("a power cut during a restart leaves either the old log or the new one", () => {
     const bench = new Bench(8);
     const log = bench.open(SMALL);
     const states: string[] = [content(log)];
@@ -112,7 +109,7 @@ describe("a restart of the log", () => {
         if (count % 3 !== 0) drain();
       }
       term += 1;
-      // After, at and before the end, with appends in the same write.
+      // Restart after, at and before the end of the log, with an append in the same write.
       const at = { index: log.lastIndex() + ([90, 0, -3][round % 3] as number), term };
       begin((done) => log.restart(at, done));
       begin((done) => log.append(hard(term), [entry(at.index + 1, term)], done));
@@ -135,7 +132,7 @@ describe("a restart of the log", () => {
       }
     }
     expect(old).toBeGreaterThan(20);
-    // The next compaction deletes segments that were needed by a pending append.
+    // The next compaction deletes the segments that a pending append still needed.
     log.compactTo(log.lastIndex(), () => {});
     bench.run();
     expect(segments(bench.disk)).toBeLessThan(6);
@@ -143,7 +140,7 @@ describe("a restart of the log", () => {
 });
 
 describe("the tail of a log", () => {
-  test("tailFrom() equals a simple count for many entries", () => {
+  test("tailFrom() matches a naive count on a large log", () => {
     const random = new Bench(9).random;
     const sizes = [0];
     const index = new EntryIndex({ index: 0, term: 0 });
@@ -165,7 +162,7 @@ describe("the tail of a log", () => {
     }
   });
 
-  test("tailFrom() limits both entries and bytes", () => {
+  test("tailFrom() respects both the entry limit and the byte limit", () => {
     const { log } = filled(40);
     const size = entry(40, 2).payload.length;
     expect(log.tailFrom(10, 1e9)).toBe(31);

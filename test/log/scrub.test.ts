@@ -1,4 +1,4 @@
-/** The background scrub of sealed segments. */
+/** Tests the background scrub of sealed segments. */
 
 import { mkdtempSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,7 +18,7 @@ function advance(bench: Bench, ms: number): void {
   while (bench.scheduler.step(end));
 }
 
-/** A log of many segments, and the failures that it reports. */
+/** Creates a log with many segments and collects the failures that it reports. */
 function filled(options = OPTIONS): { bench: Bench; log: SegmentedLog; failures: Error[] } {
   const bench = new Bench(11);
   const log = bench.open(options);
@@ -35,13 +35,13 @@ function segments(disk: SimulatedDisk): string[] {
   return disk.paths().filter((path) => path.endsWith(".wal"));
 }
 
-/** The end of the last byte that is not zero. */
+/** Returns the offset just past the last nonzero byte. */
 function usedBytes(bytes: Uint8Array): number {
   return Buffer.from(bytes).findLastIndex((byte) => byte !== 0) + 1;
 }
 
 describe("the scrub", () => {
-  test("the scrub reads every sealed segment once per interval, slowly, and reports no damage", () => {
+  test("the scrub reads every sealed segment once per interval, pausing between reads, and finds no corruption", () => {
     const { bench, failures } = filled();
     const reads: { path: string; atMs: number }[] = [];
     bench.disk.onOperation = (operation, path) => {
@@ -61,7 +61,7 @@ describe("the scrub", () => {
     expect(failures).toEqual([]);
   });
 
-  test("the scrub finds a flipped bit in any written byte, ends the log and leaves a marker", () => {
+  test("the scrub detects a flipped bit in any written byte, fails the log and leaves a marker", () => {
     const { bench } = filled();
     const [, second] = segments(bench.disk) as [string, string];
     const used = usedBytes(bench.disk.content(second));
@@ -75,14 +75,14 @@ describe("the scrub", () => {
       advance(copy, HOUR_MS + 60_000);
       expect(failures, `byte ${at}`).toHaveLength(1);
       expect(failures[0]).toBeInstanceOf(LogCorruptionError);
-      // The marker counts even if the disk returns the right bytes again.
+      // The marker still applies even if the disk returns the correct bytes again.
       copy.disk.flipBit(second, at, at % 8);
       copy.disk.crash();
       expect(() => copy.open(OPTIONS)).toThrow(LogCorruptionError);
     }
   });
 
-  test("the scrub finds batches that are missing at a segment's end, by the next segment's chain", () => {
+  test("the scrub uses the next segment's checksum chain to detect batches missing from the end of a segment", () => {
     const { bench, failures } = filled();
     const [, second, third] = segments(bench.disk) as [string, string, string];
     const bytes = Buffer.from(bench.disk.content(second));
@@ -99,7 +99,7 @@ describe("the scrub", () => {
     ]);
   });
 
-  test("the scrub reports a sector that cannot be read as corruption", () => {
+  test("the scrub reports an unreadable sector as corruption", () => {
     const { bench, failures } = filled();
     const error = Object.assign(new Error("EIO: i/o error, read"), { code: "EIO" });
     bench.disk.onOperation = (operation) => (operation === "read" ? error : null);
@@ -107,7 +107,7 @@ describe("the scrub", () => {
     expect(failures).toMatchObject([{ code: "LOG_CORRUPTED" }]);
   });
 
-  test("compaction and closing work at any moment of a scrub", () => {
+  test("the log can be compacted and closed at any point during a scrub", () => {
     for (let stop = 0; stop < 60; stop += 1) {
       const { bench, log, failures } = filled();
       const isOpen = new Set(segments(bench.disk));
@@ -127,7 +127,7 @@ describe("the scrub", () => {
       bench.disk.onCompleted = (operation) => {
         if (operation === "read") reading = "";
       };
-      // Until just before the scrub starts.
+      // Advance to just before the scrub starts.
       advance(bench, HOUR_MS - 1 - bench.scheduler.nowMs);
       for (let step = 0; step < stop; step += 1) bench.step();
       log.compactTo(20 + (stop % 30), () => {});
@@ -146,7 +146,7 @@ describe("the scrub", () => {
   });
 });
 
-test("the scrub finds a changed byte in a real file of a running log", async () => {
+test("the scrub detects a modified byte in a real file while the log is open", async () => {
   const dir = mkdtempSync(join(tmpdir(), "balsa-scrub-"));
   const options = { dir, nodeId: 1, segmentBytes: 4096, cacheBytes: 0, scrubIntervalMs: 20 };
   const log = openLog(options);

@@ -1,4 +1,4 @@
-/** The log of an imported database. */
+/** Tests the log that is created for an imported database. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,7 +16,7 @@ beforeEach(() => {
 
 afterEach(() => rmSync(dir, { recursive: true, force: true }));
 
-test("the log of an import is empty, starts after it, and stores the file's hash", async () => {
+test("an imported database's log is empty, starts after the import entry, and stores the file's hash", async () => {
   await seedLog(dir, 3, SEED, { index: 1, term: 1 });
   const log = openLog({ dir: join(dir, "log"), nodeId: 3 });
   expect([log.firstIndex(), log.lastIndex(), log.term(1)]).toEqual([2, 1, 1]);
@@ -30,7 +30,7 @@ test("the log of an import is empty, starts after it, and stores the file's hash
   await new Promise<void>((resolve) => again.close(resolve));
 });
 
-test("the log of an import belongs to one node id", async () => {
+test("an imported database's log cannot be opened with a different node id", async () => {
   await seedLog(dir, 3, SEED, { index: 1, term: 1 });
   expect(() => openLog({ dir: join(dir, "log"), nodeId: 2 })).toThrow(/belongs to node 3/);
 });

@@ -1,4 +1,4 @@
-/** Setting aside a log that cannot be trusted, and its database. */
+/** Tests setting aside an untrusted log along with its database. */
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -41,7 +41,7 @@ async function logOfCluster(): Promise<void> {
 
 const start = () => withLog((log) => rememberCluster(dir, log));
 
-test("a log is set aside with its database and WAL, and a copy stays for the next snapshot", async () => {
+test("a log is set aside with its database and WAL, and a copy of the database is kept for the next snapshot", async () => {
   await logOfCluster();
   writeDatabase("old");
   mkdirSync(join(dir, "snapshots"));
@@ -61,7 +61,7 @@ test("a log is set aside with its database and WAL, and a copy stays for the nex
   expect(readdirSync(join(dir, "snapshots"))).toEqual(["incoming.db"]);
 });
 
-test("further starts change nothing before a leader has readmitted the node", async () => {
+test("further restarts change nothing until a leader has readmitted the node", async () => {
   await logOfCluster();
   writeDatabase("old");
   setLogAside(dir);
@@ -74,7 +74,7 @@ test("further starts change nothing before a leader has readmitted the node", as
   expect(read("main.db")).toBe("empty");
 });
 
-test("after a crash between two files, the next start moves the rest", async () => {
+test("if a crash interrupts moving the files, the next startup moves the remaining ones", async () => {
   await logOfCluster();
   writeDatabase("old");
   const aside = setLogAside(dir);
@@ -86,7 +86,7 @@ test("after a crash between two files, the next start moves the rest", async () 
   expect(read("log.damaged-1/main.db-wal")).toBe("old-wal");
 });
 
-test("a database without a log is set aside, and its node forms no other cluster", async () => {
+test("a database without a log is set aside, and its node does not form a new cluster", async () => {
   writeDatabase("old");
   mkdirSync(join(dir, "log"));
   expect(setLoneDatabaseAside(dir)).toBe(join(dir, "log.damaged-1"));
@@ -99,7 +99,7 @@ test("a database without a log is set aside, and its node forms no other cluster
   expect(setLoneDatabaseAside(dir)).toBeNull();
 });
 
-test("after a crash between log and database, the database follows and the cluster id is kept", async () => {
+test("after a crash between moving the log and the database, the database is not set aside a second time", async () => {
   await logOfCluster();
   writeDatabase("old");
   setLogAside(dir);

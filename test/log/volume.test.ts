@@ -1,4 +1,4 @@
-/** Many megabytes through one log, to reach the limits of its buffers. */
+/** Writes many megabytes through one log to reach the limits of its buffers. */
 
 import { describe, expect, test } from "vitest";
 import type { SegmentedLog } from "../../src/log/segmented-log.ts";
@@ -7,7 +7,7 @@ import { Bench, DIR, entry, hard } from "./harness.ts";
 
 const OPTIONS = { segmentBytes: 1024 * 1024, cacheBytes: 256 * 1024 };
 
-/** Random next entries: of all sizes, sometimes replacing a suffix. */
+/** Generates random entries of all sizes, which sometimes overwrite a suffix of the log. */
 function nextEntries(bench: Bench, last: number, term: number): Entry[] {
   const { random } = bench;
   const from = random.chance(0.05) ? Math.max(1, last - random.below(20)) : last + 1;
@@ -19,7 +19,7 @@ function nextEntries(bench: Bench, last: number, term: number): Entry[] {
   });
 }
 
-/** Indexes at which the log differs from the appended entries. */
+/** Returns the indexes at which the log differs from the appended entries. */
 function differing(log: SegmentedLog, held: readonly Entry[]): number[] {
   if (log.lastIndex() !== held.length) return [log.lastIndex()];
   const found: number[] = [];
@@ -31,9 +31,9 @@ function differing(log: SegmentedLog, held: readonly Entry[]): number[] {
   return found;
 }
 
-describe("many megabytes", () => {
+describe("a log under high write volume", () => {
   for (const seed of [1, 2, 3]) {
-    test(`many megabytes are read back as they were written (seed ${seed})`, () => {
+    test(`many megabytes of entries are read back exactly as written (seed ${seed})`, () => {
       const bench = new Bench(seed);
       const held: Entry[] = [];
       let kept = hard(0);
@@ -61,7 +61,7 @@ describe("many megabytes", () => {
     });
   }
 
-  test("entries that were read do not change when their memory is reused", () => {
+  test("entries that have been read do not change when the log reuses their memory", () => {
     const bench = new Bench();
     const log = bench.open({ ...OPTIONS, segmentBytes: 8 * 1024 * 1024 });
     const large = (index: number) => entry(index, 1, new Uint8Array(100_000).fill(index));
@@ -74,7 +74,7 @@ describe("many megabytes", () => {
     ]);
   });
 
-  test("many megabytes are read from memory as they were appended", () => {
+  test("many megabytes of entries are read from the cache exactly as appended", () => {
     const bench = new Bench();
     const log = bench.open({ segmentBytes: 8 * 1024 * 1024, cacheBytes: 5_000_000 });
     for (let index = 1; index <= 60; index += 1) {
@@ -86,10 +86,10 @@ describe("many megabytes", () => {
     }
   });
 
-  test("replaced entries do not change what is written for their successors", () => {
+  test("overwritten entries do not corrupt the entries that replace them", () => {
     const bench = new Bench();
     const log = bench.open({ ...OPTIONS, batchBytesMax: 250_000 });
-    // The first of each round is being written while the others are appended.
+    // In each round, the first entry is being written while the others are appended.
     for (let round = 0; round < 20; round += 1) {
       for (let at = 1; at <= 12; at += 1) {
         const term = round * 12 + at;

@@ -1,4 +1,4 @@
-/** Listing and cancelling writes and transactions, and the errors of the writes that wait behind them. */
+/** Tests listing and cancelling writes and transactions, and the errors reported to the writes queued behind them. */
 
 import { beforeEach, expect, test } from "vitest";
 import { failure } from "../../src/model/errors.ts";
@@ -76,14 +76,14 @@ beforeEach(() => {
   catchUp();
 });
 
-/** A new writer applies the whole log, which is committed. */
+/** Makes a new writer apply the whole log, all of which is committed. */
 function catchUp(): void {
   engine.writer.ready(0);
   driver.applicable(log.lastIndex());
   engine.writer.events.applied({ index: log.lastIndex(), term: 2 }, null);
 }
 
-/** @returns its answers: "done" or a failure */
+/** Starts a write and returns its responses, each of which is "done" or a failure. */
 function write(user: string, timeoutMs = 20_000): unknown[] {
   const answers: unknown[] = [];
   writes.execute(
@@ -129,7 +129,7 @@ test("an idle transaction is listed with the writes that it blocks", () => {
   expect(requestOf("eva")).toMatchObject({ state: "waiting", blockedBy: holder.id() });
 });
 
-test("a writer that is held for long is a problem until the holder is cancelled", () => {
+test("a transaction that holds the writer for a long time is reported as a problem until it is cancelled", () => {
   const { answers } = open("ana");
   clock.advance(4_000);
   expect(activity.problems()).toEqual([]);
@@ -141,7 +141,7 @@ test("a writer that is held for long is a problem until the holder is cancelled"
   expect(activity.problems()).toEqual([]);
 });
 
-test("the id of a request that has ended finds no later request", () => {
+test("the id of a finished request does not match any later request", () => {
   write("ana");
   const id = requestOf("ana").id();
   expect(activity.find(id)?.user).toBe("ana");
@@ -152,7 +152,7 @@ test("the id of a request that has ended finds no later request", () => {
   expect(activity.find(id)).toBeNull();
 });
 
-test("a cancelled write is not proposed although the writer has finished it", () => {
+test("a cancelled write is not proposed even if the writer has finished executing it", () => {
   const answers = write("ana");
   write("eva");
   requestOf("ana").cancel?.(CANCELLED);
@@ -162,7 +162,7 @@ test("a cancelled write is not proposed although the writer has finished it", ()
   expect(executed()).toEqual(["eva batch"]);
 });
 
-test("cancelling a write behind a long one does not interrupt the long one", () => {
+test("cancelling a write that is queued behind a slow write does not interrupt the slow write", () => {
   write("ana");
   write("eva");
   requestOf("eva").cancel?.(CANCELLED);
@@ -174,7 +174,7 @@ test("cancelling a write behind a long one does not interrupt the long one", () 
 });
 
 test.each(["a write", "a step", "a first step"])(
-  "a transaction keeps its place when %s that runs before it is cancelled",
+  "a transaction keeps its place in the queue when %s ahead of it is cancelled",
   (what) => {
     if (what === "a write") write("ana");
     else if (what === "a step") open("ana").step("run");
@@ -188,7 +188,7 @@ test.each(["a write", "a step", "a first step"])(
   },
 );
 
-test("a waiting write and a waiting transaction that are cancelled never reach the writer", () => {
+test("queued writes and transactions never reach the writer once they are cancelled", () => {
   open("ana");
   const answers = [write("eva"), begin("ida").answers];
   write("uta");
@@ -197,7 +197,7 @@ test("a waiting write and a waiting transaction that are cancelled never reach t
   expect(executed()).toEqual(["ana begin", "ana rollback", "uta batch"]);
 });
 
-test("a transaction cannot be cancelled once the writer has its commit, nor once that is proposed", () => {
+test("a transaction cannot be cancelled once its commit has reached the writer or has been proposed", () => {
   open("ana").step("commit");
   expect(requestOf("ana").cancel).toBeNull();
   engine.writer.proposal(1);
@@ -207,18 +207,21 @@ test("a transaction cannot be cancelled once the writer has its commit, nor once
 test.each([
   ["idle transaction", "not-applied", () => open("ana")],
   ["write", "unknown", () => write("ana")],
-])("writes that time out behind a long %s name it", (what, outcome, hold) => {
-  hold();
-  const late = [write("eva", 1_000), begin("ida", 1_000).answers];
-  clock.advance(1_100);
-  const id = requestOf("ana").id();
-  const message = expect.stringContaining(`${what} ${id} has held the writer for 1.`);
-  const error = { code: "DEADLINE_EXCEEDED", message, facts: { blockedBy: id } };
-  expect(late).toMatchObject([[{ ...error, outcome }], [{ ...error, outcome: "not-applied" }]]);
-  expect(JSON.stringify(late)).not.toContain("ana");
-});
+])(
+  "writes that time out behind a long-running %s identify it in their error",
+  (what, outcome, hold) => {
+    hold();
+    const late = [write("eva", 1_000), begin("ida", 1_000).answers];
+    clock.advance(1_100);
+    const id = requestOf("ana").id();
+    const message = expect.stringContaining(`${what} ${id} has held the writer for 1.`);
+    const error = { code: "DEADLINE_EXCEEDED", message, facts: { blockedBy: id } };
+    expect(late).toMatchObject([[{ ...error, outcome }], [{ ...error, outcome: "not-applied" }]]);
+    expect(JSON.stringify(late)).not.toContain("ana");
+  },
+);
 
-test("a write that timed out inside the writer is answered only once when it is applied later", () => {
+test("a write that times out in the writer and is applied later gets only one response", () => {
   write("ana");
   const answers = write("eva", 1_000);
   clock.advance(1_100);

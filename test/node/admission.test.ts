@@ -1,4 +1,4 @@
-/** Limits of pending reads, writes and bytes on a node. */
+/** Tests a node's limits on pending reads, writes and bytes. */
 
 import { expect, test } from "vitest";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
@@ -12,7 +12,7 @@ const limits = {
   requestBytes: 60,
 };
 
-test("a write above the limit is refused until another one has ended", () => {
+test("a write over the limit is rejected until another write finishes", () => {
   const admission = new AdmissionControl(limits);
   expect(admission.enterWrite(1)).toBeNull();
   expect(admission.enterWrite(1)).toBeNull();
@@ -33,7 +33,7 @@ test("reads and writes are limited separately", () => {
   expect(admission.enterRead(1)).toMatchObject({ facts: { limit: "pendingReads" } });
 });
 
-test("the bytes of reads and writes are limited separately, and so are those of one request", () => {
+test("pending bytes are limited separately for reads and for writes, and each request has its own size limit", () => {
   const admission = new AdmissionControl(limits);
   expect(admission.enterWrite(61)).toMatchObject({
     code: "LIMIT_EXCEEDED",
@@ -45,7 +45,7 @@ test("the bytes of reads and writes are limited separately, and so are those of 
   expect(admission.enterWrite(41)).toMatchObject({ facts: { limit: "pendingBytes" } });
 });
 
-test("a refusal can be predicted without counting the request, and is always the same object", () => {
+test("full() predicts a rejection without counting a request, and always returns the same error object", () => {
   const admission = new AdmissionControl(limits);
   expect(admission.full("write")).toBeNull();
   admission.enterWrite(1);
@@ -67,7 +67,7 @@ test("a refusal can be predicted without counting the request, and is always the
   expect(admission.full("write")).toMatchObject({ facts: { limit: "pendingBytes" } });
 });
 
-test("a user that fills a queue does not lock other users out, and the total stays bounded", () => {
+test("a user who fills a queue does not lock out other users, and the total stays bounded", () => {
   const admission = new AdmissionControl({ ...limits, pendingWrites: 8, pendingReads: 8 });
   for (let count = 0; count < 8; count += 1) {
     expect(admission.enterWrite(1, "greedy")).toBeNull();

@@ -1,4 +1,4 @@
-/** The clock that is read once per turn of the event loop. */
+/** Tests the clock that is read once per turn of the event loop. */
 
 import { expect, test } from "vitest";
 import { CachedClock } from "../../src/node/time/cached-clock.ts";

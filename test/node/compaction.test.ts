@@ -3,12 +3,12 @@ import { Compaction } from "../../src/node/snapshot/compaction.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
 import { FakeLog, silent } from "./fakes.ts";
 
-/** Entries of one byte each, from base + 1 to last. */
+/** A log of one-byte entries, from base + 1 to last. */
 class CountingLog extends FakeLog {
   base = 0;
   last = 0;
   readonly cuts: number[] = [];
-  /** Runs when the last cut is durable. */
+  /** Call this to report that the last compaction is durable. */
   durable: () => void = () => {};
 
   override firstIndex(): number {
@@ -48,7 +48,7 @@ function peer(changes: Partial<ProgressView>): ProgressView {
   };
 }
 
-test("entries that an archive needs are kept, up to its limit", () => {
+test("entries that an archive needs are retained, up to the archive's limit", () => {
   const log = new CountingLog();
   log.last = 1_000;
   let hold: { from: number; bytes: number } | null = { from: 300, bytes: 800 };
@@ -102,7 +102,7 @@ describe("the log's tail", () => {
     expect(log.cuts).toEqual([300]);
   });
 
-  it("the log is truncated only after it has grown by an eighth, one truncation at a time", () => {
+  it("the log is compacted only after it has grown by an eighth, and only one compaction runs at a time", () => {
     log.last = 1_000;
     compaction.checkpointed(1_000);
     compaction.run();
@@ -120,7 +120,7 @@ describe("the log's tail", () => {
     expect(log.cuts).toEqual([900, 1_100]);
   });
 
-  it("a leader keeps more of its log for followers that are behind, up to a limit", () => {
+  it("a leader retains more of its log for lagging followers, up to a limit", () => {
     log.last = 1_000;
     compaction.checkpointed(1_000);
     peers = [peer({ matchIndex: 1_000 }), peer({ matchIndex: 750 })];
@@ -134,7 +134,7 @@ describe("the log's tail", () => {
     expect(log.cuts).toEqual([750, 900]);
   });
 
-  it("a leader truncates nothing while a follower fetches a snapshot, up to a limit", () => {
+  it("a leader postpones compaction while a follower fetches a snapshot, up to a limit", () => {
     log.last = 300;
     compaction.checkpointed(300);
     peers = [peer({ state: "snapshot", pendingSnapshot: 290 })];
@@ -146,7 +146,7 @@ describe("the log's tail", () => {
     expect(log.cuts).toEqual([100]);
   });
 
-  it("a leader keeps no entries for an unreachable follower", () => {
+  it("a leader does not retain entries for an unreachable follower", () => {
     log.last = 1_000;
     compaction.checkpointed(1_000);
     peers = [peer({ matchIndex: 10, isReachable: false })];

@@ -1,4 +1,4 @@
-/** The daily content check on one node: taking a snapshot at one log index, and what follows from the digests. */
+/** Tests the daily content check on one node: taking a snapshot at a given log index and acting on the digests. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
@@ -81,7 +81,7 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
   });
 }
 
-/** Sweeps every minute until the next check begins. @returns the milliseconds that passed */
+/** Sweeps every minute until the next check begins, and returns the elapsed milliseconds. */
 function untilReading(): number {
   const before = reading;
   for (let ms = 60_000; ms <= 3 * DAY_MS; ms += 60_000) {
@@ -92,7 +92,7 @@ function untilReading(): number {
   throw new Error("no check within three days");
 }
 
-/** Ends the digest. The leader's checks begin at entry 11 in these tests, the followers' at entry 6. */
+/** Finishes the digest. In these tests, a leader's check begins at entry 11 and a follower's at entry 6. */
 function finish(all: string, content = `content ${all}`, index = role === "leader" ? 10 : 5): void {
   reading?.opened({ index, term: 1 });
   reading?.ended(null, { content, all, index });
@@ -107,7 +107,7 @@ describe("a leader", () => {
     role = "leader";
   });
 
-  it("a leader begins one content check a day, and holds back writes only until its snapshot is taken", () => {
+  it("a leader starts one content check a day and blocks writes only until its snapshot is taken", () => {
     untilReading();
     expect(events).toEqual([]);
     reading?.ready();
@@ -119,7 +119,7 @@ describe("a leader", () => {
     expect(untilReading()).toBe(DAY_MS);
   });
 
-  it("the hour of the content check depends on the cluster's id", () => {
+  it("the time of day of the content check depends on the cluster id", () => {
     const hourOf = (clusterId: string) => {
       begin([1, 2, 3], clusterId);
       untilReading();
@@ -128,7 +128,7 @@ describe("a leader", () => {
     expect(["00000000", "40000000", "f0000000"].map(hourOf)).toEqual([0, 6, 22]);
   });
 
-  it("a leader cancels a content check that holds back writes for too long, and retries an hour later", () => {
+  it("a leader cancels a content check that blocks writes for too long and retries an hour later", () => {
     untilReading();
     reading?.ready();
     transaction?.failed(failure("TRANSACTION_TIMEOUT", "too long"));
@@ -136,7 +136,7 @@ describe("a leader", () => {
     expect(untilReading()).toBe(HOUR_MS);
   });
 
-  it("a leader logs the content digest once when a majority has the same content", () => {
+  it("a leader logs the content digest exactly once after a majority has reported the same content", () => {
     untilReading();
     reading?.ready();
     transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
@@ -158,7 +158,7 @@ describe("a leader", () => {
 });
 
 describe("a follower", () => {
-  it("a follower applies the entries before a content check, then waits until its snapshot is taken", () => {
+  it("a follower applies the entries that precede a content check, then pauses until its snapshot is taken", () => {
     expect(check.admit([write(4), write(5), beginning(6), write(7)])).toBe(2);
     expect(reading).toBeNull();
     expect(check.admit([beginning(6), write(7)])).toBe(0);
@@ -170,7 +170,7 @@ describe("a follower", () => {
     expect(check.admit([beginning(6), write(7)])).toBe(2);
   });
 
-  it("a follower continues without a snapshot when that takes too long, or when it becomes leader", () => {
+  it("a follower resumes applying without a snapshot if the snapshot takes too long or the node becomes leader", () => {
     expect(check.admit([beginning(6)])).toBe(0);
     clock.advance(2_000);
     expect(events).toEqual(["cancelled", "applying continues"]);
@@ -181,7 +181,7 @@ describe("a follower", () => {
     expect(check.admit([beginning(7)])).toBe(1);
   });
 
-  it("a follower sends its content digest to the voters, repeatedly to those without an answer", () => {
+  it("a follower sends its content digest to all voters and resends it to any that have not responded", () => {
     check.admit([beginning(6)]);
     finish("same");
     const finding = { index: 6, term: 1, kind: "content", digest: 0, detail: "same", asks: true };
@@ -201,14 +201,14 @@ describe("a follower", () => {
     check.admit([beginning(6)]);
     receive(2, 6, "same");
     finish("damaged");
-    // An answer to an earlier check.
+    // This response belongs to an earlier check.
     receive(3, 2, "same");
     expect(events).not.toContain("differs at 6, take one of 2,3");
     receive(3, 6, "same");
     expect(events.at(-1)).toBe("differs at 6, take one of 2,3");
   });
 
-  it("a content check without a majority names no node to fetch a database from", () => {
+  it("a content check that has no majority does not name any node to restore from", () => {
     begin([1, 2]);
     check.admit([beginning(6)]);
     finish("one");
@@ -216,7 +216,7 @@ describe("a follower", () => {
     expect(events.at(-1)).toBe("differs at 6, take one of ");
   });
 
-  it("a digest for an earlier check is not used for a check that a new leader has reached since", () => {
+  it("a new leader does not use the digest from an earlier check for a later check", () => {
     check.admit([beginning(6)]);
     reading?.opened({ index: 5, term: 1 });
     role = "leader";
@@ -230,7 +230,7 @@ describe("a follower", () => {
   });
 
   it.each(["before", "after"])(
-    "a digest that ends %s the database is replaced is not compared afterwards",
+    "a digest that finishes %s the database is replaced is discarded",
     (when) => {
       begin([1, 2]);
       check.admit([beginning(6)]);
@@ -242,7 +242,7 @@ describe("a follower", () => {
     },
   );
 
-  it("a follower that becomes leader logs the content digest unless the log has it", () => {
+  it("a follower that becomes leader logs the content digest unless the log already contains it", () => {
     const confirmed = () => {
       check.admit([beginning(6)]);
       finish("same");
@@ -263,7 +263,7 @@ describe("a follower", () => {
   });
 });
 
-it("the digest of a damaged table is compared with the other nodes' and not logged", () => {
+it("a content digest is not logged if a table is corrupt", () => {
   begin([1]);
   check.admit([beginning(6)]);
   finish("damaged", "");

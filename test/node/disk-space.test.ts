@@ -13,7 +13,7 @@ import { Clock, FakeLog, FakeRaft, silent } from "./fakes.ts";
 const MIN = 1_000;
 const FILE_BYTES = 5_000;
 
-/** A disk whose free space a test sets. */
+/** A disk whose free space is set by the test. */
 class FakeDisk implements DataDisk {
   free = 10 * MIN;
   hasReserve = true;
@@ -41,7 +41,7 @@ class FakeDisk implements DataDisk {
   }
 }
 
-describe("a node with little space", () => {
+describe("a node that is low on disk space", () => {
   let clock: Clock;
   let disk: FakeDisk;
   let log: FakeLog;
@@ -94,7 +94,7 @@ describe("a node with little space", () => {
     low.start();
   });
 
-  /** @returns the codes of the problems after the next check */
+  /** Sets the free space and returns the codes of the problems reported after the next check. */
   function setFree(bytes: number): string[] {
     disk.free = bytes;
     clock.advance(500);
@@ -105,20 +105,20 @@ describe("a node with little space", () => {
     setFree(MIN - 1);
   }
 
-  it("a node with free disk space takes writes", () => {
+  it("a node with free disk space accepts writes", () => {
     expect(low.problems()).toEqual([]);
     expect(low.refusal()).toBeNull();
     expect(low.mayLead(2)).toBe(true);
     expect(raft.transfers).toEqual([]);
   });
 
-  it("the disk is reported as nearly full, then as full, and as free again with a margin", () => {
+  it("a disk is reported as low on space and then as full, and recovers only with some margin", () => {
     const [full, nearly] = [["DISK_FULL"], ["DISK_SPACE_LOW"]];
     const found = [1_500, 1_499, 1_125, 1_124, 1_249, 1_250, 1_500].map(setFree);
     expect(found).toEqual([[], nearly, nearly, full, full, nearly, []]);
   });
 
-  it("free pages inside the database count as space, unless nothing is left for the WAL", () => {
+  it("free pages in the database count as free space unless there is no room left for the WAL", () => {
     expect(setFree(900)).toEqual(["DISK_FULL"]);
     expect(low.refusal()).toBeNull();
     low.spaceUsed(FILE_BYTES - 600);
@@ -127,7 +127,7 @@ describe("a node with little space", () => {
     expect(setFree(0)).toEqual(["DISK_FULL"]);
   });
 
-  it("the writer's limit is the capacity of the best connected majority", () => {
+  it("the writer's size limit is the largest capacity that a connected majority has", () => {
     low.peerReported(2, { lowSpace: true, capacityBytes: 100 });
     expect(limit).toEqual(NO_SPACE_LIMIT);
     low.peerReported(3, { lowSpace: true, capacityBytes: 200 });
@@ -140,7 +140,7 @@ describe("a node with little space", () => {
     expect(limit).toEqual(NO_SPACE_LIMIT);
   });
 
-  it("a leader with a full disk hands over to the best follower with space, with pauses between attempts", () => {
+  it("a leader with a full disk hands over to the most up-to-date follower that has space, pausing between attempts", () => {
     low.peerReported(3, { lowSpace: true });
     fill();
     expect(raft.transfers).toEqual([2]);
@@ -168,7 +168,7 @@ describe("a node with little space", () => {
     expect(raft.transfers).toEqual([2]);
   });
 
-  it("a follower with a full disk does not campaign first, unless the other disks are full too", () => {
+  it("a follower with a full disk lets other nodes campaign first, unless their disks are full too", () => {
     role = "follower";
     fill();
     expect(low.mayLead(2)).toBe(false);
@@ -180,7 +180,7 @@ describe("a node with little space", () => {
     expect(low.mayLead(3)).toBe(false);
   });
 
-  it("a log without space for its next segment allows only deletions, and gets the reserve when it stalls", () => {
+  it("a log with no room for its next segment allows only deletions, and the reserve is released when the log stalls", () => {
     log.isFull = true;
     log.onSpace(true);
     expect(setFree(10 * MIN)).toEqual(["DISK_FULL"]);
@@ -196,7 +196,7 @@ describe("a node with little space", () => {
     expect([limit, disk.hasReserve]).toEqual([NO_SPACE_LIMIT, true]);
   });
 
-  it("a disk is reported while it does not complete writes", () => {
+  it("a disk is reported as stalled for as long as its writes do not complete", () => {
     isStalled = true;
     expect(setFree(10 * MIN)).toEqual(["DISK_STALLED"]);
     isStalled = false;
@@ -207,13 +207,13 @@ describe("a node with little space", () => {
     [[1], /lost, restore a backup/],
     [[1, 2], /lost, too few voters are left: run balsa recover/],
     [[1, 2, 3], /lost, start it with an empty one while a majority/],
-  ])("the fix for a lost directory with the voters %j keeps the data", (ids, fix) => {
+  ])("with voters %j, the suggested remedy for a lost directory preserves the data", (ids, fix) => {
     voters = ids;
     log.missingFile = "data/log";
     expect(low.problems()[0]?.fix).toMatch(fix);
   });
 
-  it("a writer that lacks space gets the reserve until it works again", () => {
+  it("the reserve is released while the writer is out of space and refilled once the writer recovers", () => {
     low.writerPaused(noSpace("SQLITE_FULL"));
     expect(setFree(10 * MIN)).toEqual(["DISK_FULL"]);
     expect(refused).toMatchObject([{ code: "NO_SPACE", outcome: "not-applied" }]);
@@ -223,7 +223,7 @@ describe("a node with little space", () => {
     expect([low.refusal(), low.unavailableReason, disk.hasReserve]).toEqual([null, null, true]);
   });
 
-  it("a leader whose writer cannot run refuses writes with the reason, and hands over", () => {
+  it("a leader whose writer cannot run rejects writes with the reason and hands over leadership", () => {
     const why = failure("UNAVAILABLE", "the writer process ended 2 times");
     low.writerPaused(why);
     expect(refused).toEqual([why]);
@@ -233,7 +233,7 @@ describe("a node with little space", () => {
     expect(raft.transfers).toEqual([3]);
   });
 
-  it("the disk is not checked after a stop", () => {
+  it("the disk is no longer checked after the node stops", () => {
     low.stop();
     const { measured } = disk;
     clock.advance(10_000);

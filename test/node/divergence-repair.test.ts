@@ -1,4 +1,4 @@
-/** How a node with different data is detected, repaired or halted. */
+/** Tests how a node with diverged data is detected and then repaired or halted. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
@@ -13,11 +13,11 @@ import { Clock, EMPTY_STATE, FakeLog, silent } from "./fakes.ts";
 const AT = { index: 5, term: 1 };
 const OTHERS = { expected: 1, found: 7, detail: "other effects" };
 
-describe("what voters found", () => {
+describe("counting the voters' findings", () => {
   const five = votersOnly([1, 2, 3, 4, 5]);
   const findingsOf = (...keys: string[]) => new Map(keys.map((key, at) => [at + 1, key] as const));
 
-  it("a finding needs a majority of all voters, not only of those that answered", () => {
+  it("a finding needs a majority of all voters, not just of the voters that responded", () => {
     expect(countVotes(five, findingsOf("a", "a"))).toEqual({ kind: "open" });
     expect(countVotes(five, findingsOf("a", "a", "b", "a"))).toEqual({
       kind: "majority",
@@ -25,7 +25,7 @@ describe("what voters found", () => {
     });
   });
 
-  it("a vote ends without a majority when no finding can win any more; unknown findings count for none", () => {
+  it("a vote ends without a majority once no finding can win, and unknown findings are not counted", () => {
     expect(countVotes(five, findingsOf("a", "a", "b", "b"))).toEqual({ kind: "open" });
     expect(countVotes(five, findingsOf("a", "a", "b", "b", "c"))).toEqual({ kind: "none" });
     expect(countVotes(five, findingsOf("unknown", "unknown", "unknown"))).toEqual({ kind: "none" });
@@ -109,7 +109,7 @@ describe("a node whose effects differ", () => {
 
   const diverge = () => repair.diverged({ index: AT.index, ...OTHERS });
 
-  it("a diverged node does not serve or lead, and repeatedly requests the findings of the other voters", () => {
+  it("a diverged node neither serves nor leads, and keeps polling the other voters for their findings", () => {
     diverge();
     expect(repair.isDiverged).toBe(true);
     expect(repair.mayLead).toBe(false);
@@ -124,7 +124,7 @@ describe("a node whose effects differ", () => {
     expect(sent).toHaveLength(4);
   });
 
-  it("a diverged node in the minority restores its database from the majority, and serves again", () => {
+  it("a diverged node in the minority restores its database from the majority and resumes serving", () => {
     diverge();
     respond(2, "agrees");
     expect(calls).not.toContain("restore from 2 at 5");
@@ -136,7 +136,7 @@ describe("a node whose effects differ", () => {
     expect(calls.at(-1)).toBe("may lead");
   });
 
-  it("a node with the majority's digest may lead, and logs that digest once", () => {
+  it("a node that has the majority's digest may lead, and logs that digest exactly once", () => {
     diverge();
     respond(3, "differs", 7);
     expect(repair.mayLead).toBe(true);
@@ -158,13 +158,13 @@ describe("a node whose effects differ", () => {
     expect(settled).toMatchObject([{ index: 5, digest: 7, at: 7 }]);
     expect(repair.isDiverged).toBe(false);
     expect(sent).toEqual([]);
-    // It now differs from the verdict itself, so that it requests the findings of the others.
+    // Now the node differs from the verdict itself, so it asks the other voters for their findings.
     diverge();
     expect(settled).toHaveLength(1);
     expect(sent).toHaveLength(2);
   });
 
-  it("a diverged node halts with instructions when no majority agrees, and when it is alone", () => {
+  it("a diverged node halts with instructions if there is no majority or if it is the only voter", () => {
     diverge();
     respond(2, "agrees");
     respond(3, "differs", 8);
@@ -176,7 +176,7 @@ describe("a node whose effects differ", () => {
     expect(calls.at(-1)).toMatch(/halt: .*no other voter.*balsa import/);
   });
 
-  it("a diverged node does not halt while its log grows, because a verdict may still arrive", () => {
+  it("a diverged node does not halt while its log is growing, because a verdict may still arrive", () => {
     diverge();
     respond(2, "agrees");
     respond(3, "differs", 8);
@@ -192,7 +192,7 @@ describe("a node whose effects differ", () => {
     expect(calls.at(-1)).toMatch(/halt: .*no majority/);
   });
 
-  it("a node halts when it diverges again after three restored databases within an hour", () => {
+  it("a node halts if it diverges again after being restored three times within an hour", () => {
     for (let time = 0; time < 4; time += 1) {
       repair.diverged({ index: 5 + time, ...OTHERS });
       for (const from of [2, 3]) {
@@ -206,7 +206,7 @@ describe("a node whose effects differ", () => {
     expect(calls.some((what) => /halt: .*replaced repeatedly/.test(what))).toBe(true);
   });
 
-  it("a node without a mismatch sends its finding, and counts as diverged if a majority found another effect", () => {
+  it("a node that saw no mismatch reports its finding, and counts as diverged if a majority found a different effect", () => {
     applied = 6;
     repair.received(2, { ...AT, kind: "differs", digest: 8, detail: "", asks: true });
     expect(sent).toMatchObject([{ to: 2, finding: { kind: "agrees", asks: false } }]);
@@ -218,7 +218,7 @@ describe("a node whose effects differ", () => {
     expect(calls).toContain("restore from 2,3 at 5");
   });
 
-  it("a node with a copied database confirms no earlier entry, and does not count as diverged for it", () => {
+  it("a node with a copied database neither confirms nor diverges on entries from before the copy", () => {
     applied = 6;
     repair.opened({ ...EMPTY_STATE, originIndex: 5 });
     repair.received(2, { ...AT, kind: "differs", digest: 8, detail: "", asks: true });
@@ -227,7 +227,7 @@ describe("a node whose effects differ", () => {
     expect(repair.isDiverged).toBe(false);
   });
 
-  it("a node with damaged content restores its database from the majority, and halts without a majority", () => {
+  it("a node with corrupt content restores its database from the majority, or halts if there is no majority", () => {
     repair.contentDiffers(AT, [2, 3]);
     expect(calls).toEqual([
       "may not lead",
@@ -244,7 +244,7 @@ describe("a node whose effects differ", () => {
     );
   });
 
-  it("a diverged node leads without serving while no healthy node can", () => {
+  it("a diverged node may lead, without serving, while no healthy node can lead", () => {
     diverge();
     status = { ...status, leader: 0 };
     repair.sweep();

@@ -1,4 +1,4 @@
-/** Leadership and upgrades while nodes run different engine versions. */
+/** Tests leadership and upgrades while nodes run different engine versions. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { EngineVersions } from "../../src/node/membership/engine-versions.ts";
@@ -68,14 +68,14 @@ describe("a node's engine version", () => {
     }
   }
 
-  it("a node with the cluster's engine version may lead, and any node before a version is set", () => {
+  it("a node may lead if it runs the cluster's engine version or if no version has been set yet", () => {
     make("a");
     expect([versions.mayLead(), eligible, versions.refusal()]).toEqual([true, true, null]);
     versions.applied("a");
     expect([versions.mayLead(), eligible, versions.refusal()]).toEqual([true, true, null]);
   });
 
-  it("a node with another engine version does not campaign while a node of the cluster's version leads", () => {
+  it("a node with a different engine version does not campaign while a node with the cluster's version leads", () => {
     make("b");
     hello(2, "a");
     hello(3, "a");
@@ -87,7 +87,7 @@ describe("a node's engine version", () => {
     expect([versions.runsClusterVersion(1), versions.runsClusterVersion(2)]).toEqual([false, true]);
   });
 
-  it("a node with another engine version campaigns after some time without a leader", () => {
+  it("a node with a different engine version campaigns after a period without a leader", () => {
     make("b");
     hello(2, "a");
     hello(3, "a");
@@ -102,7 +102,7 @@ describe("a node's engine version", () => {
     expect(eligible).toBe(false);
   });
 
-  it("a node may campaign at once when all voters run its engine version, also disconnected ones", () => {
+  it("a node may campaign immediately if all voters, including disconnected ones, run its engine version", () => {
     make("b");
     hello(2, "b");
     hello(3, "b");
@@ -111,7 +111,7 @@ describe("a node's engine version", () => {
     expect([versions.mayLead(), eligible]).toEqual([true, true]);
   });
 
-  it("a voter that reports no engine version does not count as one of the same version", () => {
+  it("a voter that reports no engine version does not count as running the same version", () => {
     make("b");
     hello(2, "b");
     hello(3, "");
@@ -119,7 +119,7 @@ describe("a node's engine version", () => {
     expect(versions.mayLead()).toBe(false);
   });
 
-  describe("the engine version of a leader", () => {
+  describe("a leader's engine version", () => {
     beforeEach(() => {
       role = "leader";
       leader = 1;
@@ -132,7 +132,7 @@ describe("a node's engine version", () => {
       expect(raised).toEqual([]);
       hello(3, "b");
       pass(1);
-      // No second proposal while the first is pending.
+      // There is no second proposal while the first one is pending.
       expect(raised.map(({ version }) => version)).toEqual(["a"]);
       raised[0]?.sink.done(new Uint8Array(0), 1);
       versions.applied("a");
@@ -140,7 +140,7 @@ describe("a node's engine version", () => {
       expect(raised).toHaveLength(1);
     });
 
-    it("a leader with another engine version hands over to each node of the cluster's version in turn", () => {
+    it("a leader with a different engine version tries handing over to each node with the cluster's version in turn", () => {
       make("b");
       hello(2, "a");
       hello(3, "a");
@@ -150,7 +150,7 @@ describe("a node's engine version", () => {
       expect(raised).toEqual([]);
     });
 
-    it("a new leader with another engine version first waits for its followers' answers", () => {
+    it("a new leader with a different engine version waits for its followers to respond before handing over", () => {
       make("b");
       hello(2, "a");
       hello(3, "a");
@@ -159,7 +159,7 @@ describe("a node's engine version", () => {
       expect(handed).toEqual([]);
     });
 
-    it("a leader raises the engine version at once when all voters run its own", () => {
+    it("a leader upgrades the engine version immediately if all voters run the leader's version", () => {
       make("b");
       hello(2, "b");
       hello(3, "b");
@@ -167,7 +167,7 @@ describe("a node's engine version", () => {
       expect(raised.map(({ version }) => version)).toEqual(["b"]);
     });
 
-    it("a leader with a majority of its version raises the engine version after a while if no other node can lead", () => {
+    it("if a majority runs the leader's version and no other node can lead, the leader upgrades after a delay", () => {
       make("b");
       hello(2, "b");
       hello(3, "a");
@@ -184,7 +184,7 @@ describe("a node's engine version", () => {
       expect(raised.map(({ version }) => version)).toEqual(["b"]);
     });
 
-    it("a leader with a majority of its version raises the engine version if no successor takes over for long", () => {
+    it("if a majority runs the leader's version and handovers keep failing, the leader eventually upgrades", () => {
       make("b");
       hello(2, "b");
       hello(3, "a");
@@ -195,7 +195,7 @@ describe("a node's engine version", () => {
       expect(raised).toHaveLength(1);
     });
 
-    it("a leader never raises the engine version without a majority", () => {
+    it("a leader never upgrades the engine version without a majority", () => {
       make("b");
       hello(2, "c");
       versions.applied("a");
@@ -203,7 +203,7 @@ describe("a node's engine version", () => {
       expect(raised).toEqual([]);
     });
 
-    it("a leader retries to raise the engine version after a failure", () => {
+    it("a leader retries a failed upgrade of the engine version", () => {
       make("b");
       hello(2, "b");
       hello(3, "b");
@@ -229,7 +229,7 @@ describe("a node's engine version", () => {
       return answer;
     }
 
-    it("an operator can raise the engine version when every voter runs it, or with a majority on request", () => {
+    it("an operator can upgrade to an engine version that every voter runs, or that a majority runs with --majority", () => {
       make("a");
       versions.applied("a");
       hello(2, "b");
@@ -246,7 +246,7 @@ describe("a node's engine version", () => {
       expect(upgrade("", true)).toMatch(/REFUSED voters run several versions/);
     });
 
-    it("an upgrade changes nothing when all voters run the cluster's engine version", () => {
+    it("an upgrade changes nothing if all voters already run the cluster's engine version", () => {
       make("a");
       versions.applied("a");
       hello(2, "a");

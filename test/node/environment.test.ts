@@ -5,7 +5,7 @@ import { realEnvironment } from "../../src/node/time/environment.ts";
 
 afterEach(() => void vi.useRealTimers());
 
-test("F7: setting the wall clock changes no deadline", () => {
+test("F7: changing the wall clock does not affect deadlines", () => {
   const before = realEnvironment.monotonicMs();
   vi.useFakeTimers({ toFake: ["Date"] });
   for (const wallMs of [0, 4_102_444_800_000]) {

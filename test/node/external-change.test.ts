@@ -1,4 +1,4 @@
-/** A database file that another program changed: at the start of its node, and while it runs. */
+/** Tests how a node handles a database file that another program has changed, both at startup and while running. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
@@ -72,14 +72,14 @@ describe("a node whose file was changed", () => {
 
   const last = () => calls.at(-1);
 
-  it("a node whose database file was changed does not serve or lead, also before Raft has started", () => {
+  it("a node whose database file was changed neither serves nor leads, even before Raft has started", () => {
     repair.opened({ ...EMPTY_STATE, changed: WHAT });
     expect([repair.isDiverged, repair.mayLead]).toEqual([true, false]);
     expect(calls).toEqual(["may not lead", "stop serving"]);
     expect(unavailable).toContain(WHAT);
   });
 
-  it("a node whose database file was changed confirms no entry's effects", () => {
+  it("a node whose database file was changed does not confirm the effects of any entry", () => {
     repair.externallyChanged(WHAT);
     repair.received(2, { index: 3, term: 1, kind: "differs", digest: 7, detail: "", asks: true });
     const nothing = { kind: "unknown", digest: 0, detail: CHANGED, asks: false };
@@ -127,7 +127,7 @@ describe("a node whose file was changed", () => {
     expect(calls.filter((what) => what.startsWith("restore"))).toHaveLength(2);
   });
 
-  it("a node halts with instructions when the database files of all voters were changed", () => {
+  it("a node halts with instructions if every voter's database file was changed", () => {
     repair.externallyChanged(WHAT);
     respond(2, "unknown", CHANGED);
     wait(5_000);
@@ -139,14 +139,14 @@ describe("a node whose file was changed", () => {
     expect(last()).toMatch(/halt: FILE_CHANGED: .*every other voter.*--accept-changed-file/);
   });
 
-  it("a single node whose database file was changed halts with instructions", () => {
+  it("a single-node cluster halts with instructions if its database file was changed", () => {
     begin([1]);
     repair.externallyChanged(WHAT);
     wait(100);
     expect(last()).toMatch(/halt: FILE_CHANGED: .*no other node.*--accept-changed-file/);
   });
 
-  it("a node halts when its database file is changed for the third time within an hour", () => {
+  it("a node halts if its database file is changed again after three restores within an hour", () => {
     for (let time = 0; time < 4; time += 1) {
       repair.externallyChanged(WHAT);
       respond(2, "agrees");
@@ -157,7 +157,7 @@ describe("a node whose file was changed", () => {
     expect(calls.some((what) => /halt: FILE_CHANGED: .*find the program/.test(what))).toBe(true);
   });
 
-  it("a node whose database file was changed leads without serving while no other node leads", () => {
+  it("a node whose database file was changed may lead, without serving, while no other node leads", () => {
     repair.externallyChanged(WHAT);
     status = { ...status, leader: 0 };
     wait(1_400);
@@ -170,7 +170,7 @@ describe("a node whose file was changed", () => {
   });
 });
 
-describe("a start with a changed file", () => {
+describe("starting with a changed file", () => {
   const state = { ...EMPTY_STATE, configuration: votersOnly([1, 2, 3]) };
   const changed: FileCheck = { kind: "changed", what: WHAT, state };
   const nothing = { kind: "changed", what: WHAT, state: null } as const;
@@ -197,13 +197,13 @@ describe("a start with a changed file", () => {
     return checkFileAtStart({ id: 1, identity, logger: silent, engine, holds }, isAccepted);
   }
 
-  it("a start with a changed file continues if the database or the directory names other voters", async () => {
+  it("a node starts with a changed file if its database or its data directory lists other voters", async () => {
     await start(changed, false);
     await start(nothing, false);
     expect(accepted).toBe(0);
   });
 
-  it("a start with a changed file fails without other voters, and before a cluster is formed", async () => {
+  it("a node fails to start with a changed file if it has no other voters or has not formed a cluster yet", async () => {
     const alone = {
       kind: "changed",
       what: WHAT,
@@ -217,7 +217,7 @@ describe("a start with a changed file", () => {
     await expect(start(changed, false, { identity: blank })).rejects.toMatchObject(refusal);
   });
 
-  it("a changed file is accepted on request if it is undamaged and matches the log", async () => {
+  it("a changed file is accepted on request if it is intact and matches the log", async () => {
     await start(changed, true);
     expect(accepted).toBe(1);
     const torn = async () => Promise.reject(new Error("the database is damaged"));
@@ -230,7 +230,7 @@ describe("a start with a changed file", () => {
     expect(accepted).toBe(0);
   });
 
-  it("an unchanged file is not inspected, although the operator accepts changes", async () => {
+  it("an unchanged file is not inspected even if the operator has chosen to accept changes", async () => {
     const looks: readonly FileCheck[] = [
       { kind: "intact" },
       { kind: "unsealed" },
@@ -243,7 +243,7 @@ describe("a start with a changed file", () => {
   });
 });
 
-describe("the writer's driver", () => {
+describe("the writer driver", () => {
   let clock: Clock;
   let log: FakeLog;
   let engine: FakeEngine;
@@ -258,7 +258,7 @@ describe("the writer's driver", () => {
     );
   });
 
-  it("the writer driver applies nothing to a changed file, at its start and later", () => {
+  it("the writer driver applies nothing to a changed file, whether the change is found at startup or later", () => {
     driver.start(() => {});
     engine.writer.events.ready({ ...EMPTY_STATE, changed: "somebody wrote to it" });
     log.terms.push(1, 1);
@@ -276,7 +276,7 @@ describe("the writer's driver", () => {
     expect(engine.writer.applies).toHaveLength(1);
   });
 
-  it("a leader whose database file was changed neither executes nor commits", () => {
+  it("a leader whose database file was changed neither executes nor commits writes", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(2);

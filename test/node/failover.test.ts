@@ -4,7 +4,7 @@ import type { RaftStatus } from "../../src/raft/effect.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
 import { Clock } from "./fakes.ts";
 
-describe("a leader's death", () => {
+describe("failover after the leader dies", () => {
   let clock: Clock;
   let status: RaftStatus;
   let campaigns: number[];
@@ -45,7 +45,7 @@ describe("a leader's death", () => {
     });
   }
 
-  it("a broken connection to the leader starts a campaign far below the election timeout", () => {
+  it("a follower that loses its connection to the leader campaigns well before the election timeout", () => {
     failover.disconnected(1);
     expect(status.leader).toBe(0);
     clock.advance(100);
@@ -78,7 +78,7 @@ describe("a leader's death", () => {
     expect(campaigns).toEqual([]);
   });
 
-  it("a refused pre-vote is repeated while the dead leader's address refuses connections", () => {
+  it("a rejected pre-vote is retried while the dead leader's address refuses connections", () => {
     failover.disconnected(1);
     clock.advance(100);
     failover.refused(1);
@@ -88,7 +88,7 @@ describe("a leader's death", () => {
     expect(campaigns).toHaveLength(2);
   });
 
-  it("a pre-vote without an answer is repeated while the leader's address refuses connections", () => {
+  it("an unanswered pre-vote is retried while the leader's address refuses connections", () => {
     failover.disconnected(1);
     clock.advance(100);
     status = { ...status, role: "preCandidate" };
@@ -112,7 +112,7 @@ describe("a leader's death", () => {
     expect(campaigns).toHaveLength(1);
   });
 
-  it("a node that may not lead does not campaign", () => {
+  it("a node that is not allowed to lead does not campaign", () => {
     mayLead = false;
     failover.disconnected(1);
     clock.advance(1_000);

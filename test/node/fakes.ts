@@ -1,4 +1,4 @@
-/** Fakes of a node's ports. The test decides when they answer. */
+/** Fake implementations of a node's ports. The test decides when they respond. */
 
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import type { Failure } from "../../src/model/errors.ts";
@@ -37,7 +37,7 @@ export class Clock {
   readonly scheduler = new Scheduler();
   readonly environment: Environment = new SimEnvironment(this.scheduler, new Prng(1, "test"));
 
-  /** Runs everything that is due within `ms` from now. */
+  /** Runs everything that is due within the next `ms` milliseconds. */
   advance(ms: number): void {
     const until = this.scheduler.nowMs + ms;
     for (let steps = 0; this.scheduler.step(until); steps += 1) {
@@ -110,7 +110,7 @@ export class FakeWriter implements Writer {
     this.events.ready({ ...EMPTY_STATE, appliedIndex, appliedTerm });
   }
 
-  /** Answers the oldest job that has no answer yet. */
+  /** Reports the outcome of the job at index `at`. */
   answer(outcome: ExecuteOutcome, at = 0): void {
     const job = this.jobs[at];
     if (job === undefined) throw new Error("no such job");
@@ -153,7 +153,7 @@ export class FakeEngine implements Engine {
   }
 }
 
-/** Terms by index; payloads are the index. */
+/** A log that stores only terms. Each entry's payload is its index. */
 export class FakeLog implements Log {
   readonly identity = {
     nodeId: 1,
@@ -242,12 +242,12 @@ export function request(deadlineAtMs = 1_000_000, action: WriteAction = BATCH): 
   return created;
 }
 
-/** What a test of the driver can replace. */
+/** The parts of the driver's environment that a test can replace. */
 type DriverFakes = WriterDriverEvents &
   Pick<Proposals, "propose" | "respond"> &
   Pick<WriterDriverParts, "isLowOnSpace" | "idOf"> & { timeMs(): number };
 
-/** A driver of the fake writer. Events without a fake are ignored; proposals are appended to the log, in term 2. */
+/** Creates a driver for the fake writer. It ignores events that have no fake, and appends proposals to the log in term 2. */
 export function makeDriver(
   parts: { readonly engine: FakeEngine; readonly log: FakeLog; readonly clock: Clock },
   fakes: Partial<DriverFakes>,
@@ -289,7 +289,7 @@ export function makeDriver(
   });
 }
 
-/** A Raft core whose status and progress the test sets. `steps` has the inputs that it received. */
+/** A Raft core whose status and progress are set by the test. `steps` records the inputs that it has received. */
 export class FakeRaft {
   readonly steps: Input[] = [];
   readonly #status: () => Partial<RaftStatus>;
@@ -310,7 +310,7 @@ export class FakeRaft {
     this.steps.push(input);
   }
 
-  /** Nodes to which the leadership was to be handed. */
+  /** The targets of all requested leadership transfers. */
   get transfers(): number[] {
     return this.steps.flatMap((step) => (step.kind === "transferLeadership" ? [step.to] : []));
   }

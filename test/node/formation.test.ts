@@ -40,7 +40,7 @@ describe("forming a cluster", () => {
     };
   }
 
-  /** Starts or restarts a node with what it has on disk. */
+  /** Starts or restarts a node with the given stored identity. */
   function start(id: NodeId, identity: Identity, members: readonly NodeId[] = MEMBERS): Peer {
     const peer = { identity, formed: 0, unavailable: "", distrusted: "", up: true } as Peer;
     const later = (to: NodeId, run: (target: Formation) => void) => {
@@ -108,7 +108,7 @@ describe("forming a cluster", () => {
   const phases = () => MEMBERS.map((id) => peers.get(id)?.identity.phase);
   const clusterIds = () => new Set(MEMBERS.map((id) => peers.get(id)?.identity.clusterId));
 
-  it("three blank nodes agree on one cluster id, and each starts once", () => {
+  it("three blank nodes agree on one cluster id, and each node starts exactly once", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     expect(phases()).toEqual(["formed", "formed", "formed"]);
@@ -117,7 +117,7 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([1, 1, 1]);
   });
 
-  it("a second process with the id of a running node reports that and what to do", () => {
+  it("a second process with the id of a running node reports the conflict and a remedy", () => {
     const peer = start(2, blank(2));
     peer.formation.taken({ address: "n2:1", incarnation: "another" });
     clock.advance(1_000);
@@ -127,14 +127,14 @@ describe("forming a cluster", () => {
     expect(peer.distrusted).toBe("");
   });
 
-  it("a process on a copy of a running node's directory marks its log as unusable", () => {
+  it("a process started on a copy of a running node's directory marks its log as unusable", () => {
     const identity = { ...blank(2), phase: "formed", clusterId: "c", members: MEMBERS } as const;
     const peer = start(2, identity);
     peer.formation.taken({ address: "n2:1", incarnation: "2" });
     expect(peer.distrusted).toMatch(/node 2 is already running at n2:1.*copy of its directory/);
   });
 
-  it("a node that becomes formed sends its new phase to all connected peers", () => {
+  it("a node announces its new phase to all connected peers once it is formed", () => {
     const notified = new Set<string>();
     drop = (kind, from, to) => {
       if (kind === "result" && peers.get(from)?.identity.phase === "formed")
@@ -146,7 +146,7 @@ describe("forming a cluster", () => {
     expect([...notified].sort()).toEqual(["1>2", "1>3", "2>1", "2>3", "3>1", "3>2"]);
   });
 
-  it("blank nodes form no cluster if one of them has met a formed one", () => {
+  it("blank nodes do not form a cluster if one of them has seen a node of an existing cluster", () => {
     for (const [id, met] of [
       [1, false],
       [2, false],
@@ -167,7 +167,7 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([0, 0, 0]);
   });
 
-  it("a cluster is not formed before every listed peer is connected", () => {
+  it("a cluster does not form until every listed peer is connected", () => {
     start(1, blank(1));
     start(2, blank(2));
     clock.advance(5_000);
@@ -178,7 +178,7 @@ describe("forming a cluster", () => {
   });
 
   it("no node votes before every listed peer has stored the cluster's id", () => {
-    // The responses of node 3 are lost, so that no node knows whether it has stored the id.
+    // Node 3's responses are lost, so no other node can tell whether it has stored the id.
     drop = (kind, from) => kind === "result" && from === 3;
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(5_000);
@@ -189,7 +189,7 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([1, 1, 1]);
   });
 
-  it("a single node forms by itself", () => {
+  it("a single node forms a cluster on its own", () => {
     peers.clear();
     const alone = start(7, blank(7), [7]);
     clock.advance(100);
@@ -197,7 +197,7 @@ describe("forming a cluster", () => {
     expect(alone.formed).toBe(1);
   });
 
-  it("a cluster is formed although messages are lost", () => {
+  it("a cluster forms even if messages are lost", () => {
     let lost = 0;
     drop = () => {
       lost += 1;
@@ -208,7 +208,7 @@ describe("forming a cluster", () => {
     expect(phases()).toEqual(["formed", "formed", "formed"]);
   });
 
-  it("a crash at any moment of the formation still leads to one cluster", () => {
+  it("exactly one cluster forms even if a node crashes at any point during formation", () => {
     for (let crashAtMs = 0; crashAtMs < 14; crashAtMs += 1) {
       for (const victim of MEMBERS) {
         peers = new Map();
@@ -230,7 +230,7 @@ describe("forming a cluster", () => {
     }
   });
 
-  it("D7: a node whose directory was emptied does not take part and says why", () => {
+  it("D7: a node whose directory was wiped does not participate, and reports why", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     const before = peers.get(1)?.identity.clusterId;
@@ -243,7 +243,7 @@ describe("forming a cluster", () => {
     expect(wiped.unavailable).toContain(before);
   });
 
-  it("a node with an empty directory gives the same reason after the hello of each formed peer", () => {
+  it("a node with an empty directory reports the same reason after each formed peer's hello", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(3);
@@ -256,7 +256,7 @@ describe("forming a cluster", () => {
     expect(reasons[1]).toBe(reasons[0]);
   });
 
-  it("D7: a proposer whose directory was emptied does not take part and says why", () => {
+  it("D7: a proposer whose directory was wiped stays blank", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(1);
@@ -266,7 +266,7 @@ describe("forming a cluster", () => {
     expect(clusterIds().size).toBe(2);
   });
 
-  it("A12: an admission holds for one incarnation, and names the entry from which it votes", () => {
+  it("A12: an admission is valid for only one incarnation and names the entry from which the node may vote", () => {
     const peer = start(3, { ...blank(3), incarnation: "second life" });
     const request = { clusterId: "c".repeat(32), phase: "formed" as const, members: [1, 2, 3] };
     const admit = (incarnation: string) => {
@@ -281,8 +281,8 @@ describe("forming a cluster", () => {
     expect(peer.formed).toBe(1);
   });
 
-  it("A12: a node whose log was set aside forms no other cluster", () => {
-    // Its peers have lost all data. The three must not form an empty cluster.
+  it("A12: a node whose log was set aside does not form a new cluster", () => {
+    // Node 3's peers have lost all their data. The three nodes must not form an empty cluster.
     start(3, { ...blank(3), clusterId: "d".repeat(32), phase: "lost" });
     for (const id of [1, 2]) start(id, blank(id));
     clock.advance(5_000);
@@ -290,7 +290,7 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([0, 0, 0]);
   });
 
-  it("a formed node reports a peer of another cluster", () => {
+  it("a formed node reports a peer that belongs to another cluster", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(2);
@@ -306,7 +306,7 @@ describe("forming a cluster", () => {
     expect(start(2, foreign).unavailable).toContain("WRONG_CLUSTER");
   });
 
-  it("a node with a known leader keeps serving when a node of another cluster connects", () => {
+  it("a node with a known leader keeps serving when a node from another cluster connects", () => {
     const first = start(1, { ...blank(1), clusterId: "a".repeat(32), phase: "formed" });
     const stranger = { ...blank(2), clusterId: "f".repeat(32), phase: "formed" } as const;
     start(2, stranger);
@@ -335,7 +335,7 @@ describe("forming a cluster", () => {
       ["cd".repeat(32), /the file with SHA-256 (cd)+.*the file with SHA-256 (ab)+/],
       ["", /starts from an empty database, but this node from the file with SHA-256 (ab)+/],
     ])(
-      "no cluster forms if one founder's database file is %j, and the message shows both",
+      "no cluster forms if one founder's database hash is %j, and the error shows both databases",
       (other, message) => {
         const first = start(1, seeded(1));
         start(2, seeded(2));
@@ -344,7 +344,7 @@ describe("forming a cluster", () => {
         expect(phases()).toEqual(["blank", "blank", "blank"]);
         expect(first.unavailable).toMatch(message);
         expect(odd.unavailable).toMatch(/all founders or none were prepared by balsa import/);
-        // Also when a node proposes it.
+        // The node stays blank even if a peer proposes a cluster.
         const request = { clusterId: "c".repeat(32), phase: "forming", members: MEMBERS } as const;
         odd.formation.form(1, request);
         clock.advance(1_000);
@@ -352,7 +352,7 @@ describe("forming a cluster", () => {
       },
     );
 
-    it("a node prepared with a database file cannot join a formed cluster", () => {
+    it("a node prepared with a database file cannot join an existing cluster", () => {
       for (const id of MEMBERS) start(id, blank(id));
       clock.advance(3_000);
       stop(3);
@@ -366,7 +366,7 @@ describe("forming a cluster", () => {
     });
   });
 
-  it("nodes with different member lists form no cluster, and the message shows both lists", () => {
+  it("nodes with different member lists do not form a cluster, and the error shows both lists", () => {
     start(1, blank(1));
     start(2, blank(2));
     const odd = start(3, blank(3), [1, 2, 3, 4]);

@@ -1,4 +1,4 @@
-/** How a leader hands over before it stops: order, successor and time limits. */
+/** Tests how a leader hands over before it stops: the order of the steps, the choice of successor, and the timeouts. */
 
 import { beforeEach, describe, expect, test } from "vitest";
 import { failure } from "../../src/model/errors.ts";
@@ -62,7 +62,7 @@ describe("handing over", () => {
     clock.advance(1);
   };
 
-  test("D12: a leader commits all executed writes before it hands over to the best follower", () => {
+  test("D12: a leader commits all executed writes before it hands over to the most up-to-date follower", () => {
     clock.advance(10);
     expect(calls).toEqual([]);
     for (const done of drained) done();
@@ -71,7 +71,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["transfer to 3", "refuse: 3 leads", "done"]);
   });
 
-  test("requests wait between two leaders, and are refused when the next one is known", () => {
+  test("requests wait while there is no leader and are rejected once the next leader is known", () => {
     for (const done of drained) done();
     expect(handover.isUndecided).toBe(false);
     follow(NO_NODE);
@@ -82,7 +82,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["transfer to 3", "refuse: 2 leads", "done"]);
   });
 
-  test("waiting requests are refused after a timeout if no leader becomes known", () => {
+  test("waiting requests are rejected after a timeout if no new leader emerges", () => {
     for (const done of drained) done();
     follow(NO_NODE);
     clock.advance(5_000);
@@ -102,7 +102,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["transfer to 2"]);
   });
 
-  test("a follower with free disk space is preferred as successor, but a full one is better than none", () => {
+  test("a follower with free disk space is the preferred successor, but one with a full disk is used as a fallback", () => {
     full = [3];
     for (const done of drained) done();
     expect(calls).toEqual(["transfer to 2"]);
@@ -112,7 +112,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["transfer to 3"]);
   });
 
-  test("the leadership is never handed to a node that cannot lead", () => {
+  test("leadership is never transferred to a node that cannot lead", () => {
     others = [3];
     full = [2];
     for (const done of drained) done();
@@ -124,14 +124,14 @@ describe("handing over", () => {
     expect(calls).toEqual(["done"]);
   });
 
-  test("a handover ends when no follower can take over after the writes are committed", () => {
+  test("a handover ends if no follower can take over once the writes are committed", () => {
     progress = [peer(1, 9), peer(2, 9, false), peer(3, 8, false), peer(4, 9)];
     for (const done of drained) done();
     clock.advance(1);
     expect(calls).toEqual(["done"]);
   });
 
-  test("a transfer on request does not wait for a statement that keeps running", () => {
+  test("a requested transfer does not wait for a long-running statement", () => {
     clock.advance(1_000);
     calls.length = 0;
     handover.to(2, 10_000, (end) => calls.push(end));
@@ -140,7 +140,7 @@ describe("handing over", () => {
     expect(calls).not.toContain("late");
   });
 
-  test("a handover ends after a timeout when no follower takes over", () => {
+  test("a handover times out if no follower takes over", () => {
     clock.advance(5_000);
     expect(calls).toEqual(["done"]);
     follow(3);
@@ -148,7 +148,7 @@ describe("handing over", () => {
   });
 });
 
-test("a named successor takes over although the core has just reset which peers are reachable", () => {
+test("leadership is transferred to a named successor even if the Raft core has just reset peer reachability", () => {
   const clock = new Clock();
   const calls: string[] = [];
   const configuration = votersOnly([1, 2, 3]);
@@ -176,7 +176,7 @@ test("a named successor takes over although the core has just reset which peers 
   expect(calls).toEqual(["transfer to 2"]);
 });
 
-test("a follower has nothing to hand over", () => {
+test("a handover on a follower completes immediately", () => {
   const clock = new Clock();
   const calls: string[] = [];
   const configuration = votersOnly([1, 2, 3]);

@@ -1,4 +1,4 @@
-/** Log time: the leader's clock, limited by the clocks of a majority. */
+/** Log time is the leader's clock, bounded by the clocks of a majority. */
 
 import { describe, expect, test } from "vitest";
 import { CLOCK_TOLERANCE_MS, LogClock } from "../../src/node/time/log-clock.ts";
@@ -9,7 +9,7 @@ import { FakeRaft, silent } from "./fakes.ts";
 const HOUR_MS = 3_600_000;
 const START_MS = Date.UTC(2026, 0, 1);
 
-/** Node 1 leads. `ownOffMs` is the error of its clock, `peers` reports other clocks, and `pass` advances true time. */
+/** Node 1 is the leader. `ownOffMs` is its clock offset, `peers` reports the other clocks, and `pass` advances true time. */
 class Bench {
   nowMs = 5_000;
   ownOffMs = 0;
@@ -29,7 +29,7 @@ class Bench {
     return START_MS + this.nowMs;
   }
 
-  /** Reports the clocks of nodes 2, 3 and so on, by their errors. */
+  /** Reports the clocks of nodes 2, 3 and so on, given their offsets from true time. */
   peers(...offMs: readonly number[]): this {
     for (const [at, off] of offMs.entries()) {
       this.clock.peerReported(at + 2, this.trueMs + off, this.nowMs);
@@ -42,7 +42,7 @@ class Bench {
     return this;
   }
 
-  /** Log time minus true time, after a comparison of the clocks. */
+  /** Lets the node compare the clocks, then returns log time minus true time. */
   off(): number {
     this.pass(100);
     return this.clock.timeMs(this.nowMs) - this.trueMs;
@@ -52,7 +52,7 @@ class Bench {
 const three = () => new Bench(votersOnly([1, 2, 3]));
 
 describe("log time", () => {
-  test("log time is the leader's own clock while that is near the majority's", () => {
+  test("log time equals the leader's clock while that clock is close to the majority's", () => {
     const bench = three().peers(-40, 15);
     for (const ownOffMs of [0, 300, -300, CLOCK_TOLERANCE_MS - 50]) {
       bench.ownOffMs = ownOffMs;
@@ -61,7 +61,7 @@ describe("log time", () => {
     expect(bench.warnings).toEqual([]);
   });
 
-  test("log time does not follow a leap of the leader's clock, and does not stop when that falls behind", () => {
+  test("log time stays close to the majority's clocks when the leader's clock jumps forward or backward", () => {
     const bench = three().peers(-40, 15);
     expect(bench.off()).toBe(0);
     bench.ownOffMs = HOUR_MS;
@@ -73,7 +73,7 @@ describe("log time", () => {
     expect(bench.off()).toBe(0);
   });
 
-  test("log time does not leap between two comparisons of the clocks", () => {
+  test("log time does not jump between two clock comparisons", () => {
     const bench = three().peers(0, 0);
     expect(bench.off()).toBe(0);
     bench.ownOffMs = HOUR_MS;
@@ -81,11 +81,11 @@ describe("log time", () => {
     expect(bench.clock.timeMs(bench.nowMs) - bench.trueMs).toBe(CLOCK_TOLERANCE_MS);
   });
 
-  test("a single peer's wrong clock does not change log time", () => {
+  test("a wrong clock on a single peer does not affect log time", () => {
     for (const wrong of [HOUR_MS, -HOUR_MS]) expect(three().peers(wrong, 0).off()).toBe(0);
   });
 
-  test("the last reported clock of a disconnected peer still counts", () => {
+  test("a disconnected peer's last reported clock still counts", () => {
     const bench = three()
       .peers(0, 0)
       .pass(2 * HOUR_MS);
@@ -94,13 +94,13 @@ describe("log time", () => {
     expect(bench.off()).toBe(CLOCK_TOLERANCE_MS);
   });
 
-  test("log time follows when a majority's clocks are corrected", () => {
+  test("log time follows the majority when its clocks are corrected", () => {
     const bench = three().peers(-HOUR_MS, -HOUR_MS);
     expect(bench.off()).toBe(-HOUR_MS + CLOCK_TOLERANCE_MS);
     expect(bench.peers(0, 0).off()).toBe(0);
   });
 
-  test("log time of two voters follows the slower clock, and that of one its own", () => {
+  test("log time follows the slower clock with two voters, and the node's own clock with one voter", () => {
     const two = new Bench(votersOnly([1, 2])).peers(0);
     two.ownOffMs = HOUR_MS;
     expect(two.off()).toBe(CLOCK_TOLERANCE_MS);
@@ -109,7 +109,7 @@ describe("log time", () => {
     expect(one.off()).toBe(HOUR_MS);
   });
 
-  test("log time depends on voters only, and on both majorities of a joint configuration", () => {
+  test("log time depends only on voters, and on both majorities of a joint configuration", () => {
     const learners = new Bench({ ...votersOnly([1, 2, 3]), learners: [4, 5] });
     expect(learners.peers(0, 0, HOUR_MS, HOUR_MS).off()).toBe(0);
     const joint = new Bench({ ...votersOnly([1, 4, 5]), outgoing: [1, 2, 3] });
@@ -121,7 +121,7 @@ describe("log time", () => {
     expect(gone.off()).toBe(CLOCK_TOLERANCE_MS);
   });
 
-  test("log time is the leader's own clock until a majority has reported its clocks", () => {
+  test("log time equals the leader's clock until a majority of the voters have reported their clocks", () => {
     const bench = new Bench(votersOnly([1, 2, 3, 4, 5])).peers(0);
     bench.ownOffMs = HOUR_MS;
     expect(bench.off()).toBe(HOUR_MS);
@@ -130,7 +130,7 @@ describe("log time", () => {
     expect(bench.peers(0, 0).off()).toBe(CLOCK_TOLERANCE_MS);
   });
 
-  test("log time is a whole number", () => {
+  test("log time is always an integer", () => {
     const bench = three().peers(0.4, 0.4);
     bench.ownOffMs = HOUR_MS;
     bench.pass(0.3);
@@ -141,7 +141,7 @@ describe("log time", () => {
 describe("clock skew", () => {
   const messages = ({ clock, nowMs }: Bench) => clock.problems(nowMs).map(({ message }) => message);
 
-  test("the leader names the node whose clock differs, also if it is its own", () => {
+  test("the leader reports the node whose clock is skewed, even if that node is the leader itself", () => {
     const bench = new Bench(votersOnly([1, 2, 3])).peers(0, -5_000);
     expect(messages(bench)).toEqual([
       "the clock of node 3 is 5.0 s behind the other nodes' clocks",
@@ -150,7 +150,7 @@ describe("clock skew", () => {
     expect(messages(bench.peers(0, 0))).toEqual([expect.stringMatching(/node 1 is 9.0 s ahead/)]);
   });
 
-  test("a slow message is not reported as a wrong clock, but four seconds of them are", () => {
+  test("one delayed message is not reported as clock skew, but four seconds of delayed messages are", () => {
     const bench = new Bench(votersOnly([1, 2, 3])).peers(0, 0);
     expect(messages(bench.pass(3_000).peers(0, -3_000))).toEqual([]);
     expect(messages(bench.pass(2_000).peers(0, -3_000))).toHaveLength(1);

@@ -1,4 +1,4 @@
-/** Members as the leader manages them: readmission, votes, requested changes and refusals. */
+/** Tests how the leader manages members: readmission, promotion, requested changes and rejections. */
 
 import { beforeEach, describe, expect, test } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
@@ -29,7 +29,7 @@ let progress: ProgressView[];
 let proposed: { change: ConfigurationChange; expected: number }[];
 let answer: ProposalResult["kind"] | "changePending";
 let forms: { to: number; request: FormRequest }[];
-/** The removed nodes that were notified, and since which entry they are no members. */
+/** The removed nodes that were notified, each with the index of the entry that removed it. */
 let dismissed: [to: number, removedAt: number][];
 let configured: Configuration[];
 let unavailable: string;
@@ -117,7 +117,7 @@ function sendHello(id: number, phase: Phase, given: Partial<PeerHello> = {}): vo
   peers.hello({ ...hello, ...given });
 }
 
-/** A new directory replaces the one with this id, which no longer answers. */
+/** Replaces the node's data directory with a new one. The old process stops responding. */
 function replace(id: number, phase: Phase, given: Partial<PeerHello> = {}): void {
   sendHello(id, phase, given);
   progress = [learner(id, { isLearner: false, isActive: false })];
@@ -125,7 +125,7 @@ function replace(id: number, phase: Phase, given: Partial<PeerHello> = {}): void
   clock.advance(SILENT_MS);
 }
 
-/** The last proposal is committed. */
+/** Commits the last proposal. */
 function commit(): void {
   const change = proposed.at(-1)?.change;
   if (change === undefined) throw new Error("nothing was proposed");
@@ -163,7 +163,7 @@ const record = (changes: Partial<MemberRecord> = {}) => ({
   ...changes,
 });
 
-test("A12: a leader notifies replaced and removed nodes, also if they connected before it led", () => {
+test("A12: a leader notifies replaced and removed nodes, even if they connected before it became leader", () => {
   status = { ...status, role: "follower", leader: 2 };
   sendHello(4, "formed");
   const records = [{ id: 3, ...record() }];
@@ -185,7 +185,7 @@ test("A12: a leader notifies replaced and removed nodes, also if they connected 
 });
 
 describe("a member that lost its disk", () => {
-  test("A12: a member that lost its disk becomes a learner, is admitted, and gets its vote back", () => {
+  test("A12: a member that lost its disk becomes a learner, is readmitted, and regains its vote", () => {
     replace(3, "blank", { incarnation: "new disk" });
     membership.sweep();
     expect(proposed).toHaveLength(1);
@@ -220,7 +220,7 @@ describe("a member that lost its disk", () => {
     expect(status.configuration.voters).toEqual([1, 2, 3]);
   });
 
-  test("A12: an admission is repeated until the node takes part", () => {
+  test("A12: an admission is resent until the node participates", () => {
     replace(3, "blank", { incarnation: "new disk" });
     membership.sweep();
     commit();
@@ -252,7 +252,7 @@ describe("a member that lost its disk", () => {
     expect(steps()).toMatchObject([{ kind: "addLearner", id: 3 }]);
   });
 
-  test("A12: a founder whose hello came before the formation does not count as one that lost its disk", () => {
+  test("A12: a founder whose hello arrived before formation is not mistaken for a node that lost its disk", () => {
     replace(3, "blank", { incarnation: "disk of 3" });
     peers.takesPart(3, "disk of 3", CLUSTER);
     membership.sweep();
@@ -273,7 +273,7 @@ describe("a member that lost its disk", () => {
     expect(proposed).toHaveLength(1);
   });
 
-  test("a member that answers keeps its place although another process uses its id", () => {
+  test("a responsive member keeps its place even if another process uses its id", () => {
     sendHello(3, "blank", { incarnation: "another disk" });
     const silentOne = learner(2, { isActive: false });
     for (let at = 0; at < 40; at += 1) {
@@ -282,7 +282,7 @@ describe("a member that lost its disk", () => {
       clock.advance(100);
     }
     expect(proposed).toEqual([]);
-    // It counts as disconnected although a process with its id is connected.
+    // The silent member counts as disconnected even though a process with its id is connected.
     expect(peers.isConnected(2)).toBe(false);
   });
 
@@ -305,7 +305,7 @@ describe("a member that lost its disk", () => {
   });
 });
 
-describe("a change that an operator asks for", () => {
+describe("a change requested by an operator", () => {
   let outcome: number | Failure | null;
 
   beforeEach(() => {
@@ -330,7 +330,7 @@ describe("a change that an operator asks for", () => {
     clock.advance(1);
   }
 
-  test("C10: a new node is connected, added when it answers, and reported when the change is in force", () => {
+  test("C10: a new node is dialed, added once it responds, and reported as added when the change takes effect", () => {
     ask([{}]);
     expect(dialed.get(4)).toEqual(["h4:1"]);
     expect(proposed).toEqual([]);
@@ -345,7 +345,7 @@ describe("a change that an operator asks for", () => {
     expect(forms.map(({ to }) => to)).toEqual([4]);
   });
 
-  test("a node added as a permanent learner gets no vote", () => {
+  test("a node added as a permanent learner is never promoted", () => {
     ask([{ learner: true }]);
     sendHello(4, "blank");
     membership.sweep();
@@ -357,7 +357,7 @@ describe("a change that an operator asks for", () => {
     expect(proposed).toHaveLength(1);
   });
 
-  test("C4: a change is reported when a later entry is committed, so that a majority has stored it", () => {
+  test("C4: a change is reported only after a later entry is committed, which proves that a majority has stored it", () => {
     ask([{ kind: "remove", id: 3 }]);
     const configuration = { ...votersOnly([1, 2]), index: 21 };
     status = { ...status, commitIndex: 21, lastIndex: 22, configuration };
@@ -389,14 +389,14 @@ describe("a change that an operator asks for", () => {
     [[{ address: "" }], /address of node 4/],
     [[{}, { kind: "remove", id: 4 }], /listed twice/],
     [[1, 2, 3].map((id) => ({ kind: "remove" as const, id })), /no voter would be left/],
-  ])("a change of the members is refused with a reason: %j", (given, reason) => {
+  ])("the membership change %j is rejected with a reason", (given, reason) => {
     ask(given);
     expect(outcome).toMatchObject({ code: "REFUSED", outcome: "not-applied" });
     expect((outcome as Failure | null)?.message).toMatch(reason);
     expect(proposed).toEqual([]);
   });
 
-  test("C6: a change is refused if no quorum would be left", () => {
+  test("C6: a change is rejected if it would leave no quorum", () => {
     peers.gone(2);
     ask([{ kind: "remove", id: 3 }]);
     expect((outcome as Failure | null)?.message).toMatch(
@@ -407,7 +407,7 @@ describe("a change that an operator asks for", () => {
     expect(steps()).toEqual([{ kind: "remove", id: 2 }]);
   });
 
-  test("C7: a change is refused for an outdated configuration, and while another change is under way", () => {
+  test("C7: a change is rejected if it expects an outdated configuration or if another change is in progress", () => {
     ask([{}], { expected: 4 });
     expect((outcome as Failure | null)?.message).toMatch(/the configuration is now 0, not 4/);
     outcome = null;
@@ -417,7 +417,7 @@ describe("a change that an operator asks for", () => {
     expect((outcome as Failure | null)?.message).toMatch(/another change is in progress/);
   });
 
-  test("C8: a learner that has not caught up gets no vote", () => {
+  test("C8: a learner that has not caught up cannot be promoted", () => {
     ask([{ learner: true }]);
     sendHello(4, "blank");
     membership.sweep();
@@ -431,7 +431,7 @@ describe("a change that an operator asks for", () => {
     expect(steps()).toMatchObject([{ kind: "addVoter", id: 4 }]);
   });
 
-  test("a node of another cluster cannot be added", () => {
+  test("a node from another cluster cannot be added", () => {
     sendHello(4, "formed", { clusterId: "d".repeat(32) });
     ask([{}]);
     expect((outcome as Failure | null)?.message).toMatch(/belongs to cluster dddd/);
@@ -447,7 +447,7 @@ describe("a change that an operator asks for", () => {
     expect(outcome).toBe(21);
   });
 
-  test("a change that passes its deadline names the nodes that did not answer", () => {
+  test("a change that misses its deadline names the nodes that did not respond", () => {
     ask([{}]);
     clock.advance(6_000);
     membership.sweep();
@@ -467,10 +467,10 @@ describe("a change that an operator asks for", () => {
   });
 });
 
-describe("a node that is removed", () => {
+describe("a removed node", () => {
   const without = (index: number) => ({ ...votersOnly([2, 3]), index });
 
-  test("a removed node reports that and does not serve until it is added again", () => {
+  test("a removed node reports its removal and does not serve until it is added again", () => {
     membership.changed({ ...status, role: "follower", configuration: without(21) });
     expect(membership.isRemoved).toBe(true);
     expect(unavailable).toMatch(/no longer a member as of log entry 21/);
@@ -480,7 +480,7 @@ describe("a node that is removed", () => {
     expect(unavailable).toBe("");
   });
 
-  test("a node ignores a report of its removal that is older than its configuration", () => {
+  test("a node ignores a removal notice that is older than its configuration", () => {
     membership.changed({ ...status, configuration: { ...votersOnly([1, 2, 3]), index: 25 } });
     membership.removed(21);
     expect(membership.isRemoved).toBe(false);
@@ -488,7 +488,7 @@ describe("a node that is removed", () => {
     expect(membership.isRemoved).toBe(true);
   });
 
-  test("a removed node stays removed although its own older configuration names it", () => {
+  test("a removed node stays removed even if its own, older configuration still lists it", () => {
     membership.removed(30);
     membership.changed({ ...status, role: "preCandidate", leader: 0 });
     membership.changed({ ...status, configuration: { ...votersOnly([1, 2, 3]), index: 25 } });
@@ -498,8 +498,8 @@ describe("a node that is removed", () => {
     expect(membership.isRemoved).toBe(false);
   });
 
-  test("a replacement node is not removed by a report meant for its replaced directory", () => {
-    // The configuration in the report names it as a member.
+  test("a replacement node ignores a removal notice meant for the directory that it replaced", () => {
+    // The configuration at the notice's index lists this node as a member.
     membership.changed({ ...status, configuration: { ...votersOnly([1, 2, 3]), index: 25 } });
     membership.removed(25);
     expect(membership.isRemoved).toBe(false);
@@ -508,14 +508,14 @@ describe("a node that is removed", () => {
     expect(membership.isRemoved).toBe(false);
   });
 
-  test("a new node that replays the log from before it was added does not count as removed", () => {
+  test("a new node does not consider itself removed while it replays entries from before it was added", () => {
     identity = { ...identity, votesFrom: 40 };
     membership.changed({ ...status, configuration: without(21) });
     expect(membership.isRemoved).toBe(false);
   });
 });
 
-test("a new configuration is stored with the database and determines the connected peers", () => {
+test("a new configuration is stored in the database and determines which peers are dialed", () => {
   const records = [{ id: 4, ...record({ address: "far:4" }) }];
   const configuration = { ...votersOnly([1, 2, 4]), records, index: 9 };
   peers.gone(3);
@@ -527,7 +527,7 @@ test("a new configuration is stored with the database and determines the connect
   ]);
 });
 
-test("a member's new address is written into the configuration once", () => {
+test("a member's new address is written to the configuration exactly once", () => {
   const moved = { id: 3, clusterId: CLUSTER, phase: "formed", incarnation: "disk of 3" } as const;
   const rest = { members: [1, 2, 3], seed: "", votesFrom: 0, engineVersion: "" };
   peers.hello({ ...moved, ...rest, address: "new:1" }, "new:1");

@@ -20,7 +20,7 @@ function meeting(
   return others;
 }
 
-test("an unrelated cluster at a member's address is reported while it runs, and stops nothing", () => {
+test("an unrelated cluster at a member's address is reported while it is connected, but does not stop the node", () => {
   const others = meeting("e".repeat(32));
   expect(others.problems()).toMatchObject([{ code: "TWO_CLUSTERS" }]);
   expect(others.unavailableReason).toBeNull();
@@ -28,7 +28,7 @@ test("an unrelated cluster at a member's address is reported while it runs, and 
   expect(others.problems()).toEqual([]);
 });
 
-test("a node stops serving from when it meets a recovered member until that one is emptied", () => {
+test("a node that sees a recovered member stops serving until that member's directory is wiped", () => {
   const others = meeting(SUCCESSOR);
   others.gone(1);
   expect(others.unavailableReason).toMatch(/balsa recover has replaced this cluster/);
@@ -41,7 +41,7 @@ test("a node that was removed and then recovered does not stop its former cluste
 });
 
 test.each([true, false])(
-  "a recovered founder that is met before Raft starts counts if it is a member: %s",
+  "a recovered founder seen before Raft starts stops the node only if it is still a member (member: %s)",
   (isStillMember) => {
     let isStarted = false;
     const isMember = () => !isStarted || isStillMember;

@@ -1,4 +1,4 @@
-/** A node whose process is suspended for a while. */
+/** Tests a node whose process is suspended for a while. */
 
 import { expect, test } from "vitest";
 import type { NodeParts } from "../../src/node/config.ts";
@@ -99,19 +99,19 @@ function aNode() {
   return { clock, node, receive };
 }
 
-test("F7: a node that was suspended receives its leader's messages before its election timeout ends", () => {
+test("F7: a node that resumes from suspension receives its leader's messages before its election timeout expires", () => {
   const { clock, node, receive } = aNode();
   receive();
   clock.advance(300);
   expect(node.status()).toMatchObject({ role: "follower", leader: 2 });
-  // A minute in which nothing ran: a suspended machine, a stopped process.
+  // Nothing runs for a minute, as if the machine were suspended or the process stopped.
   clock.nowMs += 60_000;
   clock.turn();
   expect(node.status()).toMatchObject({ role: "follower", leader: 2 });
   receive();
   clock.advance(400);
   expect(node.status()).toMatchObject({ role: "follower", leader: 2 });
-  // Without messages from the leader it campaigns after an election timeout of running time.
+  // Without messages from the leader, the node campaigns once it has been running for an election timeout.
   clock.advance(2_000);
   expect(node.status().role).not.toBe("follower");
 });

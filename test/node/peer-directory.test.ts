@@ -1,4 +1,4 @@
-/** Which peers' messages are accepted when several data directories have used one node id. */
+/** Tests which peers' messages are accepted when several data directories have used the same node id. */
 
 import { beforeEach, describe, expect, test } from "vitest";
 import { PeerDirectory } from "../../src/node/membership/peer-directory.ts";
@@ -48,13 +48,13 @@ test("A12: messages from a replaced directory are dropped", () => {
     index: 9,
   });
   expect(directory.admits(2, "new", own)).toBe(true);
-  // Late messages of the replaced directory, or its process still runs.
+  // These are either delayed messages from the replaced directory or a sign that its process is still running.
   expect(directory.admits(2, "old", own)).toBe(false);
-  // Without a record any directory is accepted, as when a cluster forms.
+  // Any directory is accepted for a member that has no record, as is the case when a cluster forms.
   expect(directory.admits(3, "any", own)).toBe(true);
 });
 
-test("the memory limit of a request is the lowest of all members, also of disconnected ones", () => {
+test("a request's memory limit is the lowest limit among all members, including disconnected ones", () => {
   const MIB = 1024 * 1024;
   directory.hello(hello(2, "b", { memoryBytes: 300 * MIB }));
   directory.hello(hello(3, "c", { memoryBytes: 0 }));
@@ -73,7 +73,7 @@ test("messages from another cluster's nodes are dropped", () => {
   expect(directory.admits(2, "x", own)).toBe(true);
 });
 
-test("A12: the core resets its progress for a peer with a new incarnation", () => {
+test("A12: the Raft core resets its progress for a peer with a new incarnation", () => {
   const steps: Input[] = [];
   const raft = { step: (input: Input) => steps.push(input), status: () => ({ role: "follower" }) };
   const nothing = { hello: () => {}, form: () => {}, formResult: () => {}, disconnected: () => {} };
@@ -101,7 +101,7 @@ test("A12: the core resets its progress for a peer with a new incarnation", () =
 });
 
 describe("a peer that is not a member", () => {
-  /** @returns what its frames cause in a node with this live leader */
+  /** Returns the effects of frames from peer `from` on a node whose live leader is `liveLeader`. */
   function effectsOf(from: number, liveLeader: number): string[] {
     const effects: string[] = [];
     const events = transportHandlers({
@@ -131,16 +131,19 @@ describe("a peer that is not a member", () => {
   }
   const FOLLOWING = ["raft", "removed", "members", "finding", "removed"];
 
-  test("a non-member has no effect on a node with a leader, unlike a member", () => {
+  test("a node that has a leader acts on frames from members but ignores frames from non-members", () => {
     expect(effectsOf(9, 2)).toEqual([]);
     expect(effectsOf(3, 2)).toEqual([...FOLLOWING, "taken"]);
   });
 
-  test.each([0, 9])("a node with leader %i follows node 9, but keeps its log", (leader) => {
-    expect(effectsOf(9, leader)).toEqual(FOLLOWING);
-  });
+  test.each([0, 9])(
+    "a node whose leader is %i accepts frames from non-member 9 but does not give up its log",
+    (leader) => {
+      expect(effectsOf(9, leader)).toEqual(FOLLOWING);
+    },
+  );
 
-  test("a hello with a member's incarnation does not make that member count as replaced", () => {
+  test("a hello that reuses a member's incarnation does not mark that member as replaced", () => {
     directory.configure(votersOnly([1, 2, 3]));
     directory.hello(hello(2, "b", { votesFrom: 30 }));
     directory.hello(hello(9, "b"));
@@ -148,13 +151,13 @@ describe("a peer that is not a member", () => {
   });
 });
 
-test("A12: a disk that was replaced while its node was disconnected is noticed", () => {
+test("A12: a disk that was replaced while its node was disconnected is detected", () => {
   expect(directory.hello(hello(2, "old"))).toBe(false);
   directory.gone(2);
   expect(directory.hello(hello(2, "new"))).toBe(true);
 });
 
-test("A12: a node that lags behind accepts a directory that was admitted after its configuration", () => {
+test("A12: a lagging node accepts a directory that was admitted after its latest configuration", () => {
   directory.configure({ ...votersOnly([1, 2, 3]), records: [record(2, "old")], index: 9 });
   directory.hello(hello(2, "old", { votesFrom: 5 }));
   directory.hello(hello(2, "unknown", { votesFrom: 9 }));
@@ -163,11 +166,11 @@ test("A12: a node that lags behind accepts a directory that was admitted after i
   expect(directory.admits(2, "new", own)).toBe(false);
   directory.formResult(2, { clusterId: CLUSTER, phase: "formed", removedAt: 0, votesFrom: 12 });
   expect(directory.admits(2, "new", own)).toBe(true);
-  // Now the replaced directory is refused, although the configuration still names it.
+  // The replaced directory is now rejected, although the configuration still lists it.
   expect(directory.admits(2, "old", own)).toBe(false);
 });
 
-test("A12: a directory that the configuration names is accepted, also if its admission was not received", () => {
+test("A12: a directory listed in the configuration is accepted even if its admission was never received", () => {
   directory.hello(hello(2, "first", { votesFrom: 5 }));
   directory.hello(hello(2, "second", { phase: "blank", clusterId: "" }));
   expect(directory.admits(2, "second", own)).toBe(false);
@@ -175,12 +178,12 @@ test("A12: a directory that the configuration names is accepted, also if its adm
   expect(directory.admits(2, "second", own)).toBe(true);
   expect(directory.view(2)).not.toBeNull();
   expect(directory.admits(2, "first", own)).toBe(false);
-  // Until a directory that was admitted later is known.
+  // It is accepted only until a directory with a later admission appears.
   directory.hello(hello(2, "third", { votesFrom: 12 }));
   expect(directory.admits(2, "second", own)).toBe(false);
 });
 
-test("A12: a directory with an unknown admission is asked for it, then accepted", () => {
+test("A12: a node asks an unknown directory for its admission and then accepts its messages", () => {
   const asked: number[] = [];
   const received: number[] = [];
   const formation = { ask: (peer: number) => asked.push(peer), formResult: () => {} };
@@ -208,7 +211,7 @@ test("A12: a directory with an unknown admission is asked for it, then accepted"
   expect({ asked, received }).toEqual({ asked: [2], received: [2] });
 });
 
-test("A12: of two directories without a record the later admitted one is accepted", () => {
+test("A12: if neither of two directories has a record, the one that was admitted later is accepted", () => {
   directory.configure(votersOnly([1, 2, 3]));
   directory.hello(hello(2, "founder"));
   expect(directory.admits(2, "founder", own)).toBe(true);
@@ -220,7 +223,7 @@ test("A12: of two directories without a record the later admitted one is accepte
   expect(directory.view(2)).toBeNull();
 });
 
-test("a peer that sends Raft messages counts as formed, whatever its hello said", () => {
+test("a peer that sends Raft messages counts as formed, regardless of the phase in its hello", () => {
   directory.hello(hello(2, "a", { phase: "blank", clusterId: "" }));
   directory.takesPart(2, "b", CLUSTER);
   expect(directory.view(2)).toMatchObject({ phase: "blank" });
@@ -228,7 +231,7 @@ test("a peer that sends Raft messages counts as formed, whatever its hello said"
   expect(directory.view(2)).toMatchObject({ phase: "formed", clusterId: CLUSTER });
 });
 
-test("a node connects to members, to invited nodes, and to formed peers that may have lost their vote", () => {
+test("a node dials members, invited nodes, and formed peers that may have been removed", () => {
   expect([...dialed.keys()]).toEqual([]);
   directory.configure({ ...votersOnly([1, 2]), index: 4 });
   expect([...dialed.keys()]).toEqual([2]);
@@ -252,7 +255,7 @@ describe("two processes with one id", () => {
     expect(outranks({ phase: "blank", clusterId: "" }, "member")).toBe(false);
   });
 
-  test("a member's directory replaces an empty one with the same id", () => {
+  test("a member's directory takes precedence over an empty directory with the same id", () => {
     directory.hello(hello(2, "empty", { phase: "blank", clusterId: "" }));
     expect(outranks({}, "empty")).toBe(true);
     expect(outranks({ phase: "blank", clusterId: "" }, "empty")).toBe(false);
@@ -269,7 +272,7 @@ describe("two processes with one id", () => {
 describe("a node's address", () => {
   beforeEach(() => directory.configure(votersOnly([1, 2, 3])));
 
-  test("a peer's configured address is used as long as it leads to the peer, also through a proxy", () => {
+  test("a peer's configured address is used as long as it reaches the peer, even through a proxy", () => {
     directory.hello(hello(2, "a", { address: "behind:1" }));
     expect(dialed.get(2)).toEqual(["n2:1", "behind:1"]);
     directory.hello(hello(2, "a", { address: "behind:1" }), "n2:1");
@@ -277,7 +280,7 @@ describe("a node's address", () => {
     expect(directory.movedTo(2)).toBeNull();
   });
 
-  test("a peer's new address is used once the peer was reached there", () => {
+  test("a peer's new address is used once the peer has been reached there", () => {
     directory.hello(hello(2, "a"), "n2:1");
     directory.hello(hello(2, "a", { address: "new:1" }));
     expect(dialed.get(2)).toEqual(["n2:1", "new:1"]);
@@ -298,7 +301,7 @@ describe("a node's address", () => {
   });
 });
 
-test("an id that is added again is dialed at its new address", () => {
+test("a re-added node is dialed at its new address", () => {
   directory.hello(hello(7, "old"), "n7:1");
   directory.gone(7);
   directory.invite(7, "other:1");

@@ -11,7 +11,7 @@ const bytes = Uint8Array.of(7);
 
 const unique = failure("INTERNAL", "stands for an SQL error");
 
-/** The entry that Raft accepts next. */
+/** The id that Raft assigns to the next proposal. */
 let next: EntryId;
 let proposals: Proposals;
 
@@ -36,8 +36,8 @@ function fail(seen: EntryId, asked: WriteRequest): void {
   proposals.respond(asked, { kind: "failure", failure: unique }, seen);
 }
 
-describe("answers that wait for Raft", () => {
-  it("a write is answered when its entry is committed, not before", () => {
+describe("responses that wait for Raft", () => {
+  it("a write is acknowledged only once its entry is committed", () => {
     const waiting = request();
     propose({ index: 3, term: 1 }, waiting.request);
     proposals.committed(2, () => 1);
@@ -46,7 +46,7 @@ describe("answers that wait for Raft", () => {
     expect(waiting.answer).toEqual({ result: bytes, index: 3 });
   });
 
-  it("an SQL error is answered when all entries that it may have seen are committed", () => {
+  it("an SQL error is returned only once all entries that the statement may have seen are committed", () => {
     const [write, error] = [request(), request()];
     propose({ index: 3, term: 1 }, write.request);
     fail({ index: 3, term: 1 }, error.request);
@@ -55,7 +55,7 @@ describe("answers that wait for Raft", () => {
     expect(error.answer).toEqual(unique);
   });
 
-  it("D6: a deposed leader's write is applied if its index commits with its term", () => {
+  it("D6: a deposed leader's write is applied if its index is committed with its term", () => {
     const waiting = request();
     propose({ index: 3, term: 1 }, waiting.request);
     proposals.leadershipLost();
@@ -64,7 +64,7 @@ describe("answers that wait for Raft", () => {
     expect(waiting.answer).toEqual({ result: bytes, index: 3 });
   });
 
-  it("D6: a deposed leader's write is not applied if another term's entry commits at its index", () => {
+  it("D6: a deposed leader's write is not applied if an entry from another term is committed at its index", () => {
     const waiting = request();
     propose({ index: 3, term: 1 }, waiting.request);
     proposals.leadershipLost();
@@ -74,14 +74,14 @@ describe("answers that wait for Raft", () => {
     expect(waiting.answer).toMatchObject({ code: "LEADERSHIP_LOST", outcome: "not-applied" });
   });
 
-  it("a deposed leader discards answers that only read its open transaction", () => {
+  it("a deposed leader discards responses that were based on its uncommitted transaction", () => {
     const waiting = request();
     fail({ index: 3, term: 1 }, waiting.request);
     proposals.leadershipLost();
     expect(waiting.answer).toMatchObject({ code: "LEADERSHIP_LOST", outcome: "not-applied" });
   });
 
-  it("writes of an earlier term do not delay the answers of a new one", () => {
+  it("writes from an earlier term do not delay responses in a new term", () => {
     const [old, fresh] = [request(), request()];
     propose({ index: 9, term: 1 }, old.request);
     proposals.leadershipLost();
@@ -91,7 +91,7 @@ describe("answers that wait for Raft", () => {
     expect(old.answer).toBeNull();
   });
 
-  it("a deposed leader that stays without news reports an unknown outcome, so that the client asks the next leader", () => {
+  it("a deposed leader that learns nothing more reports an unknown outcome, so that the client asks the next leader", () => {
     const waiting = request();
     propose({ index: 3, term: 1 }, waiting.request);
     proposals.leadershipLost();
@@ -102,7 +102,7 @@ describe("answers that wait for Raft", () => {
     expect(proposals.requests().length).toBe(0);
   });
 
-  it("after its deadline a proposed write has an unknown outcome, and an answer without an entry is not applied", () => {
+  it("at the deadline, a proposed write fails with an unknown outcome and an unlogged request fails as not applied", () => {
     const [write, error, orphan] = [request(100), request(100), request(100)];
     propose({ index: 2, term: 1 }, orphan.request);
     proposals.leadershipLost();

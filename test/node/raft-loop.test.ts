@@ -1,4 +1,4 @@
-/** The loop that drives the Raft core: order of writes and messages. The test completes the log's writes. */
+/** Tests the order of writes and messages in the loop that drives the Raft core. The test completes log writes manually. */
 
 import { describe, expect, test } from "vitest";
 import { RaftLoop } from "../../src/node/consensus/raft-loop.ts";
@@ -17,7 +17,7 @@ import {
 } from "../raft/raft-harness.ts";
 import { Clock, FakeLog } from "./fakes.ts";
 
-/** A log whose writes complete when the test calls for it. */
+/** A log whose writes complete only when the test completes them. */
 class SlowLog extends FakeLog {
   readonly appends: { hardState: HardState | null; entries: readonly Entry[]; done: () => void }[] =
     [];
@@ -73,7 +73,7 @@ function aLoop() {
   return { clock, log, stored, loop, sent, applicable, broken, receive };
 }
 
-/** Elected by 2 in term 6; its no-op is stored, and acknowledged by 2, so that it is committed. */
+/** Creates a leader that node 2 elected in term 6. Its no-op is stored, acknowledged by node 2, and therefore committed. */
 function aLeadingLoop() {
   const made = aLoop();
   const { clock, log, stored, loop, sent, receive } = made;
@@ -89,8 +89,8 @@ function aLeadingLoop() {
   return made;
 }
 
-describe("the loop that drives the core", () => {
-  test("A1: the acknowledgement of an entry is sent only after the log has stored it", () => {
+describe("the Raft loop", () => {
+  test("A1: a vote is sent only after the log has stored it", () => {
     const { clock, log, sent, receive } = aLoop();
     receive(requestVote({ term: 6, lastLogIndex: 0, lastLogTerm: 0 }));
     expect(log.appends).toMatchObject([{ hardState: { currentTerm: 6, votedFor: 2 } }]);
@@ -100,7 +100,7 @@ describe("the loop that drives the core", () => {
     expect(sent).toEqual([voted({ term: 6, from: 1, to: 2 })]);
   });
 
-  test("D8: entries of one turn are stored by one write and acknowledged by one message", () => {
+  test("D8: entries received in one turn are stored in one write and acknowledged in one message", () => {
     const { clock, log, loop, sent, applicable } = aLoop();
     for (const each of entriesOf(5, 5, 5)) {
       const prevLogTerm = each.index === 1 ? 0 : 5;
@@ -123,7 +123,7 @@ describe("the loop that drives the core", () => {
     expect(applicable).toEqual([3]);
   });
 
-  test("a completion after the loop was stopped sends nothing", () => {
+  test("a log write that completes after the loop has stopped sends no messages", () => {
     const { clock, log, loop, sent, receive } = aLoop();
     receive(requestVote({ term: 6 }));
     loop.stop();
@@ -132,15 +132,15 @@ describe("the loop that drives the core", () => {
     expect(sent).toEqual([]);
   });
 
-  test("the commit index is sent alone after a short delay if no entry carries it", () => {
+  test("the commit index is sent on its own after a short delay if there is no entry to carry it", () => {
     const { clock, sent } = aLeadingLoop();
     expect(sent).toEqual([]);
     clock.advance(5);
-    // Node 3 has not answered yet, and gets the commit index with its entry.
+    // Node 3 has not responded yet, so it will receive the commit index along with its entry.
     expect(sent).toMatchObject([{ kind: "AppendEntries", to: 2, entries: [], leaderCommit: 1 }]);
   });
 
-  test("the commit index is sent with the next entry if one comes in time", () => {
+  test("the commit index is sent with the next entry if one is proposed in time", () => {
     const { clock, loop, sent } = aLeadingLoop();
     loop.propose(bytes("a"));
     clock.advance(5);
@@ -150,7 +150,7 @@ describe("the loop that drives the core", () => {
     ]);
   });
 
-  test("a broken invariant stops the loop, and no effect is performed afterwards", () => {
+  test("a violated invariant stops the loop, which then performs no further effects", () => {
     const { log, broken, receive } = aLoop();
     receive({ kind: "Heartbeat", from: 2, to: 1, term: 5, leaderCommit: 9, readPosition: 0 });
     expect(broken).toMatchObject([{ message: "told to commit 9, but the log ends at 0" }]);

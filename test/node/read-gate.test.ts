@@ -78,7 +78,7 @@ describe("the read gate", () => {
     });
   });
 
-  it("a linearizable read waits for a confirmed index and for the machine to reach it", () => {
+  it("a linearizable read waits until its read index is confirmed and applied", () => {
     const waiting = waiter();
     gate.admit(read("linearizable"), waiting);
     clock.advance(1);
@@ -91,7 +91,7 @@ describe("the read gate", () => {
     expect(waiting.lagMs).not.toBeNull();
   });
 
-  it("reads of one turn share a round; a later read gets a round of its own (B3)", () => {
+  it("reads from the same turn share a confirmation round, but a later read gets its own (B3)", () => {
     const [first, second, third] = [waiter(), waiter(), waiter()];
     gate.admit(read("linearizable"), first);
     gate.admit(read("linearizable"), second);
@@ -105,7 +105,7 @@ describe("the read gate", () => {
     expect(third.lagMs).toBeNull();
   });
 
-  it("a round whose messages are lost is repeated under a new context (B2)", () => {
+  it("a round whose messages are lost is retried with a new context (B2)", () => {
     const waiting = waiter();
     gate.admit(read("linearizable"), waiting);
     clock.advance(500);
@@ -117,7 +117,7 @@ describe("the read gate", () => {
     expect(waiting.lagMs).not.toBeNull();
   });
 
-  it("dropped reads join a new round when there is a leader", () => {
+  it("dropped reads join a new round once there is a leader", () => {
     const waiting = waiter();
     gate.admit(read("linearizable"), waiting);
     clock.advance(1);
@@ -131,7 +131,7 @@ describe("the read gate", () => {
     expect(waiting.lagMs).not.toBeNull();
   });
 
-  it("reads are refused after some time without a leader, so that the caller can try another node", () => {
+  it("reads are rejected after a period without a leader, so that the caller can try another node", () => {
     leader = false;
     const waiting = waiter();
     gate.admit(read("linearizable"), waiting);
@@ -139,14 +139,14 @@ describe("the read gate", () => {
     expect(waiting.failure?.code).toBe("NO_LEADER");
   });
 
-  it("a read past its deadline is refused", () => {
+  it("a read is rejected once its deadline has passed", () => {
     const waiting = waiter(200);
     gate.admit(read("linearizable"), waiting);
     clock.advance(400);
     expect(waiting.failure?.code).toBe("DEADLINE_EXCEEDED");
   });
 
-  it("while nothing can be applied, reads of missing entries are refused and others are served", () => {
+  it("while applying is paused, reads that need unapplied entries are rejected and other reads are served", () => {
     const [early, late, now] = [waiter(), waiter(), waiter()];
     gate.admit(read("session", { atLeast: 6 }), early);
     gate.applyPaused(failure("NO_SPACE", "the disk is full"));
@@ -169,7 +169,7 @@ describe("the read gate", () => {
     expect(again.lagMs).not.toBeNull();
   });
 
-  it("a read is served once its index is readable, although it is not applied", () => {
+  it("a read is served once its index is readable, even if the index has not been applied", () => {
     const waiting = waiter();
     gate.admit(read("session", { atLeast: 6 }), waiting);
     applied = 6;
@@ -177,7 +177,7 @@ describe("the read gate", () => {
     expect(waiting.lagMs).not.toBeNull();
   });
 
-  it("a session read waits for its index only", () => {
+  it("a session read waits only for its own index", () => {
     const [behind, ready] = [waiter(), waiter()];
     gate.admit(read("session", { atLeast: 5 }), ready);
     gate.admit(read("session", { atLeast: 6 }), behind);
@@ -188,14 +188,14 @@ describe("the read gate", () => {
     expect(contexts).toEqual([]);
   });
 
-  it("a stale read without a bound passes at once", () => {
+  it("an unbounded stale read is admitted immediately", () => {
     const waiting = waiter();
     gate.admit(read("stale"), waiting);
     expect(waiting.lagMs).toBe(-1);
     expect(taken).toBe(1);
   });
 
-  it("a stale read with a bound passes if the last confirmation is recent enough, else it starts a round", () => {
+  it("a bounded stale read is admitted if the last confirmation is recent enough, and starts a round otherwise", () => {
     const first = waiter();
     gate.admit(read("stale", { maxStalenessMs: 500 }), first);
     clock.advance(1);
@@ -212,7 +212,7 @@ describe("the read gate", () => {
     expect(third.lagMs).toBeNull();
   });
 
-  it("a node that has served no read still serves stale reads with a bound after the leader is lost", () => {
+  it("a node can serve bounded stale reads after losing its leader, even if it has never served a read", () => {
     gate.confirm();
     gate.readStates([{ context: contexts[0] ?? 0, index: 5 }]);
     leader = false;
@@ -225,7 +225,7 @@ describe("the read gate", () => {
     expect(old.lagMs).toBeNull();
   });
 
-  it("a confirmation counts from the start of its round, however late the answer (P7)", () => {
+  it("a confirmation's age is measured from the start of its round, however late the response arrives (P7)", () => {
     const first = waiter();
     gate.admit(read("linearizable"), first);
     clock.advance(200);

@@ -1,4 +1,4 @@
-/** Checks of a read request before it is admitted. */
+/** Tests the checks that a read request must pass before it is admitted. */
 
 import { expect, test } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
@@ -10,7 +10,7 @@ import { Reads, type ReadsParts } from "../../src/node/read/reads.ts";
 import type { QuerySink } from "../../src/ports/engine.ts";
 import type { Environment } from "../../src/ports/environment.ts";
 
-test("a query without a statement is refused, because a reader would hold a snapshot for it", () => {
+test("an empty query is rejected, because a reader would hold a snapshot for it", () => {
   let admitted = 0;
   const deferred: (() => void)[] = [];
   const environment = { monotonicMs: () => 0, defer: (run: () => void) => deferred.push(run) };
@@ -35,12 +35,12 @@ test("a query without a statement is refused, because a reader would hold a snap
   ask(new Uint8Array(0));
   expect(failures).toMatchObject([{ code: "INVALID_ARGUMENT", outcome: "not-applied" }]);
   expect(admitted).toBe(0);
-  // The refused query no longer counts towards the limit.
+  // The rejected query no longer counts towards the limit.
   ask(Uint8Array.of(1));
   expect(admitted).toBe(1);
 });
 
-test("a read fails if a repair has replaced the database by an older one since it was admitted", () => {
+test("a read fails if a repair replaced the database with an older one after the read was admitted", () => {
   const environment = { monotonicMs: () => 0, defer: () => {} };
   const sinks: QuerySink[] = [];
   const reads = new Reads({

@@ -1,4 +1,4 @@
-/** How far a follower lags behind its leader, as its status shows it (src/node/node-status.ts). */
+/** Tests the replication lag that a follower reports in its status (src/node/node-status.ts). */
 
 import { expect, test } from "vitest";
 import { ReplicaLag } from "../../src/node/node-status.ts";
@@ -6,7 +6,7 @@ import type { Message } from "../../src/raft/message.ts";
 
 const heartbeat = (leaderCommit: number) => ({ kind: "Heartbeat", leaderCommit }) as Message;
 
-test("the lag is the age of the last moment at which the node had everything", () => {
+test("the lag is the time since the node was last fully caught up", () => {
   const lag = new ReplicaLag();
   lag.received(heartbeat(5), 5, 100);
   expect(lag.lagMs(130)).toBe(30);
@@ -17,7 +17,7 @@ test("the lag is the age of the last moment at which the node had everything", (
   expect(lag.lagMs(300)).toBe(100);
 });
 
-test("a restarted node that catches up has an unknown lag, although the leader sends it low commit indexes", () => {
+test("a restarted node's lag is unknown until it catches up, even if the leader sends it low commit indexes", () => {
   const lag = new ReplicaLag();
   lag.received(heartbeat(0), 173, 100);
   expect(lag.lagMs(110)).toBe(-1);

@@ -1,4 +1,4 @@
-/** Which exits of a writer are retried with backoff. */
+/** Tests which writer exits are retried with backoff. */
 
 import { expect, test } from "vitest";
 import { RestartBackoff } from "../../src/node/writer-driver/restart-backoff.ts";
@@ -14,14 +14,17 @@ test.each([
   "cannot start a writer process: spawn EMFILE",
   "cannot start a writer process: spawn /usr/bin/node EAGAIN",
   "the process ended with exit code 1: Error: ENFILE: file table overflow, open 'a.js'",
-])("a writer that lacked space, files or processes is opened again later: %s", (reason) => {
-  expect(actionAfter(reason)).toMatchObject({ code: "NO_SPACE" });
-});
+])(
+  "a writer that ran out of space, file descriptors or processes is restarted after a delay (%s)",
+  (reason) => {
+    expect(actionAfter(reason)).toMatchObject({ code: "NO_SPACE" });
+  },
+);
 
 test.each([
   "cannot start a writer process: spawn /usr/bin/node ENOENT",
   "the process ended with signal SIGKILL",
   "SQLITE_IOERR_WRITE: disk I/O error",
-])("a writer that died of something else is replaced at once: %s", (reason) => {
+])("a writer that exited for any other reason is restarted immediately (%s)", (reason) => {
   expect(actionAfter(reason)).toBe("restart");
 });

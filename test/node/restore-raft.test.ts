@@ -1,4 +1,4 @@
-/** Restoring the Raft core from a node's disk. */
+/** Tests restoring the Raft core from a node's disk. */
 
 import { describe, expect, test } from "vitest";
 import { checkOptions } from "../../src/node/config.ts";
@@ -18,7 +18,7 @@ const config = checkOptions(
   "test",
 );
 
-/** Entries 1 to 3, all of term 1. */
+/** A log with entries 1 to 3, all in term 1. */
 class ShortLog extends FakeLog {
   override readonly hardState = { currentTerm: 1, votedFor: 0, commitIndex: 3 };
   override readonly terms = [0, 1, 1, 1];
@@ -32,13 +32,13 @@ function open(state: Partial<EngineState>, identity: Partial<Identity> = {}) {
 
 const later: Configuration = { ...votersOnly([1, 4, 5]), index: 2 };
 
-describe("opening the core", () => {
-  test("C3: the members come from the database file, not from the founding list", () => {
+describe("restoring the Raft core", () => {
+  test("C3: the membership is read from the database file, not from the list of founders", () => {
     expect(open({}).status().configuration).toEqual(votersOnly([1, 2, 3]));
     expect(open({ configuration: later }).status().configuration).toEqual(later);
   });
 
-  test("A12: a readmitted node does not vote before it has committed its admission", () => {
+  test("A12: a readmitted node does not campaign until it has committed its admission", () => {
     const admitted = open({}, { votesFrom: 9 });
     admitted.step({ kind: "campaign" });
     expect(admitted.status().role).toBe("follower");
@@ -48,9 +48,9 @@ describe("opening the core", () => {
   });
 
   test.each([
-    ["ahead of the log", 4, 1],
-    ["of another term", 3, 2],
-  ])("a database %s is refused at the start", (_how, appliedIndex, appliedTerm) => {
+    ["is ahead of the log", 4, 1],
+    ["disagrees with the log's term", 3, 2],
+  ])("a database that %s is rejected at startup", (_how, appliedIndex, appliedTerm) => {
     expect(() => open({ appliedIndex, appliedTerm })).toThrow(/do not belong together/);
   });
 });

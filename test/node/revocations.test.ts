@@ -1,4 +1,4 @@
-/** Which certificates of removed members a node refuses. */
+/** Tests which certificates of removed members a node rejects. */
 
 import { expect, test } from "vitest";
 import { Revocations } from "../../src/node/membership/revocations.ts";
@@ -41,19 +41,19 @@ test("a configuration lists a removed member until its id is added again", () =>
   expect(added.removed).toEqual([]);
 });
 
-test("an outgoing voter counts as removed only after the joint change", () => {
+test("an outgoing voter counts as removed only after the cluster leaves the joint configuration", () => {
   const steps = [{ kind: "remove", id: 3 }] as const;
   const joint = changed(votersOnly([1, 2, 3]), { transition: "explicit", steps });
   expect(joint.removed).toEqual([]);
   expect(changed(joint, LEAVE_JOINT).removed).toEqual([3]);
 });
 
-test("the certificates of removed members are revoked, except one that is being added", () => {
+test("a removed member's certificate is revoked unless the member is being added again", () => {
   expect(revoked({})).toEqual([3, 4]);
   expect(revoked({ invited: 3 })).toEqual([4]);
 });
 
-test("only a newer configuration of a peer lifts a revocation", () => {
+test("a peer's configuration lifts a revocation only if it is newer", () => {
   expect(revoked({ reported: { index: 11, ids: [1, 2, 4] } })).toEqual([3]);
   expect(revoked({ reported: { index: 9, ids: [1, 2, 4] } })).toEqual([3, 4]);
 });

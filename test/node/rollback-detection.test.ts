@@ -10,7 +10,7 @@ import { FakeLog } from "./fakes.ts";
 const ELECTION_MS = 1_000;
 
 class Member {
-  /** The reasons for which it has left Raft. */
+  /** The reasons why this member has withdrawn from Raft. */
   readonly detected: string[] = [];
   isLogDistrusted = false;
   readonly log;
@@ -50,15 +50,15 @@ class Member {
   }
 }
 
-/** A node that has received a frame after the tenth write of node 2. */
+/** Creates a node that has received a frame sent after node 2's tenth write. */
 function witness(id = 1): Member {
   const member = new Member(id, 50);
   member.detection.peerReported(2, "first 2", 10);
   return member;
 }
 
-describe("the detection of older copies", () => {
-  it("a node with fewer writes than a peer has seen is an older copy", () => {
+describe("detecting an outdated copy of a data directory", () => {
+  it("a node with fewer writes than a peer has seen is detected as an outdated copy", () => {
     expect(witness().greets(new Member(2, 9)).detected).toEqual([
       expect.stringContaining("its log has 9 writes, but node 1 has seen 10"),
     ]);
@@ -69,21 +69,21 @@ describe("the detection of older copies", () => {
     ["more writes", new Member(2, 11)],
     ["a new directory", new Member(2, 0, "second")],
     ["another cluster's directory", new Member(2, 0, "first 2", "other")],
-  ])("a node with %s is no older copy", (_, member) => {
+  ])("a node with %s is not treated as an outdated copy", (_, member) => {
     expect(witness().greets(member).detected).toEqual([]);
   });
 
-  it("the copy's own hello does not erase the proof", () => {
+  it("an outdated copy's own hello does not erase the evidence against it", () => {
     const copy = new Member(2, 9);
     expect(copy.greets(witness()).greets(copy).detected).toHaveLength(1);
   });
 
-  it("the proof survives a rolling restart of the other nodes", () => {
+  it("the evidence survives a rolling restart of the other nodes", () => {
     const restarted = witness().greets(new Member(3, 50)).greets(new Member(1, 50));
     expect(restarted.greets(new Member(2, 9)).detected).toHaveLength(1);
   });
 
-  it("a third node's knowledge of an earlier directory does not replace that of the current one", () => {
+  it("a third node's record of an earlier directory does not overwrite the record of the current one", () => {
     const third = new Member(2, 5, "second").greets(new Member(3, 50));
     expect(
       witness()
@@ -93,8 +93,8 @@ describe("the detection of older copies", () => {
   });
 });
 
-describe("claims of nodes that are not members", () => {
-  it("a non-member's claim only silences that node, until it becomes a member", () => {
+describe("claims made by non-members", () => {
+  it("a non-member's claim only causes its sender to be ignored, until the sender becomes a member", () => {
     const copy = witness(9).greets(new Member(2, 9));
     expect([copy.detected, copy.detection.ignores(9)]).toEqual([[], true]);
     copy.peers.configure(votersOnly([2, 3, 9]));
@@ -102,26 +102,26 @@ describe("claims of nodes that are not members", () => {
     expect(copy.detected).toHaveLength(1);
   });
 
-  it("a replaced directory of a member proves nothing", () => {
+  it("a claim from a member's replaced directory is not accepted as evidence", () => {
     const copy = new Member(2, 9);
     const records = [{ id: 1, address: "", incarnation: "second", awaitsVote: false }];
     copy.peers.configure({ ...votersOnly([1, 2, 3]), records, index: 7 });
     expect(witness().greets(copy).detected).toEqual([]);
   });
 
-  it("a member does not pass on the numbers of a non-member", () => {
+  it("a member does not forward write counts reported by a non-member", () => {
     expect(witness(9).greets(new Member(3, 50)).greets(new Member(2, 9)).detected).toEqual([]);
   });
 });
 
-describe("the log of an older copy", () => {
-  it("the log is given up once a leader has lasted for three election timeouts", () => {
+describe("the log of an outdated copy", () => {
+  it("an outdated copy discards its log once a leader has been stable for three election timeouts", () => {
     const copy = witness().greets(new Member(2, 9));
     copy.receivesHeartbeats(0, 3 * ELECTION_MS, 5);
     expect(copy.isLogDistrusted).toBe(true);
   });
 
-  it("the log is kept while leaders lose their majority or pause", () => {
+  it("an outdated copy keeps its log while leaders keep changing or pausing", () => {
     const copy = witness().greets(new Member(2, 9));
     copy.receivesHeartbeats(0, 2_000, 5);
     copy.receivesHeartbeats(2_100, 4_100, 6);

@@ -1,4 +1,4 @@
-/** Replacing a node's database by a snapshot of another node: to catch up, and to repair a diverged one. */
+/** Tests replacing a node's database with another node's snapshot, either to catch up or to repair divergence. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { SnapshotRestore } from "../../src/node/snapshot/snapshot-restore.ts";
@@ -15,11 +15,11 @@ let applicable: number;
 let clock: Clock;
 let raft: FakeRaft;
 let restore: SnapshotRestore;
-/** Completes the step of the log, or of the machine, that is under way. */
+/** These complete the pending log restart and the pending file replacement. */
 let logRestarted: () => void;
 let replaced: (error: Error | null) => void;
 
-/** A method that needs its object, like the real one. */
+/** Like the real fetch, this class has a method that depends on `this`. */
 class RunningFetch {
   readonly #calls: string[];
 
@@ -79,7 +79,7 @@ beforeEach(() => {
 describe("catching up", () => {
   const ask = () => restore.catchUp({ from: 3, index: 60, term: 2 });
 
-  it("a catch-up asks the followers first and the leader last, one at a time", () => {
+  it("a node that is catching up asks one peer at a time, followers first and the leader last", () => {
     for (let attempt = 0; attempt < 4; attempt += 1) {
       ask();
       ask();
@@ -89,7 +89,7 @@ describe("catching up", () => {
     expect(fetches.every(({ atLeast }) => atLeast === 60)).toBe(true);
   });
 
-  it("Raft receives a fetched snapshot with its configuration, or with the known one if the file has none", () => {
+  it("a fetched snapshot is passed to Raft with its own configuration, or with the current one if it has none", () => {
     ask();
     fetches[0]?.events.ready(MARK, null);
     ask();
@@ -101,7 +101,7 @@ describe("catching up", () => {
     expect(calls).toEqual([]);
   });
 
-  it("an installation ends the writer, restarts the log, then replaces the file, so that a crash is harmless", () => {
+  it("for crash safety, an installation stops the writer, restarts the log, and only then replaces the file", () => {
     restore.install({ ...MARK, configuration: CONFIGURATION });
     expect(calls).toEqual(["suspend", "log 70"]);
     logRestarted();
@@ -141,7 +141,7 @@ describe("catching up", () => {
 describe("repairing a diverged database", () => {
   beforeEach(() => restore.repair([2, 3], 3));
 
-  it("a diverged database is replaced once the log holds the snapshot's entry, committed and durable", () => {
+  it("a diverged database is replaced once the snapshot's entry is committed and durable in the log", () => {
     fetches[0]?.events.ready({ index: 4, term: 1 }, null);
     restore.sweep();
     expect(calls).toEqual([]);
@@ -153,7 +153,7 @@ describe("repairing a diverged database", () => {
     expect(restore.isRepairing).toBe(false);
   });
 
-  it("another snapshot is fetched if the log does not hold the first one's entry", () => {
+  it("another snapshot is fetched if the log does not contain the first snapshot's entry", () => {
     applicable = 5;
     fetches[0]?.events.ready({ index: 4, term: 9 }, null);
     expect(calls).toEqual([]);
@@ -161,7 +161,7 @@ describe("repairing a diverged database", () => {
     expect(fetches).toHaveLength(2);
   });
 
-  it("a failed repair continues with the next source after a pause", () => {
+  it("a failed repair is retried with the next source after a delay", () => {
     fetches[0]?.events.failed("no");
     restore.sweep();
     expect(fetches).toHaveLength(1);
@@ -173,7 +173,7 @@ describe("repairing a diverged database", () => {
     ]);
   });
 
-  it("a catch-up interrupts a repair, but not while the files are exchanged", () => {
+  it("catching up interrupts a repair, except while the files are being exchanged", () => {
     restore.catchUp({ from: 3, index: 4, term: 1 });
     expect(calls).toEqual(["cancel"]);
     fetches[1]?.events.failed("no");

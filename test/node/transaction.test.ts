@@ -1,4 +1,4 @@
-/** Interactive transactions on a node: order, time limits, and release of the writer. */
+/** Tests interactive transactions on a node: ordering, time limits, and releasing the writer. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
@@ -35,9 +35,9 @@ describe("an interactive transaction", () => {
   let writes: Writes;
   let admission: AdmissionControl;
   let committing: WriteRequest[];
-  /** Delays refusals, as if they waited for a majority. */
+  /** Whether rejections are delayed, as if they were waiting for a majority. */
   let holdsObserved: boolean;
-  /** Log time; null: the wall clock. */
+  /** The log time, or null to use the wall clock. */
   let logMs: number | null = null;
 
   beforeEach(() => {
@@ -95,7 +95,7 @@ describe("an interactive transaction", () => {
     engine.writer.events.applied({ index: 1, term: 2 }, null);
   });
 
-  it("a transaction's steps get log time, which never decreases", () => {
+  it("a transaction's steps are stamped with log time, which never decreases", () => {
     for (logMs of [1_000, 500, 2_000]) {
       const [running] = begin();
       answer();
@@ -152,7 +152,7 @@ describe("an interactive transaction", () => {
     return state;
   }
 
-  /** The writer answers its oldest job. */
+  /** Number of jobs that the writer has answered so far. */
   let answered: number;
   function answer(outcome: Parameters<typeof engine.writer.answer>[0] = ANSWER): void {
     engine.writer.answer(outcome, answered);
@@ -161,7 +161,7 @@ describe("an interactive transaction", () => {
 
   const verbs = () => engine.writer.jobs.map(({ action }) => action.kind);
 
-  it("a transaction begins once SQLite has committed all earlier writes, and excludes later ones until it ends", () => {
+  it("a transaction begins once SQLite has committed all earlier writes, and blocks later writes until it ends", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin();
     driver.leader.submit(request().request);
@@ -192,7 +192,7 @@ describe("an interactive transaction", () => {
     expect(state.ended).toBeNull();
   });
 
-  it("a transaction with a first step begins while Raft replicates the writes before it", () => {
+  it("a transaction that includes its first step begins while Raft is still replicating earlier writes", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     expect(verbs()).toEqual(["batch", "begin"]);
@@ -211,7 +211,7 @@ describe("an interactive transaction", () => {
     expect([next.done, committing]).toEqual([false, [expect.anything(), expect.anything()]]);
   });
 
-  it("a long write starts again after the commit of earlier writes, and a transaction behind it keeps its place", () => {
+  it("a long write is restarted so that earlier writes can commit, and a transaction behind it keeps its place", () => {
     const long = request();
     driver.leader.submit(request().request);
     driver.leader.submit(long.request);
@@ -229,7 +229,7 @@ describe("an interactive transaction", () => {
     expect([engine.writer.ended, long.answer, state.ended]).toEqual([null, null, null]);
   });
 
-  it("a step that may take long waits until SQLite has committed the writes before its transaction", () => {
+  it("a potentially slow step waits for SQLite to commit the writes that precede its transaction", () => {
     driver.leader.submit(request().request);
     const [, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -242,7 +242,7 @@ describe("an interactive transaction", () => {
     expect(state.opened).toBe(true);
   });
 
-  it("a transaction ends if its begin is cancelled while it waits for a commit", () => {
+  it("a transaction ends if it is cancelled while its first step is waiting for a commit", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -254,7 +254,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["batch", "begin", "rollback", "batch"]);
   });
 
-  it("steps sent together keep their order if the first must wait for a commit", () => {
+  it("pipelined steps keep their order when the first one has to wait for a commit", () => {
     driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -269,7 +269,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["batch", "begin", "run", "run", "run", "commit"]);
   });
 
-  it("a read waits for one step of an early transaction, and not for all that were sent together", () => {
+  it("a read waits for only one step of a transaction that began early, not for all its pipelined steps", () => {
     driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -283,7 +283,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["batch", "begin", "run", "run", "run"]);
   });
 
-  it("a read does not wait for transactions that follow each other without a pause", () => {
+  it("back-to-back transactions do not starve a read", () => {
     driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     begin({ batch: Uint8Array.of(1) });
@@ -298,7 +298,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["batch", "begin", "commit", "begin"]);
   });
 
-  it("a read does not wait for an open transaction because of a configuration that was committed meanwhile", () => {
+  it("a configuration change committed during an open transaction does not make reads wait for the transaction", () => {
     const [running] = begin({ batch: Uint8Array.of(1) });
     answer();
     log.terms.push(2);
@@ -312,7 +312,7 @@ describe("an interactive transaction", () => {
     expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
-  it("a read waits for the writes before an open transaction", () => {
+  it("a read waits for the writes that precede an open transaction", () => {
     driver.leader.submit(request().request);
     begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -326,7 +326,7 @@ describe("an interactive transaction", () => {
     expect(driver.readable).toBe(2);
   });
 
-  it("a transaction ends if its step waits for a commit until the step's deadline", () => {
+  it("a transaction ends if a step's deadline passes while the step is waiting for a commit", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -344,7 +344,7 @@ describe("an interactive transaction", () => {
     expect(engine.writers).toHaveLength(1);
   });
 
-  it("a transaction that began early and is open when the leader is deposed ends with the writer process", () => {
+  it("the writer is killed if the leader is deposed while a transaction that began early is still open", () => {
     driver.leader.submit(request().request);
     const [, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -358,18 +358,18 @@ describe("an interactive transaction", () => {
     expect(old.ended).toBe("killed");
   });
 
-  it("an entry without a request is committed before a transaction begins", () => {
+  it("an entry that belongs to no request is committed before a transaction begins", () => {
     log.terms.push(2);
     driver.applicable(2);
     expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     begin({ batch: Uint8Array.of(1) });
     answer();
-    // The writer has no commit to make inside this transaction.
+    // The writer has nothing left to commit during this transaction.
     clock.advance(20);
     expect(engine.writer.commits).toHaveLength(1);
   });
 
-  it("a transaction is rolled back when it is idle for too long, but not while a step runs", () => {
+  it("a transaction is rolled back when it is idle for too long, but not while a step is running", () => {
     const [running, state] = begin({ idleMs: 500 });
     answer();
     const slow = step(running);
@@ -391,7 +391,7 @@ describe("an interactive transaction", () => {
     expect(late.failed?.code).toBe("TRANSACTION_TIMEOUT");
   });
 
-  it("a transaction cannot raise the node's limits for its time", () => {
+  it("a transaction cannot exceed the node's time limits by requesting higher ones", () => {
     const [, state] = begin({ idleMs: 60_000, totalMs: 600_000 });
     answer();
     clock.advance(1_001);
@@ -409,14 +409,14 @@ describe("an interactive transaction", () => {
       "TRANSACTION_TIMEOUT",
       "TRANSACTION_TIMEOUT",
     ]);
-    // A step that still runs is stopped by killing its writer. The next writer gets nothing of the transaction.
+    // A step that is still running is stopped by killing its writer. The next writer receives no part of the transaction.
     clock.advance(400);
     expect(engine.writers.length).toBeGreaterThan(1);
     engine.writer.ready(1);
     expect(verbs()).toEqual([]);
   });
 
-  it("a transaction is rolled back at once when its caller disconnects", () => {
+  it("a transaction is rolled back immediately when its caller disconnects", () => {
     const [running, state] = begin();
     answer();
     step(running);
@@ -427,7 +427,7 @@ describe("an interactive transaction", () => {
     expect(state.ended?.code).toBe("CANCELLED");
   });
 
-  it("a waiting transaction can be cancelled, and is refused at its deadline", () => {
+  it("a queued transaction can be cancelled, and is otherwise rejected at its deadline", () => {
     const [running] = begin();
     answer();
     const [second] = begin();
@@ -444,7 +444,7 @@ describe("an interactive transaction", () => {
     expect(verbs().filter((verb) => verb === "begin")).toHaveLength(1);
   });
 
-  it("an open transaction is aborted when the leadership is lost, but not if its commit was proposed", () => {
+  it("an open transaction is aborted when leadership is lost", () => {
     const [running, state] = begin();
     answer();
     const waiting = step(running);
@@ -454,7 +454,7 @@ describe("an interactive transaction", () => {
     expect(engine.writers).toHaveLength(2);
   });
 
-  it("a commit that the writer has received is not aborted by a time limit", () => {
+  it("a time limit does not abort a commit that has already reached the writer", () => {
     const [running, state] = begin({ totalMs: 300 });
     answer();
     step(running);
@@ -471,7 +471,7 @@ describe("an interactive transaction", () => {
     expect(commit.done).toBe(true);
   });
 
-  it("a transaction is aborted when its writer ends before the commit is proposed", () => {
+  it("a transaction is aborted if its writer exits before the commit is proposed", () => {
     const [running, state] = begin();
     answer();
     const commit = step(running, "commit");
@@ -482,7 +482,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual([]);
   });
 
-  it("a statement that ends SQLite's transaction aborts the interactive one and replaces the writer", () => {
+  it("a statement that ends SQLite's transaction aborts the interactive transaction, and the writer is replaced", () => {
     const [running, state] = begin();
     answer();
     const bad = step(running);
@@ -499,16 +499,16 @@ describe("an interactive transaction", () => {
 
   const REFUSALS = {
     "an expired session": failure("SESSION_EXPIRED", "the session 7 is unknown"),
-    "a number that is known": failure("SEQUENCE_EXPIRED", "a late duplicate", "unknown"),
-    "another engine version": failure("NOT_SERVING", "this node has another version"),
+    "a duplicate sequence number": failure("SEQUENCE_EXPIRED", "a late duplicate", "unknown"),
+    "a different engine version": failure("NOT_SERVING", "this node has another version"),
   } as const;
 
   describe.each(Object.entries(REFUSALS))(
-    "a transaction whose begin the writer refuses: %s",
+    "a transaction that the writer refuses to begin because of %s",
     (_, why) => {
       const refused = { kind: "failure", failure: why } as const;
 
-      it("a refused transaction does not hold the writer", () => {
+      it("a rejected transaction does not hold the writer", () => {
         const [running, state] = begin();
         driver.leader.submit(request().request);
         answer(refused);
@@ -518,7 +518,7 @@ describe("an interactive transaction", () => {
         expect(verbs()).toEqual(["begin", "batch"]);
       });
 
-      it("a refused transaction does not hold the writer while its refusal waits for a majority", () => {
+      it("a rejected transaction does not hold the writer while the rejection waits for a majority", () => {
         holdsObserved = true;
         const [running, state] = begin();
         driver.leader.submit(request().request);
@@ -529,7 +529,7 @@ describe("an interactive transaction", () => {
         expect(verbs()).toEqual(["begin", "batch"]);
       });
 
-      it("a transaction that was cancelled before its refusal does not hold the writer", () => {
+      it("a transaction that was cancelled before being rejected does not hold the writer", () => {
         const [running] = begin();
         driver.leader.submit(request().request);
         running.cancel();
@@ -540,7 +540,7 @@ describe("an interactive transaction", () => {
     },
   );
 
-  it("a transaction is rolled back when its commit is refused because of overload", () => {
+  it("a transaction is rolled back if its commit is rejected because the node is overloaded", () => {
     const [running, state] = begin();
     answer();
     driver.leader.submit(request().request);
@@ -554,7 +554,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["begin", "rollback", "batch"]);
   });
 
-  it("a transaction that is committed before it is open never begins, or is rolled back", () => {
+  it("committing a transaction before it is open fails, and the transaction is dropped or rolled back", () => {
     const [open] = begin();
     const [early] = begin();
     driver.leader.submit(request().request);
@@ -568,7 +568,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["begin", "rollback", "batch"]);
   });
 
-  it("a transaction's commit is answered although a second commit was refused", () => {
+  it("a transaction's first commit still gets a response after a second commit is rejected", () => {
     const [running] = begin();
     answer();
     step(running);
@@ -579,7 +579,7 @@ describe("an interactive transaction", () => {
     expect(first.failed).toMatchObject({ code: "TRANSACTION_ABORTED", outcome: "not-applied" });
   });
 
-  it("an open transaction is aborted by a handover of the leadership", () => {
+  it("a leadership handover aborts an open transaction", () => {
     const [running, state] = begin();
     answer();
     step(running);

@@ -1,4 +1,4 @@
-/** Compacting a node's database: entries are applied again afterwards, whatever fails. */
+/** Tests compacting a node's database. The node must resume applying entries afterwards, whichever step fails. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
@@ -7,7 +7,7 @@ import { Vacuum } from "../../src/node/snapshot/vacuum.ts";
 import type { EntryId } from "../../src/raft/entry.ts";
 import { FakeEngine, silent } from "./fakes.ts";
 
-describe("compacting the database of a node", () => {
+describe("compacting a node's database", () => {
   let calls: string[];
   let refusal: Failure | null;
   let copied: (error: Error | null, mark: EntryId | null) => void;
@@ -47,7 +47,7 @@ describe("compacting the database of a node", () => {
     });
   });
 
-  it("a vacuum replaces the file by its copy, then applying continues", () => {
+  it("a vacuum replaces the file with a compacted copy, and the node then resumes applying entries", () => {
     vacuum.run(sink);
     expect(calls).toEqual(BEGIN);
     copied(null, { index: 7, term: 2 });
@@ -56,7 +56,7 @@ describe("compacting the database of a node", () => {
     expect(vacuum.isInProgress).toBe(false);
   });
 
-  it("a vacuum whose copy fails leaves the file unchanged, and applying continues", () => {
+  it("a vacuum whose copy fails leaves the file unchanged, and the node resumes applying entries", () => {
     vacuum.run(sink);
     copied(new Error("no space"), null);
     expect(calls).toEqual([...BEGIN, ...END, "failed: the database was not compacted: no space"]);
@@ -68,7 +68,7 @@ describe("compacting the database of a node", () => {
     expect(calls).toEqual([...BEGIN, ...END, "failed: the database was not compacted: cancelled"]);
   });
 
-  it("a vacuum is refused when the node refuses it, and while another one is under way", () => {
+  it("a vacuum is rejected if the node does not allow it or if another vacuum is in progress", () => {
     refusal = failure("REFUSED", "it leads");
     vacuum.run(sink);
     expect(calls).toEqual(["failed: it leads"]);
@@ -79,7 +79,7 @@ describe("compacting the database of a node", () => {
     expect(calls).toEqual([expect.stringMatching(/^failed: .* already being compacted/)]);
   });
 
-  it("another replacement of the file waits until the vacuum has ended", () => {
+  it("any other replacement of the file waits until the vacuum has finished", () => {
     vacuum.run(sink);
     vacuum.afterwards(() => calls.push("reseed"));
     expect(calls).toEqual(BEGIN);

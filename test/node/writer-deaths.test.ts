@@ -1,4 +1,4 @@
-/** What the writer's driver does when writer processes end by themselves or take too much memory. */
+/** Tests how the writer driver reacts when writer processes crash or use too much memory. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
@@ -12,7 +12,7 @@ describe("the writer driver", () => {
   let applied: number[];
   let rests: boolean[];
 
-  // A driver that halts its node throws.
+  // In these tests, the driver throws if it would halt its node.
   beforeEach(() => {
     clock = new Clock();
     log = new FakeLog();
@@ -28,7 +28,7 @@ describe("the writer driver", () => {
     );
   });
 
-  /** A leader of term 2 whose no-op is entry 1, applied. */
+  /** Makes the node the leader of term 2, with its no-op applied as entry 1. */
   function lead(): void {
     driver.start(() => {});
     engine.writer.ready(0);
@@ -38,14 +38,14 @@ describe("the writer driver", () => {
     engine.writer.events.applied({ index: 1, term: 2 }, null);
   }
 
-  it("a request that ends its writer twice is refused, and the others are executed", () => {
+  it("a request that crashes the writer twice is rejected, and the other requests are executed", () => {
     lead();
     const requests = [request(), request(), request()];
     const [first, killer, last] = requests as [TestRequest, TestRequest, TestRequest];
     for (const one of requests) driver.leader.submit(one.request);
     engine.writer.events.exited("signal SIGSEGV");
     engine.writer.ready(1);
-    // Any of the three may be the cause, so each is alone in the writer.
+    // Any of the three could be the cause, so the writer receives them one at a time.
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([first.request.id]);
     engine.writer.proposal(0);
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([first.request.id, killer.request.id]);
@@ -58,7 +58,7 @@ describe("the writer driver", () => {
     expect([first.answer, last.answer]).toEqual([null, null]);
   });
 
-  it("requests that crash their writer never halt the node or delay its restart", () => {
+  it("requests that crash the writer never halt the node or delay the writer's restart", () => {
     lead();
     for (let count = 0; count < 50; count += 1) {
       const killer = request();
@@ -73,7 +73,7 @@ describe("the writer driver", () => {
     expect(rests).toEqual([]);
   });
 
-  it("a request is refused and the restart delayed when its writer ends twice because of a fault of the machine", () => {
+  it("if an engine fault kills the writer twice, the request is rejected and the restart is delayed", () => {
     lead();
     const asked = request();
     driver.leader.submit(asked.request);
@@ -84,7 +84,7 @@ describe("the writer driver", () => {
     expect(rests).toEqual([true]);
   });
 
-  it("a request that takes too much memory is executed once more in a new writer, then refused", () => {
+  it("a request that uses too much memory is retried once in a new writer and then rejected", () => {
     lead();
     const [greedy, other] = [request(), request()];
     driver.leader.submit(greedy.request);
@@ -104,14 +104,14 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([other.request.id]);
   });
 
-  it("entries that crash the writer are applied one by one with backoff, and never halt the node", () => {
+  it("entries that crash the writer are applied one at a time with backoff, and never halt the node", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(1, 1, 1, 1);
     driver.applicable(4);
     engine.writer.events.exited("signal SIGKILL");
     engine.writer.ready(0);
-    // The memory limit is for what a leader executes.
+    // The memory limit applies only to requests that a leader executes.
     engine.writer.events.memoryUsed(1_000_000);
     for (const index of [1, 2]) {
       clock.advance(100);

@@ -60,7 +60,7 @@ describe("the writer driver", () => {
     );
   });
 
-  /** A leader of term 2 whose no-op is entry 1, applied. */
+  /** Makes the node the leader of term 2, with its no-op applied as entry 1. */
   function lead(): void {
     driver.start(() => {});
     engine.writer.ready(0);
@@ -70,7 +70,7 @@ describe("the writer driver", () => {
     engine.writer.events.applied({ index: 1, term: 2 }, null);
   }
 
-  it("a setting overtakes queued writes, and interrupts a statement that keeps the writer", () => {
+  it("a settings change overtakes queued writes and interrupts a statement that is hogging the writer", () => {
     lead();
     const { call } = request().request;
     const submit = (id: number, action = call.action) => {
@@ -81,14 +81,14 @@ describe("the writer driver", () => {
     submit(2);
     submit(3, { kind: "setting", setting: { name: "a", value: "b" } });
     const busy = engine.writer;
-    // Half of the default deadline of an administrative call.
+    // Wait for at most half the default deadline of an administrative call.
     for (let step = 0; step < 100 && engine.writer === busy; step += 1) clock.advance(50);
     expect(engine.writer).not.toBe(busy);
     engine.writer.ready(1);
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([3]);
   });
 
-  it("writes that the writer hands back are executed after the COMMIT, in their order", () => {
+  it("writes that the writer defers are executed after the COMMIT, in their original order", () => {
     lead();
     const { call } = request().request;
     const sink = { done() {}, failed() {} };
@@ -100,7 +100,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([1, 2, 3, 1, 2, 3, 4]);
   });
 
-  it("a leader executes nothing before the no-op of its term is applied", () => {
+  it("a leader executes nothing until its term's no-op has been applied", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(2);
@@ -123,7 +123,7 @@ describe("the writer driver", () => {
     expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
   });
 
-  it("a COMMIT that no request waits for is delayed, so that the next write can join it", () => {
+  it("a COMMIT that no request is waiting for is delayed so that the next write can share it", () => {
     lead();
     for (const at of [2, 3]) {
       driver.leader.submit(request().request);
@@ -136,7 +136,7 @@ describe("the writer driver", () => {
     expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
-  it("a delayed COMMIT is sent at once when a read needs it or is being confirmed", () => {
+  it("a delayed COMMIT is sent immediately when a read needs it or is being confirmed", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -153,7 +153,7 @@ describe("the writer driver", () => {
     ]);
   });
 
-  it("a delayed COMMIT is sent at once when a transaction begins", () => {
+  it("a delayed COMMIT is sent immediately when a transaction begins", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -163,7 +163,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs).toHaveLength(2);
   });
 
-  it("a leader that is deposed sends its delayed COMMIT and keeps its writer", () => {
+  it("a deposed leader sends its delayed COMMIT and keeps its writer", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -173,7 +173,7 @@ describe("the writer driver", () => {
     expect(engine.writers).toHaveLength(1);
   });
 
-  it("a leader executes further writes while earlier ones wait for a majority", () => {
+  it("a leader keeps executing writes while earlier writes wait for a majority", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -187,7 +187,7 @@ describe("the writer driver", () => {
     expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
-  it("a COMMIT is forced after 10 ms, so that readers see a fresh database", () => {
+  it("a COMMIT is forced after 10 ms so that readers see recent data", () => {
     lead();
     driver.leader.submit(request().request);
     clock.advance(11);
@@ -199,7 +199,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs).toHaveLength(2);
   });
 
-  it("a COMMIT is forced at once when a read waits for it", () => {
+  it("a COMMIT is forced immediately when a read is waiting for it", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -212,7 +212,7 @@ describe("the writer driver", () => {
     expect(applied).toEqual([1, 2]);
   });
 
-  it("a leader that is deposed kills its writer if the open transaction holds writes", () => {
+  it("a deposed leader kills its writer if the open transaction contains writes", () => {
     lead();
     const first = request();
     const second = request();
@@ -227,7 +227,7 @@ describe("the writer driver", () => {
     expect(first.answer).toBeNull();
   });
 
-  it("a leader that is deposed keeps its writer if no transaction is open", () => {
+  it("a deposed leader keeps its writer if no transaction is open", () => {
     lead();
     driver.follow(notLeader);
     expect(engine.writers).toHaveLength(1);
@@ -236,7 +236,7 @@ describe("the writer driver", () => {
     expect(engine.writer.applies).toHaveLength(2);
   });
 
-  it("a deposed leader does not apply entries again that its last COMMIT includes", () => {
+  it("a deposed leader does not reapply entries that its last COMMIT included", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -249,7 +249,7 @@ describe("the writer driver", () => {
     expect(engine.writer.applies[1]?.map((entry) => entry.index)).toEqual([3]);
   });
 
-  it("a refused proposal replaces the writer, and the other writes are executed again", () => {
+  it("when Raft rejects a proposal, the writer is replaced and the other writes are executed again", () => {
     lead();
     const others = [request(), request()];
     driver.leader.submit(request().request);
@@ -264,7 +264,7 @@ describe("the writer driver", () => {
     );
   });
 
-  it("a write that passes its deadline is stopped by killing the writer, and no other write is lost", () => {
+  it("a write that misses its deadline is stopped by killing the writer, and no other write is lost", () => {
     lead();
     const endless = request();
     const waiting = request();
@@ -296,13 +296,13 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map((job) => job.id)).toEqual([next.request.id]);
   });
 
-  it("a write whose deadline passes in the queue is refused, and the writer continues", () => {
+  it("a write whose deadline passes in the queue is rejected without killing the writer", () => {
     lead();
     const slow = request();
     const late = request(500);
     driver.leader.submit(slow.request);
     clock.advance(1);
-    // The pipe to the writer is full: nothing more is handed to it.
+    // Fill the pipe to the writer so that no more jobs are sent.
     for (let filler = 0; filler < 255; filler += 1) driver.leader.submit(request().request);
     driver.leader.submit(late.request);
     clock.advance(600);
@@ -310,7 +310,7 @@ describe("the writer driver", () => {
     expect(engine.writer.ended).toBeNull();
   });
 
-  it("an answer without an entry is reported with the last entry that it may have seen", () => {
+  it("an unlogged response is reported along with the last entry that the request may have seen", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -323,7 +323,7 @@ describe("the writer driver", () => {
     expect(observed.map(({ seen }) => seen)).toEqual([{ index: 2, term: 2 }]);
   });
 
-  it("a statement that ends the open transaction replaces the writer", () => {
+  it("the writer is replaced after a statement ends its open transaction", () => {
     lead();
     driver.leader.submit(request().request);
     const other = request();
@@ -349,7 +349,7 @@ describe("the writer driver", () => {
     expect(engine.writer.applies).toHaveLength(1);
   });
 
-  it("a node that cannot open its database halts after five writers", () => {
+  it("a node that cannot open its database halts after five attempts", () => {
     driver.start(() => {});
     for (let death = 0; death < 5; death += 1) {
       expect(broken).toEqual([]);
@@ -358,7 +358,7 @@ describe("the writer driver", () => {
     expect(broken).toEqual(["the writer process keeps exiting: disk full"]);
   });
 
-  it("without disk space the writer is restarted with backoff, waiting writes are refused, and the node never halts", () => {
+  it("on a full disk, the writer restarts with backoff, queued writes are rejected, and the node never halts", () => {
     lead();
     const first = request();
     const second = request();
@@ -387,7 +387,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs).toHaveLength(1);
   });
 
-  it("a follower continues to apply when there is disk space again", () => {
+  it("a follower resumes applying entries once disk space is available again", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(2, 2, 2);
@@ -402,7 +402,7 @@ describe("the writer driver", () => {
     expect(applied.at(-1)).toBe(3);
   });
 
-  it("an I/O error counts as a full disk only while little space is left", () => {
+  it("an I/O error is treated as a full disk only while the disk is low on space", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     isLow = true;
@@ -415,7 +415,7 @@ describe("the writer driver", () => {
     expect(engine.writers).toHaveLength(3);
   });
 
-  it("no writer is opened during the backoff after a stop or while a snapshot is installed", () => {
+  it("the backoff timer does not start a writer after the driver has stopped or while a snapshot is being installed", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     engine.writer.events.exited("SQLITE_FULL: database or disk is full");
@@ -433,7 +433,7 @@ describe("the writer driver", () => {
     expect(engine.writers).toHaveLength(2);
   });
 
-  it("C3: a writer stores a configuration that its file lacks, once, and never an older one", () => {
+  it("C3: a writer stores a configuration exactly once, and only if it is newer than the one in its file", () => {
     const at = (index: number) => ({ ...votersOnly([1, 2, 3]), index });
     const open = (index: number) => {
       engine.writer.events.ready({ ...EMPTY_STATE, configuration: at(index) });
@@ -450,14 +450,14 @@ describe("the writer driver", () => {
     driver.suspend();
     driver.configure(at(9));
     driver.resume();
-    // The first writer was killed before its next commit: the file still has the older configuration.
+    // The first writer was killed before its next commit, so the file still has the older configuration.
     expect(stored(open(5))).toEqual([9]);
     driver.suspend();
     driver.resume();
     expect(stored(open(9))).toEqual([]);
   });
 
-  it("a node halts when the log cannot read the entries to apply", () => {
+  it("a node halts if the entries to apply cannot be read from the log", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(2);
@@ -468,7 +468,7 @@ describe("the writer driver", () => {
     expect(broken).toEqual(["damaged"]);
   });
 
-  it("a follower applies entries at once when a read waits for them, else in throttled batches", () => {
+  it("a follower applies entries immediately when a read is waiting for them, and in throttled batches otherwise", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(1, 1, 1);
@@ -485,7 +485,7 @@ describe("the writer driver", () => {
     expect(engine.writer.applies).toHaveLength(3);
   });
 
-  it("before a handover executed writes are committed, and waiting ones stay in the queue", () => {
+  it("before a handover, executed writes are committed and queued writes stay in the queue", () => {
     lead();
     const [executed, waiting] = [request(), request()];
     driver.leader.submit(executed.request);
@@ -508,7 +508,7 @@ describe("the writer driver", () => {
     expect(waiting.answer).toEqual(notLeader);
   });
 
-  it("nothing is applied while the database file is replaced; then the new file's index counts", () => {
+  it("nothing is applied while the database file is being replaced, and applying resumes from the new file's index", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(1, 1, 1, 1);
@@ -531,7 +531,7 @@ describe("the writer driver", () => {
     expect(engine.writer.applies.flat().map(({ index }) => index)).toEqual([4]);
   });
 
-  it("entries that a replaced database lacks do not count as applied, even before its writer is open", () => {
+  it("entries missing from a replacement database do not count as applied, even before its writer has started", () => {
     driver.start(() => {});
     engine.writer.ready(5);
     driver.suspend();
@@ -539,7 +539,7 @@ describe("the writer driver", () => {
     expect(driver.applied).toBe(3);
   });
 
-  it("a stop during the replacement of the database file waits until it is complete", () => {
+  it("stopping the driver waits for a replacement of the database file to finish", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     driver.suspend();
@@ -554,7 +554,7 @@ describe("the writer driver", () => {
     expect(engine.writers).toHaveLength(1);
   });
 
-  it("a follower that is far behind applies a bounded number of entries at once", () => {
+  it("a follower that is far behind applies a bounded number of entries per batch", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     for (let index = 0; index < 50_000; index += 1) log.terms.push(1);

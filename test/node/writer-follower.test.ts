@@ -15,7 +15,7 @@ function setUp(isReadLocally: boolean) {
   const follower = new WriterFollower(parts, shared, () => {
     isDue = true;
   });
-  /** Applies a batch, and returns the time until the next one is due, or 100 if that takes longer. */
+  /** Applies a batch and returns the milliseconds until the next batch is due, capped at 100. */
   const throttleMs = (afterBatch = () => {}): number => {
     isDue = false;
     follower.catchUp(false);
@@ -28,7 +28,7 @@ function setUp(isReadLocally: boolean) {
   return { clock, follower, throttleMs };
 }
 
-it("a follower applies entries every 25 ms, and every 5 ms while stale reads arrive", () => {
+it("a follower applies entries every 25 ms, or every 5 ms while stale reads are arriving", () => {
   const { clock, follower, throttleMs } = setUp(false);
   expect(throttleMs()).toBe(25);
   follower.recordStaleRead();

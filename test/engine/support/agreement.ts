@@ -1,4 +1,4 @@
-/** A leader with tables for transactions, and the comparison with followers that replay its log. */
+/** Creates a leader with tables for transaction tests, and compares it with followers that replay its log. */
 
 import Database from "better-sqlite3";
 import { expect } from "vitest";
@@ -23,7 +23,8 @@ export function leaderWith(...scripts: string[]): TestLeader {
 }
 
 /**
- * The content and sessions of the leader's file and of followers: some apply several entries at once, one restarts after each.
+ * Asserts that the leader and its followers have the same content and sessions. The followers apply entries in batches of
+ * different sizes, and one restarts after every entry.
  */
 export function expectAgreement(leader: TestLeader): void {
   leader.commit();
@@ -42,7 +43,7 @@ function restartedFollower({ log }: TestLeader): string {
   return path;
 }
 
-/** Includes shadow tables and sessions. */
+/** Returns the content of all tables, including shadow tables and sessions. */
 export function contentOf(path: string): readonly TableContent[] {
   const database = new Database(path, { readonly: true });
   try {

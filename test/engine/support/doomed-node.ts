@@ -1,4 +1,4 @@
-/** A node to be killed: its writer and reader run endless queries. Prints their process ids. */
+/** A node for tests to kill. Its writer and reader run endless queries, and it prints their process ids. */
 
 import { ProcessEngine } from "../../../src/engine/process-engine.ts";
 import { job, SILENT, TOY } from "./toy-processes.ts";
@@ -13,7 +13,7 @@ const writer = engine.openWriter({
     const sink = { chunk: begin, failed: () => undefined };
     engine.readers.query(Buffer.from("SELECT 1"), { deadlineMs: 10_000, window: 1 }, sink);
   },
-  // Called for the job before the endless one.
+  // This is called for the job that precedes the endless query.
   executed: printProcessIds,
   applied() {},
   committed() {},

@@ -29,7 +29,7 @@ import {
 } from "../../../src/wire/statement-codec.ts";
 import { writeSeed } from "../../support/random.ts";
 
-/** A file system in memory, if there is one, because these tests do not depend on disks. */
+/** Use an in-memory file system if there is one, because these tests do not depend on real disks. */
 const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
 const directories: string[] = [];
 const open: { close(): void }[] = [];
@@ -79,18 +79,18 @@ export const NEW_CONNECTION: ConnectionState = { rowid: 0n, changes: 0, keys: "d
 
 export const TIME_MS = Date.UTC(2024, 1, 29, 12, 34, 56, 789);
 
-/** A leader, which executes requests and keeps their log entries. */
+/** A leader that executes requests and keeps their log entries. */
 export class TestLeader {
   readonly path: string;
   core: StateMachine;
   readonly extensions: readonly KnownExtension[];
   readonly log: Entry[] = [];
-  /** Results of the entries, by index − 1. */
+  /** The result of each entry, at position index − 1. */
   readonly results: Uint8Array[] = [];
   timeMs = TIME_MS;
-  /** Sent with each batch and step; null: the caller has no connection. */
+  /** The connection state sent with each batch and step, or null if the caller has no connection. */
   connection: ConnectionState | null = null;
-  /** Steps of transactions that had to wait for a commit of the writes before. */
+  /** Number of transaction steps that had to wait for the preceding writes to commit. */
   blockedSteps = 0;
   #id = 0;
 
@@ -125,47 +125,47 @@ export class TestLeader {
     const job = this.#job({ kind: "batch", batch }, request);
     const outcome = this.core.execute(job);
     if (outcome.kind !== "needsOwnTransaction") return this.#take(outcome);
-    // As a node does: between transactions, followed by another commit.
+    // Like a node, run the request in a separate transaction, with a commit before and after it.
     this.commit();
     const apart = this.#take(this.core.execute({ ...job, writeOptions: { foreignKeys: false } }));
     if (apart.kind !== "broken") this.commit();
     return apart;
   }
 
-  /** Executes any action; a name stands for one without a batch. */
+  /** Executes any action. An action that has no batch can be given by name. */
   transact(action: WriteAction | PlainAction, request: Request = {}): ExecuteOutcome {
     if (action === "begin") return this.begin(new Uint8Array(0), request);
     if (typeof action === "string") return this.transact({ kind: action }, request);
     const job = this.#job(action, request);
     const outcome = this.core.execute(job);
     if (outcome.kind !== "needsCommit") return this.#take(outcome);
-    // As a node does.
+    // Like a node, commit and then retry.
     this.blockedSteps += 1;
     this.commit();
     return this.#take(this.core.execute(job));
   }
 
-  /** Begins a transaction. `batch`: its first step, or empty. */
+  /** Begins a transaction. `batch` is its first step and may be empty. */
   begin(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
     return this.transact({ kind: "begin", batch }, request);
   }
 
   /** Executes one statement in the transaction. */
   step(sql: string, args: StatementWithArgs["args"] = []): ExecuteOutcome {
-    // In the writer process, the memory of a job is reused.
+    // The writer process reuses a job's memory, so overwrite the batch afterwards.
     const batch = Uint8Array.from(encodeBatch([{ sql, args }]));
     const outcome = this.transact({ kind: "run", batch });
     batch.fill(0xff);
     return outcome;
   }
 
-  /** Changes a setting of the cluster. */
+  /** Changes a cluster setting. */
   set(name: string, value: string): ExecuteOutcome {
     this.commit();
     return this.transact({ kind: "setting", setting: { name, value } });
   }
 
-  /** With the seed 0, the first session of a cluster is 1. */
+  /** Opens a session. With seed 0, a cluster's first session has id 1. */
   openSession(timeMs = this.timeMs, seed = 0): number {
     const outcome = this.transact("openSession", { timeMs, seed });
     if (outcome.kind !== "proposal") throw new Error(`no session: ${outcome.kind}`);
@@ -222,7 +222,7 @@ export class TestLeader {
     if (rest.length > 0) expect(this.core.apply(rest).mismatch).toBeNull();
   }
 
-  /** A follower that applies the log, `size(i)` entries at a time. */
+  /** Applies the log on a new follower, `size(i)` entries at a time, and returns the path of its database. */
   follower(size: (round: number) => number = () => 3, path = freshPath()): string {
     const core = openCore({ path, extensions: this.extensions });
     for (let at = 0, round = 0; at < this.log.length; round++) {
@@ -236,7 +236,7 @@ export class TestLeader {
   }
 }
 
-/** The action of a log entry, which must have this kind. */
+/** Returns the action of a log entry and asserts that it has the given kind. */
 export function actionOf<K extends LoggedAction["kind"]>(
   entry: { readonly payload: Uint8Array } | undefined,
   kind: K,
@@ -264,7 +264,7 @@ export function failureOf(outcome: ExecuteOutcome): Failure {
   throw new Error(`it did not fail: ${outcome.kind}`);
 }
 
-/** All rows of a query on a reader. */
+/** Runs a query on a reader and returns all its rows. */
 export function readAll(
   reader: ReadExecutor,
   sql: string,
@@ -280,7 +280,7 @@ export function readAll(
   return toRows(first.columns, rows, false);
 }
 
-/** A leader with this schema, committed. */
+/** Creates a leader and commits the given schema. */
 export function leaderWithSchema(schema: string): TestLeader {
   const leader = new TestLeader();
   leader.exec(schema);
@@ -288,7 +288,7 @@ export function leaderWithSchema(schema: string): TestLeader {
   return leader;
 }
 
-/** However many entries a follower applies at once. */
+/** Asserts that followers have the leader's content, however many entries they apply at a time. */
 export function expectSameOnFollowers(leader: TestLeader): void {
   leader.commit();
   const content = readFileContent(leader.path);

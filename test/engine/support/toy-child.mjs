@@ -1,5 +1,5 @@
-// A child process with toys for its engines, for tests of the processes themselves. A batch, a payload and a statement are
-// the text of SQL; a chunk is JSON. Runs against the built loops. With --no-readers it fails as a reader.
+// A child process with toy engines, for testing process management. Batches, payloads and statements are plain SQL text, and
+// chunks are JSON. It uses the compiled writer and reader loops. With --no-readers, it fails to start as a reader.
 
 import { join } from "node:path";
 import Database from "better-sqlite3";

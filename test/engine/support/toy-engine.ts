@@ -1,7 +1,7 @@
 /**
- * A process machine with a fresh directory and, by default, toy children.
+ * Creates a `ProcessEngine` with a fresh directory and, by default, toy child processes.
  *
- * Also a writer whose events can be awaited, and a sink that collects results. All processes end with the test.
+ * Also provides a writer whose events can be awaited and a sink that collects results. All processes exit when the test ends.
  */
 
 import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync } from "node:fs";
@@ -31,7 +31,7 @@ function watched(engine: ProcessEngine): ProcessEngine {
   return engine;
 }
 
-/** With the built children and the state machine. */
+/** Creates an engine that uses the compiled child processes and the real state machine. */
 export function realEngine(options: Partial<ProcessEngineOptions> = {}): ProcessEngine {
   return watched(new ProcessEngine({ dir: freshDirectory(), logger: SILENT, ...options }));
 }
@@ -48,10 +48,10 @@ export type WriterEvent =
   | { readonly kind: "changed"; readonly what: string }
   | { readonly kind: "exited"; readonly reason: string };
 
-/** A writer that keeps its events; `next` waits for the one after those already taken. */
+/** A writer that records its events. `next` waits for the first event that has not been consumed yet. */
 export class WatchedWriter {
   readonly events: WriterEvent[] = [];
-  /** They come by themselves, so they are not among the events. */
+  /** Checkpoints happen spontaneously, so they are recorded separately from `events`. */
   readonly checkpoints: number[] = [];
   readonly settings: ClusterSettings[] = [];
   readonly memoryUsed: number[] = [];
@@ -98,7 +98,7 @@ export class WatchedWriter {
     }
   }
 
-  /** The next event, which must be of this kind. */
+  /** Waits for the next event, which must be of the given kind. */
   async expect<K extends WriterEvent["kind"]>(kind: K): Promise<WriterEvent & { kind: K }> {
     const event = await this.next();
     if (event.kind !== kind) throw new Error(`expected ${kind}, got ${JSON.stringify(event)}`);
@@ -110,7 +110,7 @@ export class WatchedWriter {
   }
 }
 
-/** A query under way: gathers its chunks and can be awaited. */
+/** A running query that collects its chunks and can be awaited. */
 export class WatchedQuery implements QuerySink {
   readonly chunks: string[] = [];
   failure: Failure | null = null;
@@ -168,7 +168,7 @@ export function ask(
   return Object.assign(query, { running });
 }
 
-/** Not there, or dead and not collected by its parent. */
+/** Whether the process no longer exists or is a zombie. */
 export function isGone(pid: number): boolean {
   try {
     return /^State:\s+[ZX]/m.test(readFileSync(`/proc/${pid}/status`, "utf8"));
@@ -177,7 +177,7 @@ export function isGone(pid: number): boolean {
   }
 }
 
-/** Has the process this file open? */
+/** Whether the process has the named file open. */
 export function hasOpen(pid: number, name: string): boolean {
   const directory = `/proc/${pid}/fd`;
   return readdirSync(directory).some((fd) => {
@@ -185,13 +185,13 @@ export function hasOpen(pid: number, name: string): boolean {
     try {
       return readlinkSync(path).endsWith(`/${name}`);
     } catch {
-      // Closed since the list was made.
+      // The descriptor was closed after the directory was listed.
       return false;
     }
   });
 }
 
-/** CPU time of a process, in hundredths of a second. */
+/** Returns the CPU time of a process in hundredths of a second. */
 export function cpuTicks(pid: number): number {
   const fields = readFileSync(`/proc/${pid}/stat`, "utf8")
     .replace(/^.*\) /, "")
