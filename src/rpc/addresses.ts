@@ -1,11 +1,11 @@
-/** Parses and formats addresses, HOST:PORT, and checks which ones are reachable from other machines. */
+/** Parses and formats HOST:PORT addresses, and checks whether they are reachable from other machines. */
 
 import { BalsaError } from "../model/errors.ts";
 
 export interface Address {
-  /** A name, an IPv4 address, or an IPv6 address without its brackets. */
+  /** A host name, an IPv4 address, or an IPv6 address without brackets. */
   readonly host: string;
-  /** 0 to 65535; 0 asks for a free one when listening. */
+  /** A port from 0 to 65535. When listening, 0 selects a free port. */
   readonly port: number;
 }
 
@@ -13,7 +13,10 @@ const NAME = "(?<name>[A-Za-z0-9._-]+)";
 const BRACKETED = "\\[(?<v6>[0-9A-Fa-f:.]+(?:%[A-Za-z0-9._-]+)?)\\]";
 const SHAPE = new RegExp(`^(?:${NAME}|${BRACKETED}):(?<port>[0-9]{1,5})$`);
 
-/** `127.0.0.1:4001`, `db-1:4001`, `[::1]:4001`. @throws BalsaError INVALID_ARGUMENT that shows how to write it. */
+/**
+ * Parses an address such as `127.0.0.1:4001`, `db-1:4001` or `[::1]:4001`.
+ * @throws BalsaError INVALID_ARGUMENT if the address is malformed
+ */
 export function parseAddress(text: string): Address {
   const groups = SHAPE.exec(text)?.groups;
   const host = groups?.["v6"] ?? groups?.["name"];
@@ -30,7 +33,7 @@ export function formatAddress({ host, port }: Address): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** True for what only this machine can reach. Of names only `localhost` counts: others may resolve to anything. */
+/** Whether the host is reachable only from this machine. The only name accepted is `localhost`; others may resolve anywhere. */
 export function isLoopback(host: string): boolean {
   if (host.toLowerCase() === "localhost" || host === "::1") return true;
   return /^(::ffff:)?127(\.[0-9]{1,3}){3}$/i.test(host);
@@ -39,13 +42,13 @@ export function isLoopback(host: string): boolean {
 export interface Exposure {
   readonly listen: Address;
   readonly advertise: Address;
-  /** The operator has accepted a network without TLS. */
+  /** Whether the operator has opted in to running without TLS. */
   readonly insecure: boolean;
 }
 
 /**
- * For a node without TLS: refuses addresses beyond loopback unless `--insecure` is given.
- * @throws BalsaError REFUSED that names the fix
+ * Checks that a node without TLS uses only loopback addresses, unless `--insecure` is given.
+ * @throws BalsaError REFUSED with a message that explains the fix
  */
 export function checkExposure({ listen, advertise, insecure }: Exposure): void {
   if (insecure) return;
@@ -53,8 +56,8 @@ export function checkExposure({ listen, advertise, insecure }: Exposure): void {
   if (isLoopback(address.host)) return;
   const text = formatAddress(address);
   const message =
-    `refusing to ${what} on ${text} without TLS, because other machines can reach it. Make certificates with ` +
-    "balsa cert and give them by --tls-cert, --tls-key and --tls-ca; or use a loopback address such as 127.0.0.1, or " +
-    "--insecure if the network is closed to everyone else";
+    `refusing to ${what} on ${text} without TLS, because other machines can reach it. Create certificates with ` +
+    "balsa cert and pass them with --tls-cert, --tls-key and --tls-ca, use a loopback address such as 127.0.0.1, or " +
+    "pass --insecure if the network is private and trusted";
   throw new BalsaError("REFUSED", message, { facts: { [what]: text } });
 }

@@ -1,13 +1,13 @@
 /**
- * The open connections of gRPC clients. Closes those from which nothing was received for a while. gRPC pings all clients and
- * ends the session of one that does not answer, but with TLS Node.js may leave its socket open for ever.
+ * Tracks the open connections of gRPC clients and closes those that have gone silent. gRPC pings every client and ends the
+ * session if there is no reply, but with TLS, Node.js may leave the socket open forever.
  */
 
-/** Between two pings of a client. */
+/** Interval between pings to a client. */
 export const PING_MS = 30_000;
-/** Time limit for the answer to a ping. */
+/** Timeout for the reply to a ping. */
 export const PING_MS_MAX = 10_000;
-/** Long enough for a live client to answer a ping. */
+/** The sweep interval is long enough for a live client to answer a ping. */
 const SWEEP_MS = PING_MS + 2 * PING_MS_MAX;
 
 /** The parts of a socket that this file uses. */
@@ -18,7 +18,7 @@ interface ClientSocket {
 }
 
 export class ClientSockets {
-  /** Open sockets, with the bytes received from them until the last sweep. */
+  /** Maps each open socket to the number of bytes it had received at the last sweep. */
   readonly #received = new Map<ClientSocket, number>();
   readonly #sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
 
@@ -27,7 +27,7 @@ export class ClientSockets {
     socket.once("close", () => this.#received.delete(socket));
   }
 
-  /** Resolves when all have closed. */
+  /** Resolves when all sockets have closed. */
   async closed(): Promise<void> {
     const open = [...this.#received.keys()];
     await Promise.all(

@@ -1,4 +1,4 @@
-/** Logs why connections fail, each reason once in ten seconds, so that a flood of them cannot fill the disk. */
+/** Logs connection failures. Each reason is logged at most once every ten seconds, so that a flood cannot fill the disk. */
 
 import type { Logger } from "../ports/environment.ts";
 
@@ -7,7 +7,7 @@ const REASONS_MAX = 100;
 
 export class ConnectionLog {
   readonly #logger: Logger;
-  /** When each reason was logged last. */
+  /** The time at which each reason was last logged. */
   readonly #logged = new Map<string, number>();
 
   constructor(logger: Logger) {

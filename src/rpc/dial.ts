@@ -1,4 +1,4 @@
-/** Opens a connection to another node: with TLS if this node has certificates. */
+/** Opens a connection to another node, using TLS if this node has certificates. */
 
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
@@ -8,18 +8,18 @@ import { identityOf, mismatchOf } from "../tls/identity.ts";
 import { type Address, formatAddress } from "./addresses.ts";
 import type { NodeTls } from "./node-tls.ts";
 
-/** One of them is called, once. */
+/** Exactly one of these callbacks is called, and only once. */
 export interface DialEvents {
   connected(socket: Socket): void;
   failed(error: NodeJS.ErrnoException): void;
 }
 
 export interface Dialing {
-  /** Destroys the socket, also when it is connected. */
+  /** Destroys the socket, even if it is already connected. */
   cancel(): void;
 }
 
-/** @param to the node that must answer, as its certificate shows it */
+/** @param to the node that is expected to answer, as identified by its certificate */
 export function dialNode(
   to: NodeId,
   address: Address,
@@ -69,16 +69,16 @@ function report(socket: Socket, event: "connect" | "secureConnect", events: Dial
     isOver = true;
     events.connected(socket);
   });
-  // Stays: the connection's owner listens for errors a moment later.
+  // This listener is never removed, because the connection's owner only attaches its own a moment later.
   socket.on("error", (error) => {
     if (!isOver) events.failed(error);
     isOver = true;
   });
 }
 
-/** Why the process that answered cannot be the wanted node; null if it can. */
+/** Returns the reason why the remote process cannot be the expected node, or null if its certificate matches. */
 function problemOf(socket: Socket, to: NodeId): string | null {
   const identity = identityOf(socket);
   if (identity.kind === "node") return mismatchOf(identity, to);
-  return "the certificate of the node is not a node's: make one with balsa cert --nodes";
+  return "the node did not present a node certificate: create one with balsa cert --nodes";
 }

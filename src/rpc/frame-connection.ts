@@ -1,15 +1,15 @@
-/** A TCP connection between two nodes that carries frames, opened by either. */
+/** A framed TCP connection between two nodes. Either node may have opened it. */
 
 import type { Socket } from "node:net";
 import type { FrameParser } from "../std/frame-parser.ts";
 import { parseFrames } from "../wire/framing.ts";
 
-/** Idle time after which the kernel probes the other end. */
+/** Idle time after which the kernel sends keepalive probes. */
 const TCP_KEEPALIVE_MS = 10_000;
 
 export interface FrameConnectionEvents<Frame> {
   frame(frame: Frame): void;
-  /** The connection ended, not by `finish` or `destroy`. Once, and the last call. */
+  /** Called once if the connection ends other than through `finish` or `destroy`. No events follow. */
   ended(reason: string): void;
 }
 
@@ -17,13 +17,16 @@ export class FrameConnection<Frame> {
   readonly #socket: Socket;
   readonly #events: FrameConnectionEvents<Frame>;
   readonly #parser: FrameParser;
-  /** Received and not delivered yet. */
+  /** Frames that have been received but not yet delivered. */
   #frames: Frame[] = [];
   /** Maximum size of one frame. */
   bytesMax: number;
   #over = false;
 
-  /** @param socket connected. Nothing is read before `start`. @param bytesMax of one frame. */
+  /**
+   * @param socket a connected socket, which is not read until `start` is called
+   * @param bytesMax the maximum size of a frame
+   */
   constructor(
     socket: Socket,
     decode: (bytes: Buffer) => Frame,
@@ -39,16 +42,16 @@ export class FrameConnection<Frame> {
     );
   }
 
-  /** @param silenceMs ends the connection after so long without a byte; 0: never. */
+  /** @param silenceMs closes the connection if nothing is received for this long; 0 disables the timeout */
   start(silenceMs = 0): void {
     const socket = this.#socket;
     socket.setNoDelay(true);
     socket.setKeepAlive(true, TCP_KEEPALIVE_MS);
-    socket.setTimeout(silenceMs, () => this.#end(`silent for ${silenceMs} ms`));
+    socket.setTimeout(silenceMs, () => this.#end(`no data received for ${silenceMs} ms`));
     socket.on("data", (chunk: Buffer) => this.#receive(chunk));
     socket.on("end", () => this.#end("the other node closed the connection"));
     socket.on("error", (error) => this.#end(error.message));
-    socket.on("close", () => this.#end("the connection was cut"));
+    socket.on("close", () => this.#end("the connection was lost"));
     socket.resume();
   }
 
@@ -57,7 +60,7 @@ export class FrameConnection<Frame> {
     return `${this.#socket.remoteAddress ?? "?"}:${this.#socket.remotePort ?? 0}`;
   }
 
-  /** Bytes written here that the kernel has not accepted yet. */
+  /** Number of written bytes that the kernel has not accepted yet. */
   get queuedBytes(): number {
     return this.#socket.writableLength;
   }
@@ -67,12 +70,15 @@ export class FrameConnection<Frame> {
     return this.#socket.bytesWritten - this.#socket.writableLength;
   }
 
-  /** @param taken runs when the kernel has accepted the frame. */
+  /** @param taken called when the kernel has accepted the frame */
   write(frame: Buffer, taken?: () => void): void {
     if (!this.#over) this.#socket.write(frame, taken && ((error) => error || taken()));
   }
 
-  /** Ends after what was written; cut off if the other side has not closed within `graceMs`. Then `done`. */
+  /**
+   * Flushes pending writes, closes the connection and calls `done`. The socket is destroyed if it is still open after
+   * `graceMs`.
+   */
   finish(graceMs: number, done: () => void = () => undefined): void {
     this.#over = true;
     if (this.#socket.destroyed) {
@@ -87,13 +93,13 @@ export class FrameConnection<Frame> {
     this.#socket.end();
   }
 
-  /** Drops it at once. */
+  /** Closes the connection immediately. */
   destroy(): void {
     this.#over = true;
     this.#socket.destroy();
   }
 
-  /** Frames are decoded first: an error that their receiver throws is not the other node's. */
+  /** Decodes all frames before delivering any, so that an error thrown by a handler is not blamed on the other node. */
   #receive(chunk: Buffer): void {
     if (this.#over) return;
     let broken: string | null = null;

@@ -1,4 +1,4 @@
-/** Parts that all gRPC handlers use: service definitions, failures and deadlines. */
+/** Helpers shared by all gRPC handlers for service definitions, failures and deadlines. */
 
 import type { Readable } from "node:stream";
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
@@ -7,7 +7,7 @@ import type { LocalStatus } from "../ports/node-service.ts";
 import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 
-/** Defines a service for grpc-js with messages as bytes. The handlers decode them, so that they can refuse malformed ones. */
+/** Defines a grpc-js service whose messages are raw bytes. The handlers decode them so that they can reject malformed ones. */
 export function serviceOf(methods: {
   readonly [name: string]: Omit<Method<unknown, unknown>, "request" | "response">;
 }): ServiceDefinition {
@@ -24,12 +24,12 @@ export function serviceOf(methods: {
   return Object.fromEntries(entries);
 }
 
-/** What gRPC puts before each message. */
+/** Size of the header that gRPC puts before each message. */
 export const PREFIX_BYTES = 5;
 
 /**
- * grpc-js buffers 16 messages of a paused stream, each perhaps 8 MiB; one is enough. There is no option for it, and
- * where the field is missing the bound is only looser.
+ * Makes a paused stream buffer one message instead of 16, since each may be 8 MiB. grpc-js has no option for this, so an
+ * internal field is set. If the field is missing, the only effect is a looser bound.
  */
 export function holdOneMessage(stream: Readable): void {
   const state: unknown = Reflect.get(stream, "_readableState");
@@ -41,7 +41,7 @@ export function holdOneMessage(stream: Readable): void {
 export type UnaryCall = ServerUnaryCall<Buffer, Buffer>;
 export type UnaryCallback = sendUnaryData<Buffer>;
 
-/** Ends the call with its failure. */
+/** Ends a unary call with a failure. */
 export function refuse(callback: UnaryCallback, reason: unknown): void {
   callback(toGrpc(asFailure(reason)));
 }
@@ -57,8 +57,8 @@ function isFailure(reason: unknown): reason is Failure {
 }
 
 /**
- * Timeout of a call: the smaller of the request's own and its gRPC deadline. 0 without either; null if the deadline
- * has passed.
+ * Returns the timeout of a call, which is the smaller of the request's timeout and the time until its gRPC deadline. Returns 0
+ * if neither is set, or null if the deadline has passed.
  */
 export function remainingMs(timeoutMs: number, deadline: Date | number): number | null {
   const untilMs = typeof deadline === "number" ? deadline : deadline.getTime();
@@ -68,7 +68,7 @@ export function remainingMs(timeoutMs: number, deadline: Date | number): number 
   return timeoutMs === 0 ? leftMs : Math.min(timeoutMs, leftMs);
 }
 
-/** This node can neither answer a call nor relay it. The fact `relay` tells the client that another node may succeed. */
+/** Builds the failure for a call that this node can neither serve nor relay. The `relay` fact marks it as retryable elsewhere. */
 export function notRelayed(
   { id, address }: Pick<LocalStatus, "id" | "address">,
   message: string,

@@ -1,7 +1,8 @@
 /**
- * gRPC's health service, the only one that needs no credentials.
+ * The gRPC health service, which is the only service that requires no credentials.
  *
- * The implementation in grpc-health-check keeps every service name that was ever watched, so only its definition is used.
+ * Only the service definition of grpc-health-check is used, because its implementation retains every name that was ever
+ * watched.
  */
 
 import {
@@ -16,13 +17,13 @@ import type { NodeService } from "../ports/node-service.ts";
 import { isServing } from "./http/health-checks.ts";
 
 const SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
-/** Some problems begin without an event, such as the expiry of a certificate. */
+/** Health is also polled because some problems, such as an expired certificate, arise without an event. */
 const REFRESH_MS = 1_000;
 
 type Request = { readonly service: string };
 type Response = { readonly status: string };
 
-/** @returns a function that ends it: then no service is SERVING */
+/** @returns a function that stops the updates and reports every service as NOT_SERVING */
 export function addHealth(
   grpc: Server,
   node: Pick<NodeService, "status" | "problems" | "watch">,

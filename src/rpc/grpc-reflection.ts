@@ -1,4 +1,4 @@
-/** Server reflection, with which tools such as grpcurl need no .proto files. */
+/** Server reflection, which lets tools such as grpcurl work without the .proto files. */
 
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -25,7 +25,7 @@ export function addReflection(grpc: Server): void {
   new ReflectionService(definition).addToServer(grpc);
 }
 
-/** protobufjs calls the type of a map `named` Named. Protobuf requires NamedEntry, and its library for Go checks that. */
+/** Renames map entry types. For a map called `named`, protobufjs generates `Named`, but Go's protobuf requires `NamedEntry`. */
 function withValidMaps(bytes: Buffer): Buffer {
   const file = descriptor.FileDescriptorProto.decode(bytes);
   const rename = ({ field = [], nestedType = [] }: descriptor.IDescriptorProto): void => {

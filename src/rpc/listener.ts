@@ -1,6 +1,7 @@
 /**
- * The single port of a node. Detects the protocol from the first bytes of a connection, also inside TLS: HTTP/2 goes to
- * gRPC, HTTP/1 to the health checks, the magic numbers to peers and snapshots. Anything else receives a line of text.
+ * Listens on the node's single port and detects each connection's protocol from its first bytes, with or without TLS. HTTP/2
+ * goes to gRPC, HTTP/1 goes to the HTTP service, and magic numbers identify peer and snapshot connections. Any other connection
+ * receives a line of text.
  */
 
 import { createServer, type Server, type Socket } from "node:net";
@@ -19,11 +20,11 @@ import { refuseConnection, turnAway } from "./refuse-connection.ts";
 const HTTP2_PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "latin1");
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16;
-/** Begins a request of HTTP/1. `PRI` belongs to HTTP/2. */
+/** Matches the start of an HTTP/1 request. `PRI` is excluded because it starts the HTTP/2 preface. */
 const HTTP1_START = /^(?!PRI )[A-Z]{3,7} /;
 const HTTP1_PART = /^[A-Z]{1,7}$/;
-const GREETING = "This is a Balsa node: it speaks gRPC (HTTP/2) and the protocol of its peers.\n";
-/** Connections above the limit of clients, so that peers can still identify themselves. */
+const GREETING = "This is a Balsa node: it speaks gRPC (HTTP/2) and the Balsa peer protocol.\n";
+/** Extra connections allowed beyond the client limit, so that peers can still identify themselves. */
 const UNDECIDED_SPARE = 64;
 const UNTRUSTED =
   "a TLS connection ended before its first request: the client may not accept this node's certificate";
@@ -31,26 +32,27 @@ const UNTRUSTED =
 export interface ListenerOptions {
   readonly listen: Address;
   readonly logger: Logger;
-  /** Silence allowed before the first bytes are complete. Default 10,000. */
+  /** Time a connection has to send enough bytes to identify its protocol. Defaults to 10,000. */
   readonly silenceMs?: number;
-  /** Clients connected at a time; peers are not counted. Default: what the process may open, less a reserve. */
+  /** Maximum number of connected clients, excluding peers. Defaults to the open file limit minus a reserve. */
   readonly clientsMax?: number;
-  /** Absent: connections are not encrypted. */
+  /** If absent, connections are not encrypted. */
   readonly tls?: NodeTls | null;
 }
 
-/** Handlers of connections. The socket is paused, and the bytes read so far are put back, except the magic number. */
+/** Connection handlers. Each receives a paused socket with the bytes read so far pushed back, except for the magic number. */
 export interface ConnectionHandlers {
   http2(socket: Socket): void;
   peer(socket: Socket): void;
-  /** A node that fetches a snapshot; absent: it is cut off. */
+  /** Handles a node that is fetching a snapshot. If absent, such connections are closed. */
   snapshot?(socket: Socket): void;
   /**
-   * Not counted as a client before `admit` is called: monitoring must work while too many clients are connected. `admit` returns
-   * false if it has cut the connection off for that reason. Absent: it is cut off.
+   * Handles an HTTP/1 connection. If absent, such connections are closed. The connection does not count as a client until
+   * `admit` is called, so that monitoring still works at the client limit. `admit` returns false if it closed the connection
+   * because of that limit.
    */
   http1?(socket: Socket, admit: () => boolean): void;
-  /** Too many clients are connected. @returns whether it has closed a connection that matters less */
+  /** Called when the client limit is reached. @returns whether a less important connection was closed */
   makeRoom?(): boolean;
 }
 
@@ -58,13 +60,13 @@ export class Listener {
   readonly #server: Server;
   readonly #options: ListenerOptions;
   readonly #sockets = new Set<Socket>();
-  /** In the order of their arrival. */
+  /** Connections whose protocol is not known yet, in order of arrival. */
   readonly #undecided = new Set<Socket>();
   readonly #clientsMax: number;
   #clients = 0;
   readonly #log: ConnectionLog;
   #handlers: ConnectionHandlers | null = null;
-  /** Bound: the port is the real one, also if 0 was asked for. */
+  /** The bound address. It contains the actual port even if port 0 was requested. */
   readonly address: Address;
 
   private constructor(server: Server, options: ListenerOptions) {
@@ -82,9 +84,9 @@ export class Listener {
   }
 
   /**
-   * Binds the port. Connections that come before `open` are closed.
-   * @throws BalsaError UNAVAILABLE if it is in use, REFUSED if it is not permitted, INVALID_ARGUMENT if the
-   * host is not this machine's; facts name the address and the system's code.
+   * Binds the port. Connections that arrive before `open` is called are closed.
+   * @throws BalsaError UNAVAILABLE if the port is in use, REFUSED if binding is not permitted, or INVALID_ARGUMENT if the host
+   * is not local. The facts include the address and the system error code.
    */
   static bind(options: ListenerOptions): Promise<Listener> {
     const { host, port } = options.listen;
@@ -106,18 +108,18 @@ export class Listener {
     this.#handlers = handlers;
   }
 
-  /** Takes no new connection; those that are open stay. */
+  /** Stops accepting new connections but leaves existing ones open. */
   stopAccepting(): void {
     this.#handlers = null;
     this.#server.close();
   }
 
-  /** Cuts off whatever is still open. Resolves when the port is free again. */
+  /** Closes all remaining connections. Resolves when the port has been released. */
   close(): Promise<void> {
     this.#handlers = null;
     for (const socket of this.#sockets) socket.destroy();
     return new Promise((resolve) => {
-      // An error means that it was closed before.
+      // An error only means that the server was already closed.
       this.#server.close(() => resolve());
     });
   }
@@ -132,7 +134,7 @@ export class Listener {
       return;
     }
     if (this.#clients + this.#undecided.size >= this.#clientsMax + UNDECIDED_SPARE) {
-      // Drops the connection that has been silent for longest: peers identify themselves at once.
+      // Drop the oldest unidentified connection. It is unlikely to be a peer, since peers identify themselves immediately.
       const [oldest] = this.#undecided;
       oldest?.destroy();
     }
@@ -144,14 +146,17 @@ export class Listener {
     };
     const timer = setTimeout(() => {
       decided();
-      this.#options.logger.debug({ remote: socket.remoteAddress ?? "" }, "a silent connection");
+      this.#options.logger.debug(
+        { remote: socket.remoteAddress ?? "" },
+        "closed a connection that did not identify its protocol in time",
+      );
       socket.destroy();
     }, this.#options.silenceMs ?? 10_000);
     socket.once("close", decided);
     this.#detect(socket, decided);
   }
 
-  /** Reads until the protocol is known; inside TLS, once more. */
+  /** Reads until the protocol is known. For a TLS connection, detection is repeated on the decrypted stream. */
   #detect(socket: Socket, decided: () => void): void {
     const { tls } = this.#options;
     let seen: Buffer = Buffer.alloc(0);
@@ -185,7 +190,7 @@ export class Listener {
     });
   }
 
-  /** A client that is turned away goes to another node, or tries again. */
+  /** Counts the socket as a client, or closes it if the limit is reached. A rejected client retries or uses another node. */
   #admit(socket: Socket): boolean {
     if (this.#clients < this.#clientsMax || this.#handlers?.makeRoom?.() === true) {
       this.#clients += 1;
@@ -199,12 +204,12 @@ export class Listener {
     this.#log.write(
       "warn",
       facts,
-      "too many clients are connected: more are turned away; raise `ulimit -n`",
+      "too many clients are connected: new connections are being refused; raise `ulimit -n`",
     );
     return false;
   }
 
-  /** Why this node does not accept the connection; null if it does. */
+  /** Returns the reason for refusing the connection, or null if it is accepted. */
   #refusalOf(socket: Socket, found: Protocol): string | null {
     const { tls } = this.#options;
     const endpoint = found === "peer" || found === "snapshot" ? "node" : "client";
@@ -230,7 +235,7 @@ export class Listener {
     socket.pause();
     const refusal = this.#refusalOf(socket, found);
     if (refusal !== null && found !== "tls" && found !== "other") {
-      // Counted as a client until it has read the reason.
+      // The connection counts as a client until it has read the reason.
       if (!this.#admit(socket)) return;
       socket.unshift(seen);
       refuseConnection(socket, found, refusal);
@@ -268,7 +273,7 @@ export class Listener {
 
 type Protocol = "more" | "http2" | "peer" | "snapshot" | "http1" | "tls" | "other";
 
-/** `more`: the bytes so far may belong to several protocols. */
+/** Detects the protocol, or returns `more` if the bytes received so far are ambiguous. */
 function protocolOf(seen: Buffer): Protocol {
   if (seen[0] === TLS_HANDSHAKE) return "tls";
   if (startsLike(seen, HTTP2_PREFACE))
@@ -282,7 +287,7 @@ function protocolOf(seen: Buffer): Protocol {
   return HTTP1_PART.test(start) ? "more" : "other";
 }
 
-/** Compares as many bytes as both have. */
+/** Compares two buffers up to the length of the shorter one. */
 function startsLike(seen: Buffer, expected: Buffer): boolean {
   const length = Math.min(seen.length, expected.length);
   return seen.compare(expected, 0, length, 0, length) === 0;
@@ -298,7 +303,7 @@ function listenError(error: Error, listen: Address): BalsaError {
       return new BalsaError("UNAVAILABLE", message, options);
     }
     case "EACCES": {
-      const message = `no permission to listen on ${address}: ports below 1024 need a privilege`;
+      const message = `no permission to listen on ${address}: ports below 1024 require elevated privileges`;
       return new BalsaError("REFUSED", message, options);
     }
     case "EADDRNOTAVAIL":

@@ -1,4 +1,4 @@
-/** TLS of a node: encrypts the connections that it accepts, and reloads changed certificates. */
+/** A node's TLS state. It encrypts incoming connections and reloads the certificates when they change. */
 
 import { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
@@ -14,14 +14,14 @@ import { ConnectionLog } from "./connection-log.ts";
 export interface NodeTlsOptions {
   readonly id: number;
   readonly files: TlsOptions;
-  /** Name or IP address at which others reach this node. Absent: the certificate is not checked for it. */
+  /** The host name or IP address at which this node is reached. If absent, the certificate's host is not checked. */
   readonly host?: string;
-  /** Connections without TLS are accepted too, and opened to nodes that do not use it: while a cluster moves to TLS. */
+  /** Whether to also accept plaintext connections and connect to nodes without TLS. Used while a cluster migrates to TLS. */
   readonly allowsPlain: boolean;
   readonly logger: Logger;
 }
 
-/** Time between two checks of the files. */
+/** Interval between checks for changed certificate files. */
 const RELOAD_MS = 2_000;
 const HANDSHAKE_MS_MAX = 10_000;
 const DAY_MS = 86_400_000;
@@ -30,24 +30,24 @@ const WARN_BEFORE_DAYS = 14;
 export class NodeTls {
   readonly allowsPlain: boolean;
   readonly credentials: TlsCredentials;
-  /** Addresses of nodes that do not use TLS, as the last connection showed. */
+  /** Addresses of the nodes that did not use TLS on the most recent connection. */
   readonly plainNodes = new Set<string>();
   readonly #id: number;
   readonly #host: string;
   readonly #logger: Logger;
   readonly #server: Server;
-  /** By the client's address and port: a TLS socket does not show the one below it. */
+  /** Pending handshakes, keyed by the client's address and port because a TLS socket does not expose its underlying socket. */
   readonly #handshakes = new Map<string, (secure: TLSSocket) => void>();
-  /** Connections whose other end has a certificate. */
+  /** Connections whose remote end presented a certificate. */
   readonly #certified = new Map<TLSSocket, X509Certificate>();
   readonly #checkedPerCall = new WeakSet<Socket>();
-  /** The current certificates, which the server uses. */
+  /** The secure context that the server is currently using. */
   #served: SecureContext;
-  /** Days that were left when the expiry was logged last; null: it was not. */
+  /** Days remaining at the time of the last expiry warning, or null if there has been no warning. */
   #warnedDays: number | null = null;
   #reloadError: string | null = null;
 
-  /** @throws BalsaError INVALID_ARGUMENT if the files cannot be used, or are another node's */
+  /** @throws BalsaError INVALID_ARGUMENT if the files are unusable or belong to another node */
   constructor({ id, files, host, allowsPlain, logger }: NodeTlsOptions) {
     this.#id = id;
     this.#host = host ?? "";
@@ -57,10 +57,10 @@ export class NodeTls {
     this.#served = this.credentials.context;
     this.#server = createServer({
       ...this.credentials.contextOptions,
-      // A client may come without a certificate; identity.ts decides.
+      // Clients may connect without a certificate; identity.ts decides whether to allow that.
       requestCert: true,
       rejectUnauthorized: false,
-      // In order of preference. Clients of HTTP such as Prometheus offer both, and gRPC only h2, where no other is served.
+      // HTTP/1.1 is preferred because HTTP clients such as Prometheus offer both protocols, and h2 serves only gRPC.
       ALPNProtocols: ["http/1.1", "h2"],
       handshakeTimeout: HANDSHAKE_MS_MAX,
     });
@@ -98,13 +98,13 @@ export class NodeTls {
       problems.push(problem("CERTIFICATE_WRONG_HOST", `${subject} ${hostFault}`, fix));
     }
     if (this.#reloadError !== null) {
-      const message = `node ${id} keeps its former certificates: ${this.#reloadError}`;
+      const message = `node ${id} is still using its previous certificates: ${this.#reloadError}`;
       problems.push(problem("CERTIFICATE_NOT_LOADED", message, `before a restart, ${copy}`));
     }
     return problems;
   }
 
-  /** Completes the handshake on a connection whose first bytes are unread. */
+  /** Performs the TLS handshake on a connection whose first bytes have not been consumed. */
   accept(socket: Socket, accepted: (secure: TLSSocket) => void): void {
     const remote = remoteOf(socket);
     const context = this.#served;
@@ -116,16 +116,16 @@ export class NodeTls {
     this.#server.emit("connection", socket);
   }
 
-  /** For a connection to a node at this address; null: without TLS. */
+  /** Returns the credentials for connecting to the node at this address, or null to connect without TLS. */
   credentialsFor(address: string): TlsCredentials | null {
     return this.allowsPlain && this.plainNodes.has(address) ? null : this.credentials;
   }
 
   /**
-   * Closes this connection when the CA of its other end is removed.
+   * Tracks a connection so that it is closed if the CA of its remote end is removed.
    *
-   * @param context with which its handshake began
-   * @returns false if that has happened during the handshake
+   * @param context the secure context that the handshake started with
+   * @returns false if the CA was removed during the handshake
    */
   track(secure: TLSSocket, context: SecureContext): boolean {
     // On an outgoing connection, `getPeerX509Certificate` works only once, and `identityOf` needs it.
@@ -142,14 +142,14 @@ export class NodeTls {
   }
 
   /**
-   * Exempts a gRPC connection from `closeNode`, because it may carry the answer to the removal of the node that relays it.
-   * Access control refuses its further calls, and closes it later.
+   * Exempts a gRPC connection from `closeNode`, because it may be relaying the response to that node's own removal. Access
+   * control refuses any further calls on the connection and closes it later.
    */
   checksEachCall(socket: Socket): void {
     this.#checkedPerCall.add(socket);
   }
 
-  /** Closes the other connections, in both directions, whose other end has the certificate of this node id. */
+  /** Closes all non-exempt incoming and outgoing connections that use this node id's certificate. */
   closeNode(id: number): void {
     for (const [secure, { subjectAltName }] of this.#certified) {
       if (this.#checkedPerCall.has(secure)) continue;
@@ -158,7 +158,10 @@ export class NodeTls {
     }
   }
 
-  /** One whose certificate comes from an intermediate CA is closed too, and checked when it connects again. */
+  /**
+   * Closes connections whose CA is no longer trusted. Those using an intermediate CA are also closed, and verified on
+   * reconnect.
+   */
   #closeUntrusted(): void {
     for (const [secure, certificate] of this.#certified) {
       if (!this.credentials.trusts(certificate)) secure.destroy();
@@ -167,7 +170,7 @@ export class NodeTls {
 
   #reload(): void {
     try {
-      // The credentials are reloaded for outgoing connections too.
+      // This also reloads the credentials for outgoing connections.
       this.credentials.reload();
       if (this.credentials.context !== this.#served) {
         this.#served = this.credentials.context;
@@ -183,7 +186,7 @@ export class NodeTls {
       if (message !== this.#reloadError) {
         this.#logger.warn(
           { error: message },
-          "cannot load the changed certificates; the former ones stay in use",
+          "cannot load the changed certificates; the previous ones remain in use",
         );
       }
       this.#reloadError = message;
@@ -191,7 +194,7 @@ export class NodeTls {
     this.#warnOfExpiry();
   }
 
-  /** Warns once a day before a certificate expires. */
+  /** Logs a warning once a day when a certificate is about to expire. */
   #warnOfExpiry(): void {
     const days = Math.ceil((this.credentials.expiresMs - Date.now()) / DAY_MS);
     if (days > WARN_BEFORE_DAYS || days === this.#warnedDays) return;
@@ -200,6 +203,10 @@ export class NodeTls {
     const renew = "renew it with balsa cert --renew and replace the file; no restart is needed";
     const facts = { expires, certificate: "of this node or its CA" };
     if (days > 0) this.#logger.warn(facts, `a certificate expires soon: ${renew}`);
-    else this.#logger.error(facts, `a certificate has expired, so others refuse it: ${renew}`);
+    else
+      this.#logger.error(
+        facts,
+        `a certificate has expired, so other nodes and clients will reject it: ${renew}`,
+      );
   }
 }

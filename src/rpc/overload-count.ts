@@ -1,10 +1,10 @@
-/** Counts OVERLOADED errors where they leave the node, so that no source of them can be missed. */
+/** Counts OVERLOADED errors at the point where they leave the node, so that none are missed. */
 
 import type { ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import type { Monitor } from "../ports/monitor.ts";
 import { sentFailure } from "../wire/status.ts";
 
-/** Reports the failure that ends a gRPC call. Streams and HTTP report the failures of their single requests themselves. */
+/** Reports the failure that ends a gRPC call. Streams and HTTP report the failures of individual requests themselves. */
 export function reportFailures(monitor: Pick<Monitor, "sent">): ServerInterceptor {
   return (_method, call) => {
     const sendStatus = call.sendStatus.bind(call);

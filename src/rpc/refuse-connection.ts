@@ -1,4 +1,4 @@
-/** Refuses a connection with a reason that its client can show, in the protocol that it speaks. */
+/** Refuses a connection and sends the reason in the client's own protocol, so that the client can display it. */
 
 import { performServerHandshake } from "node:http2";
 import type { Socket } from "node:net";
@@ -8,9 +8,9 @@ import { encodeSnapshotFrame } from "../wire/snapshot-codec.ts";
 
 export type Protocol = "http2" | "peer" | "snapshot" | "http1";
 
-/** Time for the client to read the reason and close. */
+/** Time allowed for the client to read the reason and close the connection. */
 const GRACE_MS = 1_000;
-/** A client of gRPC sends its first call later than it connects. */
+/** Time allowed for a gRPC client to make its first call, which may come well after it connects. */
 const CALL_MS = 5_000;
 
 export function refuseConnection(socket: Socket, protocol: Protocol, reason: string): void {
@@ -37,7 +37,7 @@ function refuseCalls(socket: Socket, reason: string): void {
   session.on("error", () => {});
   session.on("stream", (stream) => {
     stream.on("error", () => {});
-    // Reset by the client: an answer would throw.
+    // The client has reset the stream, so responding would throw.
     if (stream.destroyed || stream.closed) return void stream.destroy();
     const headers = {
       ":status": 200,
@@ -55,7 +55,7 @@ function badRequest(text: string): string {
   return `HTTP/1.1 400 Bad Request\r\n${headers}\r\n\r\n${text}`;
 }
 
-/** Discards further input: closing a socket with unread bytes would lose the response. */
+/** Sends `answer` and closes the socket. Further input is drained, because closing with unread bytes would lose the response. */
 export function turnAway(socket: Socket, answer: string | Buffer): void {
   closeAfter(socket, GRACE_MS);
   socket.on("data", () => {});

@@ -1,7 +1,7 @@
 /**
- * Relays a gRPC call to the node that its header `balsa-node` names, for clients that cannot choose a node.
- * A call whose header `balsa-cluster-id` names another cluster is refused.
- * Messages pass undecoded. The other node checks the caller's credentials and limits, and the call ends when either side ends.
+ * Relays a gRPC call to the node specified in its `balsa-node` header, for clients that cannot connect to a particular node. A
+ * call is refused if its `balsa-cluster-id` header specifies another cluster. Messages are relayed without being decoded. The
+ * target node checks the caller's credentials and limits, and the call ends when either side closes it.
  */
 
 import {
@@ -39,9 +39,9 @@ import {
 } from "./grpc-calls.ts";
 import type { NodeTls } from "./node-tls.ts";
 
-/** `leader`, or one or two ids: the call passes the first node on its way to the second. */
+/** A route is `leader`, a node id, or two ids, in which case the call goes through the first node to the second. */
 const ROUTE = /^(?:leader|[1-9]\d{0,14}(?:,[1-9]\d{0,14})?)$/;
-/** HTTP/2's default window: what the other node may send ahead of a client that does not read. */
+/** The default HTTP/2 window, which is how much the other node can send while the client is not reading. */
 const WINDOW_BYTES = 64 * 1024;
 /** How long a channel without calls stays open. */
 const IDLE_MS = 5_000;
@@ -51,12 +51,12 @@ const STOPPING = failure("UNAVAILABLE", "the node that relays the call is stoppi
 type AnyMethod = Omit<Method<unknown, unknown>, "request" | "response">;
 type StreamCall = ServerDuplexStream<Buffer, Buffer>;
 
-/** The next node of a call. */
+/** The next hop of a relayed call. */
 interface Hop {
   readonly from: number;
   readonly to: number;
   readonly address: string;
-  /** The header for that node. */
+  /** The `balsa-node` header to send to the next node. */
   readonly route: string;
 }
 
@@ -74,9 +74,9 @@ export interface RelayParts {
 
 export class Relay {
   readonly #parts: RelayParts;
-  /** By address and credentials, so that the other node counts each connection towards one user's share. */
+  /** Keyed by address and credentials, so that the other node can charge each connection to a single user. */
   readonly #channels = new Map<string, Channel>();
-  /** Each function ends one open stream. */
+  /** One function per open stream, which aborts that stream. */
   readonly #streams = new Set<() => void>();
   #isClosed = false;
 
@@ -84,7 +84,7 @@ export class Relay {
     this.#parts = parts;
   }
 
-  /** Returns a service that passes the calls for this node to `local`, and relays the others. */
+  /** Returns a service that passes calls for this node to `local` and relays all other calls. */
   around(
     methods: { readonly [name: string]: AnyMethod },
     local: UntypedServiceImplementation,
@@ -112,53 +112,50 @@ export class Relay {
     this.#channels.clear();
   }
 
-  /** Null: the call is for this node. */
+  /** Determines the next hop of a call, or returns null if the call is for this node. */
   #hopOf(metadata: Metadata, { path }: AnyMethod): Hop | Failure | null {
     const foreign = this.#refuseForeign(metadata);
     if (foreign !== null) return foreign;
     const header = metadata.get(NODE_KEY).join(",");
     if (header === "" || header === "any") return null;
     if (!ROUTE.test(header)) {
-      return failure(
-        "INVALID_ARGUMENT",
-        `the header ${NODE_KEY} must be a node's id, leader or any`,
-      );
+      return failure("INVALID_ARGUMENT", `the header ${NODE_KEY} must be a node id, leader or any`);
     }
     const own = this.#parts.node.status();
     const route = header === "leader" ? [own.leader] : header.split(",").map(Number);
     if (route[0] === own.id) route.shift();
     else if (metadata.get(RELAYED_FOR_KEY).length > 0) {
-      return notRelayed(own, `node ${own.id} answers at the address of node ${route[0]}`);
+      return notRelayed(own, `node ${own.id} is running at the address of node ${route[0]}`);
     }
     const [to] = route;
     if (to === undefined) return null;
-    if (to === 0) return failure("NO_LEADER", `node ${own.id} knows no leader`);
+    if (to === 0) return failure("NO_LEADER", `node ${own.id} has no known leader`);
     if (this.#isClosed) return notRelayed(own, STOPPING.message);
     if (this.#parts.node.isRemoved) {
       return notRelayed(own, `node ${own.id} was removed from the cluster`);
     }
     const member = own.members.find(({ id }) => id === to);
     if (member === undefined || member.address === "") {
-      return notRelayed(own, `node ${own.id} knows no node ${to}`);
+      return notRelayed(own, `node ${own.id} has no address for node ${to}`);
     }
-    // A node that has halted or not joined yet still has a status.
+    // Status calls are always relayed, because a node that has halted or not yet joined can still report its status.
     if (!member.connected && path !== CLUSTER_METHODS.status.path) {
       return notRelayed(own, `node ${to} is not connected to node ${own.id}`);
     }
     return { from: own.id, to, address: member.address, route: route.join(",") };
   }
 
-  /** A node of no cluster has nothing to change or hand out, and passes the header on. */
+  /** Refuses a call meant for another cluster. A node that has no cluster yet has no data to protect, so it skips the check. */
   #refuseForeign(metadata: Metadata): Failure | null {
     const [meant] = metadata.get(CLUSTER_ID_KEY);
     if (meant === undefined) return null;
     const own = this.#parts.node.status();
     if (own.clusterId === "" || own.clusterId === meant) return null;
     const message = `node ${own.id} at ${own.address} belongs to cluster ${own.clusterId}, not to ${meant}`;
-    // A member's address was given to this node, which says nothing about the client's endpoints.
+    // This node has taken over a member's address, which does not mean that the client's endpoints are wrong.
     if (metadata.get(RELAYED_FOR_KEY).length > 0) return failure("UNAVAILABLE", message);
     const facts = { cluster: own.clusterId, address: own.address };
-    const advice = "an endpoint must lead to the nodes of one cluster";
+    const advice = "all nodes behind an endpoint must belong to the same cluster";
     return failure("WRONG_CLUSTER", `${message}: ${advice}`, "not-applied", facts);
   }
 
@@ -174,7 +171,7 @@ export class Relay {
     next.end(call.request);
   }
 
-  /** Holds one message in each direction, so that a slow side slows down the other. */
+  /** Relays a streaming call. Only one message is buffered in each direction, so that backpressure propagates. */
   #stream(method: AnyMethod, hop: Hop, call: StreamCall & UnaryCall): void {
     const charge = this.#parts.access.chargeOf(call);
     const end = (why: Failure | null) => {
@@ -216,7 +213,7 @@ export class Relay {
     call.on("end", () => next.end());
   }
 
-  /** Starts the call at the next node. `ended` is called once, after all responses were read. */
+  /** Starts the call on the next node. `ended` is called once, after all responses have been read. */
   #open(
     { path }: AnyMethod,
     hop: Hop,
@@ -230,7 +227,7 @@ export class Relay {
     const options = { deadline: call.getDeadline() };
     const next = client.makeBidiStreamRequest(path, same, same, metadata, options);
     let why: Failure | null = null;
-    // The status has the same error.
+    // The same error is reported by the `status` event.
     next.on("error", () => {});
     next.on("status", (result: StatusObject) => {
       release(result.code === status.UNAVAILABLE && sentFailure(result) === null);
@@ -244,7 +241,7 @@ export class Relay {
     return next;
   }
 
-  /** `release` must follow. A broken channel is not used again, because gRPC would wait before it reconnects. */
+  /** Acquires a channel, which the caller must `release`. Broken channels are not reused, to avoid gRPC's reconnect backoff. */
   #channelTo(
     address: string,
     delegation: string | null,

@@ -1,6 +1,6 @@
 /**
- * The server of a node: one port for gRPC (SQL, cluster, health, reflection), HTTP/1, peers and snapshots. The node is
- * started and stopped separately.
+ * The node's server, which serves gRPC (SQL, cluster, health, reflection), HTTP/1, peers and snapshots on a single port. The
+ * node itself is started and stopped separately.
  */
 
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
@@ -33,7 +33,7 @@ import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
 import { WriteGate } from "./sql/write-gate.ts";
 
-/** Above the largest request that a limit can name (8 MiB): what is larger is cut off by gRPC itself. */
+/** gRPC itself rejects messages above this size, which exceeds the largest configurable request limit (8 MiB). */
 const RECEIVE_BYTES_MAX = 9 * 1024 * 1024;
 
 const GRPC_OPTIONS = {
@@ -46,60 +46,60 @@ const GRPC_OPTIONS = {
   "grpc-node.flow_control_window": 1024 * 1024,
 };
 
-/** A few compressed kilobytes would become megabytes before anything can count them. */
+/** Compression is refused because a few kilobytes could expand to megabytes before any limit is applied. */
 const NO_COMPRESSION = {
   ":status": 200,
   "content-type": "application/grpc",
   "grpc-accept-encoding": "identity",
   "grpc-status": status.UNIMPLEMENTED,
-  "grpc-message": "compressed requests are not supported: switch compression off in the client",
+  "grpc-message": "compressed requests are not supported: disable compression in the client",
 };
 
-/** Services whose requests hold only names, with the most that one call may send. */
+/** Services whose requests contain only names, with the maximum number of bytes per call. */
 const SMALL_CALLS = [
   { prefix: "/grpc.health.", bytesMax: 1024 },
   { prefix: "/grpc.reflection.", bytesMax: 16 * 1024 },
 ];
 
 export interface ServerOptions {
-  /** Where to listen, or a listener that is bound already (to know its port before the node is made). */
+  /** The address to listen on, or a listener that is already bound (so that the port is known before the node is created). */
   readonly listen: Address | Listener;
   readonly node: NodeService;
   readonly monitor: Monitor;
-  /** Absent: the node has no archive. */
+  /** Absent if the node has no archive. */
   readonly archiver?: ServedArchiver | null;
-  /** Takes over connections of peers; null refuses them. */
+  /** Takes over peer connections. If null, they are refused. */
   readonly peers: { accept(socket: Socket): void } | null;
-  /** Takes over connections of nodes that fetch a snapshot; absent: refuses them. */
+  /** Takes over connections from nodes that are fetching a snapshot. If absent, they are refused. */
   readonly snapshots?: { accept(socket: Socket): void; readonly files: SnapshotFiles | null };
   readonly logger: Logger;
-  /** Another protocol over HTTP/1; absent: none. */
+  /** An optional handler for an additional protocol over HTTP/1. */
   readonly http?: HttpHandler;
-  /** Names that HTTP requests without TLS may have as their Host, besides IP addresses and localhost. */
+  /** Host names that plaintext HTTP requests may use in addition to IP addresses and localhost. */
   readonly allowedHosts?: readonly string[];
-  /** For connections that it accepts, unless `listen` is a listener, and for writes that are forwarded to the leader. */
+  /** Used for incoming connections (unless `listen` is a listener) and for forwarding writes to the leader. */
   readonly tls?: NodeTls | null;
   readonly limits?: Partial<Limits>;
   readonly bounds?: Partial<StreamBounds>;
-  /** Memory of gRPC calls that the users share. Default 256 MiB. */
+  /** Memory limit for gRPC calls, shared among all users. Defaults to 256 MiB. */
   readonly callMemoryBytes?: number;
-  /** Time limit of a forwarded write without one. Default 30,000, the same as for the node's own writes. */
+  /** Timeout for forwarded writes that do not specify one. Defaults to 30,000, as for local writes. */
   readonly writeTimeoutMs?: number;
 }
 
 export interface RunningServer {
-  /** Where it listens; the port is the real one. */
+  /** The address that the server listens on, with the actual port. */
   readonly address: Address;
-  /** Connections that are open, of clients and peers. */
+  /** Returns the number of open client and peer connections. */
   connections(): number;
   /**
-   * Refuses new requests, lets pending ones finish for `graceMs` (default 2,000), then closes all connections. Peers
-   * are closed last: stop the transport before, so that it can send its goodbye.
+   * Refuses new requests, gives pending ones `graceMs` (default 2,000) to finish, and then closes all connections. Peer
+   * connections are closed last. Stop the transport first so that it can send its goodbye.
    */
   stop(graceMs?: number): Promise<void>;
 }
 
-/** @throws BalsaError as Listener.bind does: the port is in use, not permitted, or not this machine's. */
+/** @throws BalsaError if the address cannot be bound; see `Listener.bind` */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
   const { listen, node, monitor, peers, logger, archiver = null } = options;
   const tls = options.tls ?? null;
@@ -147,10 +147,10 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
       else peers.accept(socket);
     },
     snapshot: (socket) => {
-      // A snapshot is the whole database, so the certificate of a removed node must not get one.
+      // A snapshot contains the whole database, so a removed node must not be able to fetch one.
       const identity = identityOf(socket);
       if (identity.kind === "node" && identity.id !== null && !node.isMember(identity.id)) {
-        const reason = `the certificate is that of node ${identity.id}, which is not a member`;
+        const reason = `the certificate belongs to node ${identity.id}, which is not a member`;
         refuseConnection(socket, "snapshot", reason);
       } else if (options.snapshots === undefined) socket.destroy();
       else options.snapshots.accept(socket);
@@ -178,9 +178,9 @@ type StreamHandler = (
 ) => void;
 
 /**
- * grpc-js answers calls of unknown methods even if the client has reset them already. That throws, and would end the
- * process. There is no option for that, for compression or for the size of single methods, so this replaces an
- * internal method.
+ * Screens incoming streams before grpc-js sees them. grpc-js responds to unknown methods even if the client has already reset
+ * the stream, which throws and would crash the process. It has no option to prevent that, to refuse compression or to set
+ * per-method size limits, so an internal method is patched.
  */
 function screenStreams(grpc: Server, strangers: Strangers): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
@@ -201,7 +201,7 @@ function screenStreams(grpc: Server, strangers: Strangers): void {
   Reflect.set(grpc, "_streamHandler", handleOpen);
 }
 
-/** gRPC has only one size limit, which must admit the largest write. */
+/** Applies a smaller size limit to health and reflection calls, since gRPC's single limit must allow the largest write. */
 function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
   let left = SMALL_CALLS.find(({ prefix }) => path.startsWith(prefix))?.bytesMax ?? 0;
   if (left === 0) return;
@@ -212,8 +212,8 @@ function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
 }
 
 /**
- * Pending calls may end; connections that remain are closed. From Node 24 on, gRPC reports the end of a
- * shutdown before its sessions have ended, so this waits for the sockets.
+ * Lets pending calls finish and then closes the remaining connections. It waits for the sockets because, as of Node 24, gRPC
+ * reports that shutdown is complete before its sessions have ended.
  */
 function shutdown(grpc: Server, clients: ClientSockets, graceMs: number): Promise<void> {
   return new Promise((resolve) => {

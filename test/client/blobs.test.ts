@@ -1,4 +1,4 @@
-/** Uploading and reading blobs in the client. With real nodes: e2e/sql/blobs.test.ts. */
+/** Tests blob uploads and reads in the client. See e2e/sql/blobs.test.ts for tests against real nodes. */
 
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -24,7 +24,7 @@ async function piecesOf(source: unknown, bytes = 10): Promise<number[][]> {
   return pieces;
 }
 
-/** The same bytes in uneven pieces, from one buffer that is used again and again. */
+/** Yields the same bytes in uneven pieces from a single reused buffer. */
 async function* reusing(): AsyncGenerator<Uint8Array> {
   const buffer = Buffer.alloc(7);
   for (let at = 0; at < BYTES.length; at += 7) {
@@ -38,8 +38,8 @@ describe("a source", () => {
   const sources: [name: string, make: () => unknown][] = [
     ["a buffer", () => BYTES],
     ["an ArrayBuffer", () => Uint8Array.from(BYTES).buffer],
-    ["pieces in an array", () => [BYTES.subarray(0, 3), BYTES.subarray(3, 3), BYTES.subarray(3)]],
-    ["a generator that uses its buffer again", reusing],
+    ["an array of buffers", () => [BYTES.subarray(0, 3), BYTES.subarray(3, 3), BYTES.subarray(3)]],
+    ["a generator that reuses its buffer", reusing],
     ["a Node stream", () => Readable.from([BYTES.subarray(0, 12), BYTES.subarray(12)])],
     ["a web stream", () => new Blob([BYTES]).stream()],
     ["a Blob", () => new Blob([BYTES])],
@@ -50,16 +50,19 @@ describe("a source", () => {
     expect(await piecesOf(make(), 5)).toHaveLength(5);
   });
 
-  test("an empty blob source has no pieces", async () => {
+  test("an empty blob source yields no chunks", async () => {
     expect(await piecesOf(new Uint8Array(0))).toEqual([]);
     expect(await piecesOf([])).toEqual([]);
   });
 
-  test.each([["text"], [["text"]], [7], [null], [[[1, 2]]]])("is not %j", async (source) => {
-    await expect(piecesOf(source)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
-  });
+  test.each([["text"], [["text"]], [7], [null], [[[1, 2]]]])(
+    "%j is rejected as a blob source",
+    async (source) => {
+      await expect(piecesOf(source)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+    },
+  );
 
-  test("a silent blob source is closed when its upload is cancelled", async () => {
+  test("a stalled blob source is closed when its upload is cancelled", async () => {
     const stop = new AbortController();
     const silent = new Readable({ read: () => {} });
     const reading = cut(silent, 10, stop.signal).next();
@@ -85,7 +88,7 @@ describe("an upload", () => {
   beforeEach(async () => {
     cluster = new FakeCluster();
     await cluster.start(1);
-    // The id of the content and of the blob.
+    // This is returned as the id of both the content and the blob.
     cluster.columns = ["id"];
     cluster.returned = [[7n]];
     db = connect({ endpoints: cluster.endpoints });
@@ -106,7 +109,7 @@ describe("an upload", () => {
     sqlOf(request).some((sql) => sql.startsWith("INSERT INTO db_blob_chunk"));
   const received = () => cluster.node(0).received;
 
-  /** Answers the discard of a content with its number of changes, and whether the blob's row exists. */
+  /** Responds to a discard request with the number of changes and whether the blob's row exists. */
   function answerDiscard(stream: FakeStream, id: number, changes: number, found: boolean): void {
     const writer = new BatchResultWriter();
     writer.start();
@@ -151,7 +154,7 @@ describe("an upload", () => {
     expect(received().filter(isChunk)).toHaveLength(20);
   });
 
-  test("concurrent uploads share one limit of chunks", async () => {
+  test("concurrent uploads share a single limit on chunks in flight", async () => {
     const held: (() => void)[] = [];
     let most = 0;
     const warned = vi.spyOn(process, "emitWarning");
@@ -183,21 +186,21 @@ describe("an upload", () => {
     warned.mockRestore();
   });
 
-  test("an upload whose last response is lost was not published if it can be discarded", async () => {
+  test("an upload whose final response is lost is reported as not applied if it can be discarded", async () => {
     const error = await writeWithoutAnswer(1, false).catch((reason: unknown) => reason);
     expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
   });
 
-  test("an upload whose last response is lost was published if its row exists", async () => {
+  test("an upload whose final response is lost succeeds if the blob's row exists", async () => {
     expect(await writeWithoutAnswer(0, true)).toMatchObject({ id: 9, index: 55, size: 25 });
   });
 
-  test("an upload whose last response is lost has an unknown outcome without a row", async () => {
+  test("an upload whose final response is lost has an unknown outcome if the blob's row is missing", async () => {
     const error = await writeWithoutAnswer(0, false).catch((reason: unknown) => reason);
     expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
   });
 
-  test("a failed upload is discarded, and its source closed", async () => {
+  test("a failed upload is discarded and its source is closed", async () => {
     cluster.node(0).script = (request, stream) => {
       if (!isChunk(request)) return false;
       stream.fail(request.id, "LIMIT_EXCEEDED");
@@ -217,7 +220,7 @@ describe("an upload", () => {
     expect(received().some(isPublish)).toBe(false);
   });
 
-  test("an upload whose content was removed fails", async () => {
+  test("an upload fails if its content is removed while it is in progress", async () => {
     cluster.node(0).script = (request, stream) => {
       if (!isChunk(request)) return false;
       answerDiscard(stream, request.id, 0, false);
@@ -227,7 +230,7 @@ describe("an upload", () => {
     expect(received().some(isPublish)).toBe(false);
   });
 
-  test("an upload that is cancelled while its source is silent only discards its content", async () => {
+  test("an upload that is cancelled while its source is stalled is discarded and never published", async () => {
     const caller = new AbortController();
     let isRead = false;
     const silent = new Readable({
@@ -248,14 +251,14 @@ describe("an upload", () => {
     const missing = () => createReadStream(join(import.meta.dirname, "missing"));
     await expect(db.blob.write("a", missing())).rejects.toMatchObject({ code: "ENOENT" });
     expect(received().some(isPublish)).toBe(false);
-    // A file that is closed before it was opened reports its error after the write has failed.
+    // A file stream that is closed before it has opened reports its error only after the write has failed.
     const unread = missing();
     const closed = once(unread, "close");
     await expect(db.blob.write("", unread)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
     await closed.catch(() => {});
   });
 
-  test("an upload that cannot begin closes its source", async () => {
+  test("an upload that cannot start closes its source", async () => {
     const sources = [new Readable({ read: () => {} }), new Readable({ read: () => {} })];
     const [first, second] = sources;
     const gone = AbortSignal.abort(new Error("mine"));
@@ -268,7 +271,7 @@ describe("an upload", () => {
     expect(sources.map(({ destroyed }) => destroyed)).toEqual([true, true]);
   });
 
-  test("an upload's chunks are no larger than a request allows", async () => {
+  test("an upload's chunks stay within the request size limits", async () => {
     const small = connect({ endpoints: cluster.endpoints, limits: { valueBytes: 100 } });
     await small.blob.write("a", Buffer.alloc(250));
     expect(received().filter(isChunk)).toHaveLength(3);
@@ -295,7 +298,7 @@ describe("an upload", () => {
 describe("a read", () => {
   let cluster: FakeCluster;
   let db: Database;
-  /** Parts by their number, as the nodes have them for reads of each consistency. */
+  /** The parts that the node returns at each consistency level, keyed by part number. */
   let parts: { [consistency: string]: Map<number, Buffer> };
   const HASH = createHash("sha256").update(BYTES).digest("hex");
 
@@ -320,7 +323,7 @@ describe("a read", () => {
       } else answer(stream, id, names, [row]);
       return true;
     };
-    // Two parts a read.
+    // This limit allows two parts per read.
     db = connect({ endpoints: cluster.endpoints, limits: { resultBytes: 400 } });
   });
 
@@ -343,18 +346,18 @@ describe("a read", () => {
       .of("query")
       .map(({ consistency }) => consistency);
 
-  test("a blob is read from any node, because its content never changes", async () => {
+  test("blob content is fetched with stale reads because it never changes", async () => {
     expect(await db.blob.read("a")).toEqual(BYTES);
     expect(asked()).toEqual(["linearizable", "stale"]);
   });
 
-  test("chunks that a node lacks are read again, linearizable", async () => {
+  test("chunks that are missing on a node are fetched again with a linearizable read", async () => {
     parts["stale"]?.delete(1);
     expect(await db.blob.read("a")).toEqual(BYTES);
     expect(asked()).toEqual(["linearizable", "stale", "linearizable"]);
   });
 
-  test("a blob whose content was removed or shortened fails", async () => {
+  test("reading a blob fails if its content was removed or truncated", async () => {
     for (const spoil of [
       () => parts["linearizable"]?.delete(1),
       () => parts["linearizable"]?.set(1, Buffer.alloc(9)),
@@ -366,7 +369,7 @@ describe("a read", () => {
     }
   });
 
-  test("a blob that does not match its checksum fails when it is read completely", async () => {
+  test("reading an entire blob fails if it does not match its checksum", async () => {
     parts["stale"]?.set(1, Buffer.alloc(10));
     await expect(db.blob.read("a")).rejects.toMatchObject({ code: "PROTOCOL" });
   });

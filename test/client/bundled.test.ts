@@ -1,4 +1,4 @@
-/** The client bundled with an app by esbuild, without its .proto files and package.json. */
+/** Tests that the client works when esbuild bundles it into an app, without its .proto files and package.json. */
 
 import { execFile } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -18,7 +18,7 @@ const APP = `
     console.log(JSON.stringify({ row, leader: leader?.id }));
     await db.close();
   });`;
-/** gRPC is CommonJS and needs `require`, which a module does not have; docs/API.md names this banner. */
+/** gRPC is CommonJS and needs `require`, which ES modules lack. This banner is documented in docs/API.md. */
 const BANNER =
   'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);';
 
@@ -42,7 +42,7 @@ test.each([
   ["cjs", "app.cjs", {}],
   ["esm", "app.mjs", { banner: { js: BANNER } }],
 ] as const)(
-  "a client that is bundled as %s reads a row and the status",
+  "a client bundled as %s can read a row and the cluster status",
   async (format, name, more) => {
     const outfile = join(directory, name);
     const stdin = { contents: APP, resolveDir: ROOT };
@@ -57,6 +57,6 @@ test.each([
   },
 );
 
-test("docs/API.md names the banner that a bundle of modules needs", () => {
+test("docs/API.md documents the banner that an ESM bundle needs", () => {
   expect(readFileSync(join(ROOT, "docs/API.md"), "utf8")).toContain(BANNER);
 });

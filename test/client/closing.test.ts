@@ -1,4 +1,4 @@
-/** `close` waits for work that has begun, and refuses new work. */
+/** Tests that `close` waits for work in progress and refuses new work. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ConnectionTracker } from "../../src/client/connection-tracker.ts";
@@ -20,7 +20,7 @@ beforeEach(async () => {
 
 afterEach(() => cluster.stop());
 
-test("await using waits for calls, also for those that an adapter has queued", async () => {
+test("`await using` waits for pending calls, including those queued by an adapter", async () => {
   const calls: Promise<unknown>[] = [];
   {
     await using client = db;
@@ -32,7 +32,7 @@ test("await using waits for calls, also for those that an adapter has queued", a
   await Promise.all(calls);
 });
 
-test("new calls fail while close waits for a transaction, which commits", async () => {
+test("close refuses new calls but lets an open transaction commit", async () => {
   const proceed = gate();
   const transaction = db.transaction(async (tx) => {
     await proceed.opened;
@@ -61,7 +61,7 @@ test("an iterator delivers its remaining rows while close waits", async () => {
   expect(count).toBe(100);
 });
 
-test("a second close with a shorter deadline ends the wait of the first", async () => {
+test("a second close with a shorter deadline cuts the first one short", async () => {
   const proceed = gate();
   const transaction = db.transaction((tx) => proceed.opened.then(() => insert(tx)), RETRIES);
   await Promise.all([db.close(), db.close({ deadlineMs: 0 })]);

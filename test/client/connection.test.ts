@@ -1,4 +1,4 @@
-/** Many responses in one frame: delivered in groups, and none is lost. */
+/** Tests that many responses in one frame are delivered in groups and that none are lost. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { Call, type CallOwner, type Receipt } from "../../src/client/connection/call.ts";
@@ -34,7 +34,7 @@ function answer(): ResponseBody {
   return { kind: "query", chunk: writer.finish(), done: true, node: 1, index: 1, lagMs: 0 };
 }
 
-/** Keeps the first `count` requests and then answers them in one frame; later ones as they come. */
+/** Holds the first `count` requests and answers them in one frame. Later requests are answered as they arrive. */
 function answerTogether(count: number, more: (stream: FakeStream) => void = () => {}): void {
   const ids: number[] = [];
   node.script = ({ id }, stream) => {
@@ -47,7 +47,7 @@ function answerTogether(count: number, more: (stream: FakeStream) => void = () =
   };
 }
 
-test("half of many responses are delivered first, and the next requests sent before the rest", async () => {
+test("a large frame of responses is delivered in halves, with new requests sent in between", async () => {
   for (const [callers, groups] of [
     [20, [20]],
     [64, [32, 32]],
@@ -132,7 +132,7 @@ async function sendMany(
 
 const closed = new BalsaError("CLOSED", "the test closes it");
 
-test("received responses are delivered although the connection ends first", async () => {
+test("responses that were already received are delivered even if the connection closes first", async () => {
   answerTogether(64);
   const sent = await sendMany(64, {
     received: (at) => {
@@ -143,7 +143,7 @@ test("received responses are delivered although the connection ends first", asyn
   expect(sent.ends).toEqual(Array.from({ length: 64 }, () => "answered"));
 });
 
-test("a malformed response ends the connection, and later ones are lost", async () => {
+test("a malformed response closes the connection, and the remaining calls are reported as lost", async () => {
   for (const at of [0, 40]) {
     answerTogether(64);
     const { ends, errors } = await sendMany(64, { unreadable: at });
@@ -154,7 +154,7 @@ test("a malformed response ends the connection, and later ones are lost", async 
   }
 });
 
-test("a malformed response that is still pending when the connection ends is lost", async () => {
+test("a call is reported as lost if its malformed response is still queued when the connection closes", async () => {
   answerTogether(64);
   const sent = await sendMany(64, {
     unreadable: 40,

@@ -34,7 +34,7 @@ function collect<Name extends keyof ChannelMessages>(name: Name): ChannelMessage
 const lines = (calls: readonly CallMessage[]) =>
   calls.map(({ method, sql }) => `${method} ${sql}`.trim());
 
-test("each call is published once at its start and once at its end, without values", async () => {
+test("each call is published once when it starts and once when it ends, with its values redacted", async () => {
   const [starts, ends] = [collect("balsa:call:start"), collect("balsa:call:end")];
   const read = db.prepare("SELECT 'secret', ? -- secret");
   for (const method of ["run", "get", "all", "query"] as const) await read[method]("secret");
@@ -53,7 +53,7 @@ test("each call is published once at its start and once at its end, without valu
   expect(ends[0]?.statements()).toEqual([{ sql: read.source, args: ["secret"] }]);
 });
 
-test("the call of an iterator lasts from its first row until it is left", async () => {
+test("an iterator's call lasts from the first row until the loop exits", async () => {
   cluster.rows = [[1n], [2n], [3n]];
   const [starts, ends] = [collect("balsa:call:start"), collect("balsa:call:end")];
   const rows = db.prepare("SELECT n FROM t").iterate();
@@ -65,7 +65,7 @@ test("the call of an iterator lasts from its first row until it is left", async 
   expect(ends).toMatchObject([{ method: "iterate", hasFailed: false }]);
 });
 
-test("statements refer to their transaction, and a function that runs again is a retry", async () => {
+test("statement events refer to their transaction, and rerunning the function is published as a retry", async () => {
   const [ends, retries] = [collect("balsa:call:end"), collect("balsa:retry")];
   cluster.answer = (_replay, id, stream) => {
     if (cluster.replays.length === 1) stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
@@ -82,7 +82,7 @@ test("statements refer to their transaction, and a function that runs again is a
   ]);
 });
 
-test("the ROLLBACK of a query builder is not a failure of its transaction", async () => {
+test("a query builder's ROLLBACK is not published as a failed transaction", async () => {
   const ends = collect("balsa:call:end");
   const connection = new SqlConnection(db);
   for (const sql of ["BEGIN", "DELETE FROM t", "ROLLBACK"]) await connection.query(sql);
@@ -114,7 +114,7 @@ test.each(["steps down", "dies"])(
   },
 );
 
-test("a failed call has the caller's error, also if its arguments are invalid", async () => {
+test("a failed call is published with the caller's error, even if its arguments are invalid", async () => {
   const ends = collect("balsa:call:end");
   const errors = [
     await db
@@ -132,7 +132,7 @@ test("a failed call has the caller's error, also if its arguments are invalid", 
   expect(ends.map(({ error }) => error)).toEqual(errors);
 });
 
-test("a subscriber that throws or rejects causes one warning, and the calls succeed", async () => {
+test("a subscriber that throws or rejects causes one warning and does not fail the calls", async () => {
   const warn = vi.spyOn(process, "emitWarning").mockReturnValue();
   onTestFinished(() => warn.mockRestore());
   onTestFinished(subscribe("balsa:call:start", () => JSON.parse("{")));
@@ -143,7 +143,7 @@ test("a subscriber that throws or rejects causes one warning, and the calls succ
   expect(warn).toHaveBeenCalledTimes(2);
 });
 
-test("subscribe uses Node's channel of the same name, and refuses an unknown name", () => {
+test("subscribe uses the Node diagnostics channel of the same name and rejects unknown names", () => {
   const unsubscribe = subscribe("balsa:retry", () => {});
   expect(channels.hasSubscribers("balsa:retry")).toBe(true);
   unsubscribe();

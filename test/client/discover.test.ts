@@ -1,4 +1,4 @@
-/** The option `discover: false`: the client uses its endpoints only. */
+/** Tests that a client with `discover: false` uses only its configured endpoints. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
@@ -18,7 +18,7 @@ afterEach(async () => {
   cluster.stop();
 });
 
-test("a follower relays the writes of a client without discovery, and serves its reads", async () => {
+test("a follower relays writes and serves reads for a client that has discovery disabled", async () => {
   cluster.relays = true;
   await db.prepare("INSERT INTO t VALUES (1)").run();
   expect(cluster.nodes.map((node) => node.of("execute").length)).toEqual([1, 0, 0]);
@@ -29,7 +29,7 @@ test("a follower relays the writes of a client without discovery, and serves its
   expect((await db.status()).nodes).toHaveLength(1);
 });
 
-test("the option discover must be true or false", () => {
+test("the discover option must be true or false", () => {
   const options = { endpoints: ["127.0.0.1:1"], discover: "no" as unknown as boolean };
   expect(() => connect(options)).toThrow(/option "discover" must be true or false/);
 });

@@ -1,7 +1,7 @@
 /**
- * A cluster of scripted gRPC servers for tests of the client, without Raft and SQLite.
+ * A cluster of scripted gRPC servers for testing the client without Raft or SQLite.
  *
- * The servers share one state and keep sessions like real nodes. A test can make them refuse, redirect, hang or disconnect.
+ * The servers share their state and track sessions like real nodes. A test can make them refuse, redirect, hang or disconnect.
  */
 
 import {
@@ -30,7 +30,7 @@ import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
 
 export type Body<K extends Request["body"]["kind"]> = Extract<Request["body"], { kind: K }>;
 
-/** One stream of one client, as a test sees it. */
+/** The server end of a client's stream, which a test can control. */
 export class FakeStream {
   readonly node: FakeNode;
   readonly #stream: ServerDuplexStream<Buffer, Buffer>;
@@ -61,14 +61,14 @@ export class FakeStream {
     this.#stream.write(bytes);
   }
 
-  /** The client sees the stream break. */
+  /** Breaks the stream with an error. */
   drop(): void {
     this.#isDropped = true;
     this.#stream.emit("error", { code: grpcStatus.UNAVAILABLE, details: "scripted break" });
   }
 }
 
-/** Answers the request, or returns false to leave it to the cluster's ordinary behaviour. */
+/** Answers the request, or returns false to fall back to the cluster's default behavior. */
 export type Script = (request: Request, stream: FakeStream) => boolean;
 
 export class FakeNode {
@@ -80,9 +80,9 @@ export class FakeNode {
   readonly received: Request[] = [];
   readonly streams = new Set<FakeStream>();
   statusAsked = 0;
-  /** Accepts all requests and answers none. */
+  /** If true, the node accepts requests but never responds. */
   isFrozen = false;
-  /** Overrides of its status. */
+  /** Fields to override in the node's status. */
   statusOverrides: Partial<StatusResponse> = {};
   script: Script = () => false;
   frames = 0;
@@ -155,7 +155,7 @@ export class FakeNode {
     this.streams.clear();
   }
 
-  /** The node that must answer a call; null: this one cannot relay it. */
+  /** Returns the node that should handle a call, or null if this node cannot relay it. */
   #nodeFor({ metadata }: { readonly metadata: Metadata }): FakeNode | null {
     const route = metadata.get(NODE_KEY).join("");
     if (route !== "leader" && !route.includes(",")) return this;
@@ -224,9 +224,9 @@ export class FakeCluster {
   relays = false;
   term = 1;
   index = 0;
-  /** The text of every write executed, in order. */
+  /** The SQL of every executed write, in order. */
   readonly executed: string[] = [];
-  /** Parameters of every write executed. */
+  /** The parameters of every executed write. */
   readonly args: BoundStatement["args"][] = [];
   readonly sessions = new Map<number, Map<number, { result: Buffer; index: number }>>();
   /** Rows that a read returns. */
@@ -236,14 +236,14 @@ export class FakeCluster {
   returned: SqliteValue[][] = [];
   rowsInChunk = 2;
   #nextSession = 100;
-  /** Chunks sent by each query that is under way, and those allowed. */
+  /** The position and remaining window of each query in progress. */
   readonly queries = new Map<string, { at: number; window: number; pump: () => void }>();
 
   constructor(id = "fake") {
     this.id = id;
   }
 
-  /** @param ports of the first nodes; the others take any */
+  /** @param ports the ports of the first nodes; the remaining nodes use any free port */
   async start(count: number, ports: readonly number[] = []): Promise<void> {
     for (let id = 1; id <= count; id += 1) {
       const node = new FakeNode(this, id);
@@ -296,7 +296,7 @@ export class FakeCluster {
     else stream.send(id, { kind: "execute", ...answer });
   }
 
-  /** Executes once in a session; null if the session is not known. */
+  /** Applies a write at most once per session and sequence number. Returns null if the session is unknown. */
   apply(body: Body<"execute">): { result: Buffer; index: number } | null {
     const session = this.sessions.get(body.session);
     if (session === undefined) return null;
@@ -364,7 +364,7 @@ export class FakeCluster {
 export async function until(condition: () => boolean): Promise<void> {
   const started = performance.now();
   while (!condition()) {
-    if (performance.now() - started > 5_000) throw new Error("the condition never came");
+    if (performance.now() - started > 5_000) throw new Error("timed out waiting for the condition");
     await new Promise((resolve) => {
       setTimeout(resolve, 2);
     });

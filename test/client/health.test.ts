@@ -1,4 +1,4 @@
-/** The problems that follow from the answers of a cluster's nodes, their text, and the exit status. */
+/** Tests the problems derived from the nodes' status responses, along with their text and exit status. */
 
 import { expect, test } from "vitest";
 import { healthExitCode, healthText } from "../../src/cli/health-text.ts";
@@ -16,11 +16,11 @@ import type { ProgressView } from "../../src/raft/progress.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 
 interface Situation {
-  /** Default 3. Node 1 leads. */
+  /** The number of nodes, which defaults to 3. Node 1 is the leader. */
   readonly size?: number;
-  /** By id: how its answer differs, the error instead of an answer, or null if it is not asked. */
+  /** For each node id: overrides for its status, an error to return instead, or null if the node is not queried. */
   readonly nodes?: { readonly [id: number]: Partial<NodeStatus> | BalsaCode | null };
-  /** By id: what the nodes know about it. */
+  /** For each node id: overrides for its entry in the member list. */
   readonly members?: { readonly [id: number]: Partial<MemberStatus> };
 }
 
@@ -66,35 +66,35 @@ const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exit
   ["five healthy nodes", { size: 5 }, "", 2, 0],
   ["a single node", { size: 1 }, "", 0, 0],
   ["two voters", { size: 2 }, "NO_SPARE_VOTER", 0, 1],
-  ["one of five down", { size: 5, nodes: { 5: DOWN }, members: { 5: CUT } }, "NODE_UNREACHABLE", 1, 4],
-  ["a silent node that the leader has not missed yet", { nodes: { 3: DOWN } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
-  ["a node that answers, but is cut off", { members: { 3: CUT } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
-  ["a follower that knows no leader", { nodes: { 3: { leader: 0 } } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["one of five nodes being down", { size: 5, nodes: { 5: DOWN }, members: { 5: CUT } }, "NODE_UNREACHABLE", 1, 4],
+  ["a failure that the leader has not noticed", { nodes: { 3: DOWN } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["a node that responds but is partitioned", { members: { 3: CUT } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["a follower without a known leader", { nodes: { 3: { leader: 0 } } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
   ["a node that refuses TLS", { nodes: { 3: "UNAUTHENTICATED" } }, "CLIENTS_REFUSED NO_SPARE_VOTER", 0, 1],
-  ["an endpoint of no member", { nodes: { 9: DOWN } }, "NODE_UNREACHABLE", 1, 4],
+  ["an endpoint that is not a member", { nodes: { 9: DOWN } }, "NODE_UNREACHABLE", 1, 4],
   ["a voter that lacks many entries", { members: { 3: { matchIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
-  ["a voter that stores nothing", { members: { 3: { stuck: true } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
-  ["followers that miss each other", { nodes: { 3: WITHOUT_2 } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
-  ["a copy of a node beside it", { size: 2, nodes: { 2: { id: 1, role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
-  ["a voter with old data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
-  ["a started voter that applies", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a voter that is stuck", { members: { 3: { stuck: true } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["followers disconnected from each other", { nodes: { 3: WITHOUT_2 } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
+  ["two nodes with the same id", { size: 2, nodes: { 2: { id: 1, role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
+  ["a voter with stale data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a voter replaying its log", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
-  ["a node that does not serve", { nodes: { 3: STOPPED } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
+  ["a node that is not serving", { nodes: { 3: STOPPED } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
   ["a stalled disk", { nodes: { 3: having("DISK_STALLED") } }, "DISK_STALLED NO_SPARE_VOTER", 0, 1],
-  ["a reason without a problem", { size: 5, nodes: { 3: { unavailableReason: "no" } } }, "NOT_SERVING", 1, 1],
+  ["an unavailable node without a problem", { size: 5, nodes: { 3: { unavailableReason: "no" } } }, "NOT_SERVING", 1, 1],
   ["three full disks", { nodes: FULL }, "DISK_FULL DISK_FULL DISK_FULL NO_SPARE_VOTER", 0, 1],
   ["a certificate that expires soon", { nodes: { 3: having("CERTIFICATE_EXPIRING") } }, "CERTIFICATE_EXPIRING", 1, 4],
   ["a failing archive", { nodes: { 3: having("ARCHIVE_FAILING") } }, "ARCHIVE_FAILING", 1, 1],
   ["one node without an archive", { nodes: { 1: ARCHIVING, 2: ARCHIVING } }, "ARCHIVE_NOT_ON_ALL_NODES", 1, 4],
-  ["a silent leader", { nodes: { 1: DOWN } }, "NO_LEADER NODE_UNREACHABLE", 0, 3],
-  ["a leader that was not asked", { nodes: { 1: null, 3: null } }, "", 1, 0],
+  ["an unresponsive leader", { nodes: { 1: DOWN } }, "NO_LEADER NODE_UNREACHABLE", 0, 3],
+  ["a leader that was not queried", { nodes: { 1: null, 3: null } }, "", 1, 0],
   ["a lone candidate", { nodes: { 1: { role: "candidate", leader: 0 }, 2: null, 3: null } }, "NO_LEADER", 0, 3],
-  ["answers of two clusters", { nodes: { 3: { clusterId: "b", role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
-  ["an endpoint that the client found foreign", { nodes: { 3: "WRONG_CLUSTER" } }, "TWO_CLUSTERS", 0, 1],
+  ["responses from two clusters", { nodes: { 3: { clusterId: "b", role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
+  ["an endpoint in another cluster", { nodes: { 3: "WRONG_CLUSTER" } }, "TWO_CLUSTERS", 0, 1],
 ];
 
 test.each(SITUATIONS)(
-  "problems, text and exit status agree for %s",
+  "the problems, text and exit status are consistent for %s",
   (_, situation, ...expected) => {
     const health = assess(situation);
     const codes = health.problems.map(({ code }) => code).join(" ");
@@ -105,14 +105,14 @@ test.each(SITUATIONS)(
   },
 );
 
-test("a cluster without a majority points to balsa recover", () => {
+test("the health report for a cluster without a majority suggests balsa recover", () => {
   const nodes = { 1: { role: "candidate", leader: 0 }, 2: DOWN, 3: DOWN } as const;
   expect(healthText(assess({ nodes }))).toMatch(
     /1 of 3 voters responded, 2 are needed\n.*balsa recover/,
   );
 });
 
-test("a new cluster whose nodes refuse each other does not blame the network", () => {
+test("the health report does not blame the network when the nodes of a new cluster refuse each other", () => {
   const blank = { role: "blank", leader: 0, clusterId: "" } as const;
   const text = (third: Partial<NodeStatus>) =>
     healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } }));
@@ -120,7 +120,7 @@ test("a new cluster whose nodes refuse each other does not blame the network", (
   expect(text(STOPPED)).toMatch(/cannot form yet.*\n.*fix the other problems first/);
 });
 
-test("a cluster whose disks are all full does not claim that writes work until a node fails", () => {
+test("the health report warns that writes may fail when all disks are full", () => {
   expect(healthText(assess({ nodes: FULL }))).toContain("writes may fail: 0 of 3 voters");
 });
 
@@ -134,7 +134,7 @@ test("a member does not count as healthy if another node answers at its address"
   );
 });
 
-test("a follower is stuck when it has lacked entries and stored none for five seconds", () => {
+test("a follower is stuck if it is behind and has stored no entries for five seconds", () => {
   const stuck = new StuckFollowers();
   const observe = (matchIndex: number, commitIndex: number, nowMs: number) => {
     stuck.observe([{ id: 2, matchIndex } as ProgressView], commitIndex, nowMs);

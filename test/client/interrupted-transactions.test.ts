@@ -1,4 +1,4 @@
-/** Transactions whose function, connection, deadline or client ends early, and malformed replays. */
+/** Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort, and malformed replays. */
 
 import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -34,7 +34,7 @@ async function unhandledOf(run: () => Promise<unknown>): Promise<string[]> {
   process.on("unhandledRejection", note);
   try {
     await run();
-    // Node reports them when the microtasks have run.
+    // Node reports unhandled rejections only after the microtask queue has drained.
     for (let turn = 0; turn < 3; turn += 1) await new Promise((resolve) => setImmediate(resolve));
   } finally {
     process.off("unhandledRejection", note);
@@ -43,7 +43,7 @@ async function unhandledOf(run: () => Promise<unknown>): Promise<string[]> {
   return unhandled;
 }
 
-test("a session read sees what an optimistic transaction that threw has read", async () => {
+test("a session read sees everything that a failed optimistic transaction has read", async () => {
   const failing = db.transaction(
     async (tx) => {
       await tx.prepare("SELECT 1").query();
@@ -55,19 +55,19 @@ test("a session read sees what an optimistic transaction that threw has read", a
   expect(db.seenIndex).toBe(40);
 });
 
-test("the error of a function is only a cause if its transaction was lost before", async () => {
+test("an error thrown after the transaction was lost is reported as the cause of TRANSACTION_ABORTED", async () => {
   const own = new Error("own");
   const failing = db.transaction(async (tx) => {
     await tx.prepare("SELECT 1").query();
     for (const node of cluster.nodes) for (const stream of node.streams) stream.drop();
     await expect(tx.prepare("SELECT 1").query()).rejects.toThrow();
-    // It may rest on a write that was never committed.
+    // This error might be based on a write that was never committed.
     throw own;
   });
   await expect(failing).rejects.toMatchObject({ code: "TRANSACTION_ABORTED", cause: own });
 });
 
-test("a query builder's connection ends after a conflict, if the client has retries", async () => {
+test("a query builder's transaction is aborted by a conflict even if the client has retries enabled", async () => {
   cluster.answerStep = (id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
@@ -80,18 +80,18 @@ test("a query builder's connection ends after a conflict, if the client has retr
   await client.close();
 });
 
-test("a query builder's connection sends a script to the node, and begins no transaction for its first statement", async () => {
+test("a query builder's script that starts with BEGIN is sent as is and does not open a transaction", async () => {
   const connection = new SqlConnection(db);
   await connection.query("BEGIN; INSERT INTO t VALUES (1); COMMIT");
   expect([connection.isInTransaction, cluster.begins]).toEqual([false, 0]);
 });
 
-test("a function that throws while calls are under way leaves no unhandled rejections", async () => {
+test("a function that throws while calls are in progress leaves no unhandled rejections", async () => {
   let steps = 0;
   let slow = 0;
   for (const node of cluster.nodes) {
     node.script = (request, stream) => {
-      // As a node does: first the statement ends, then the rollback.
+      // Like a real node, finish the statement before the rollback.
       const isRollback = request.body.kind === "step" && request.body.step === "rollback";
       if (isRollback) stream.fail(slow, "SQLITE_CONSTRAINT");
       return cluster.serveTransactions(request, stream);
@@ -114,7 +114,7 @@ test("a function that throws while calls are under way leaves no unhandled rejec
   expect(unhandled).toEqual([]);
 });
 
-test("a conflict leaves no unhandled rejection of a promise that the function made", async () => {
+test("a conflict does not cause unhandled rejections of promises that the function created", async () => {
   let conflicts = 1;
   cluster.answer = ({ steps }, id, stream) => {
     if (steps.length < 2 || conflicts-- <= 0) return false;
@@ -134,7 +134,7 @@ test("a conflict leaves no unhandled rejection of a promise that the function ma
   expect(unhandled).toEqual([]);
 });
 
-test("a read-only transaction that loses its node runs again", async () => {
+test("a read-only transaction is retried if it loses its connection", async () => {
   let runs = 0;
   await db.transaction(
     async (tx) => {
@@ -154,7 +154,7 @@ test("util.inspect prints the result of a statement in a transaction", async () 
   expect(inspect(result)).toContain("lastInsertRowid: 6");
 });
 
-test("more steps than the limit of statements per batch are possible, as in a pessimistic transaction", () => {
+test("an optimistic transaction can have more steps than the limit on statements per batch", () => {
   const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, statements: 5 } });
   const batch = encodeBatch([{ sql: "SELECT 1" }]);
   leader.transact("begin");
@@ -167,11 +167,11 @@ test("more steps than the limit of statements per batch are possible, as in a pe
     steps: Array(6).fill(step),
     end: "open",
   });
-  // Or needsWriter.
+  // The outcome may also be needsWriter.
   expect(leader.execute(replay)).not.toMatchObject({ failure: { code: "LIMIT_EXCEEDED" } });
 });
 
-test("without a majority a transaction fails at its first deadline", async () => {
+test("a transaction fails at its first deadline if the cluster has no majority", async () => {
   for (const node of cluster.nodes) {
     node.script = ({ id, body }, stream) => {
       if (body.kind === "begin" || body.kind === "execute") stream.fail(id, "NO_LEADER");
@@ -185,13 +185,13 @@ test("without a majority a transaction fails at its first deadline", async () =>
 
 test.each([
   ["an unknown end", [34, 2, 0x28, 9]],
-  ["an unknown kind of step", [34, 4, 34, 2, 8, 9]],
+  ["an unknown step kind", [34, 4, 34, 2, 8, 9]],
   ["a truncated message", [34, 9, 34, 2, 8]],
   ["a field of the wrong type", [34, 3, 0x2a, 1, 1]],
   ["a step that is a replay", [34, 6, 34, 4, 18, 2, 34, 0]],
   ["a step without a batch", [34, 2, 34, 0]],
   ["a huge time", [34, 11, 8, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]],
-])("a malformed replay fails alone: %s", (_what, bytes) => {
+])("a replay with %s does not affect later writes", (_what, bytes) => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (x)");
   const outcome = leader.execute(Uint8Array.from(bytes));
@@ -199,7 +199,7 @@ test.each([
   leader.run("INSERT INTO t VALUES (1)");
 });
 
-test("a statement of an earlier attempt is reported as such, not as a conflict", async () => {
+test("using a statement from an earlier attempt fails with INVALID_ARGUMENT instead of a conflict", async () => {
   let conflicts = 1;
   cluster.answer = (_replay, id, stream) => {
     if (conflicts-- <= 0) return false;
@@ -221,7 +221,7 @@ test("a statement of an earlier attempt is reported as such, not as a conflict",
   expect([runs, error.code]).toEqual([2, "INVALID_ARGUMENT"]);
 });
 
-test("an aborted signal ends the transaction, also between two attempts", async () => {
+test("an abort signal ends the transaction even between attempts", async () => {
   const controller = new AbortController();
   cluster.answer = (_replay, id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);

@@ -1,4 +1,4 @@
-/** Iterating over rows: order, backpressure, deadlines and cancellation. */
+/** Tests row iteration, including order, backpressure, deadlines and cancellation. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
@@ -25,20 +25,20 @@ function rows(target: Database = db): AsyncIterableIterator<{ n: number }> {
   return target.prepare<{ n: number }>("SELECT n FROM t").iterate();
 }
 
-test("every row arrives once, in order", async () => {
+test("an iterator yields every row exactly once and in order", async () => {
   const seen: number[] = [];
   for await (const { n } of rows()) seen.push(n);
   expect(seen).toEqual(Array.from({ length: 1_001 }, (_, n) => n));
   expect(cluster.queries.size).toBe(0);
 });
 
-test("all collects a result of many chunks", async () => {
+test("all() collects a result that spans many chunks", async () => {
   const all = await db.prepare("SELECT n FROM t").all();
   expect(all).toHaveLength(1_001);
   expect(node.of("fetch").length).toBeGreaterThan(100);
 });
 
-test("a consumer that pauses stops the node after a window of chunks", async () => {
+test("the node sends at most one window of chunks ahead of a paused consumer", async () => {
   const iterator = rows();
   await iterator.next();
   const [query] = cluster.queries.values();
@@ -49,7 +49,7 @@ test("a consumer that pauses stops the node after a window of chunks", async () 
   await db.prepare("SELECT 1").get();
   const ahead = sentRows();
   expect(ahead).toBeLessThanOrEqual(50 + (window + 1) * cluster.rowsInChunk);
-  // Much later the node has still not sent more.
+  // Even much later, the node has not sent any more rows.
   for (let n = 0; n < 20; n += 1) await db.prepare("SELECT 1").get();
   expect(sentRows()).toBe(ahead);
   let rest = 0;
@@ -57,13 +57,13 @@ test("a consumer that pauses stops the node after a window of chunks", async () 
   expect(rest).toBe(951);
 });
 
-test("leaving the loop stops the node", async () => {
+test("breaking out of the loop cancels the query on the node", async () => {
   for await (const { n } of rows()) if (n === 3) break;
   await until(() => cluster.queries.size === 0);
   expect(node.of("cancel")).toHaveLength(1);
 });
 
-test("an error in the loop's body stops the node", async () => {
+test("an error in the loop body cancels the query on the node", async () => {
   const loop = async (): Promise<void> => {
     for await (const { n } of rows()) if (n === 3) throw new Error("mine");
   };
@@ -71,7 +71,7 @@ test("an error in the loop's body stops the node", async () => {
   await until(() => cluster.queries.size === 0);
 });
 
-test("an iterator that was never asked for a row sends nothing", async () => {
+test("an iterator that is closed before its first row sends no request", async () => {
   const iterator = rows();
   expect(await iterator.return?.()).toEqual({ value: undefined, done: true });
   expect(await iterator.next()).toEqual({ value: undefined, done: true });
@@ -79,19 +79,19 @@ test("an iterator that was never asked for a row sends nothing", async () => {
   expect(node.of("query")).toHaveLength(1);
 });
 
-test("rows asked for all at once come in order, and then the end", async () => {
+test("concurrent next() calls return the rows in order and then report the end", async () => {
   cluster.rows = [[1n], [2n], [3n]];
   const iterator = rows();
   const results = await Promise.all([1, 2, 3, 4, 5].map(() => iterator.next()));
   expect(results.map((result) => result.value?.n)).toEqual([1, 2, 3, undefined, undefined]);
 });
 
-test("an empty result ends at once", async () => {
+test("an iterator over an empty result finishes immediately", async () => {
   cluster.rows = [];
   expect(await rows().next()).toEqual({ value: undefined, done: true });
 });
 
-test("the deadline counts the time without rows, not the consumer's", async () => {
+test("an iterator's deadline counts time spent waiting for rows but not time spent in the consumer", async () => {
   const iterator = rows(db.with({ deadlineMs: 300 }));
   await iterator.next();
   const later = performance.now() + 400;
@@ -104,7 +104,7 @@ test("the deadline counts the time without rows, not the consumer's", async () =
   await expect(drain()).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
 });
 
-test("a read is repeated if its connection breaks before the first row", async () => {
+test("a read is retried if its connection breaks before the first row", async () => {
   let queries = 0;
   node.script = (request, stream) => {
     if (request.body.kind !== "query") return false;
@@ -117,7 +117,7 @@ test("a read is repeated if its connection breaks before the first row", async (
   expect(queries).toBe(2);
 });
 
-test("a connection that breaks later is an error, never a gap or a repetition", async () => {
+test("a connection that breaks after the first row causes an error instead of missing or duplicate rows", async () => {
   const seen: number[] = [];
   const loop = async (): Promise<void> => {
     for await (const { n } of rows()) {
@@ -129,7 +129,7 @@ test("a connection that breaks later is an error, never a gap or a repetition", 
   expect(seen).toEqual(Array.from({ length: seen.length }, (_, n) => n));
 });
 
-test("a failure in the middle ends the rows with it, once", async () => {
+test("an iterator that fails midway throws once and is then finished", async () => {
   const iterator = rows();
   await iterator.next();
   node.script = (request, stream) => {
@@ -144,7 +144,7 @@ test("a failure in the middle ends the rows with it, once", async () => {
   expect(await iterator.next()).toEqual({ value: undefined, done: true });
 });
 
-test("an abort ends the rows", async () => {
+test("an abort signal cancels an iterator and its query", async () => {
   const controller = new AbortController();
   const iterator = rows(db.with({ signal: controller.signal }));
   await iterator.next();
@@ -153,7 +153,7 @@ test("an abort ends the rows", async () => {
   await expect(iterator.next()).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
-test("all refuses more bytes than the limit and stops the node", async () => {
+test("all() fails and cancels the query if the result exceeds the size limit", async () => {
   const small = connect({ endpoints: cluster.endpoints, limits: { resultBytes: 200 } });
   const all = small.prepare("SELECT n FROM t").all();
   await expect(all).rejects.toMatchObject({ code: "LIMIT_EXCEEDED" });

@@ -1,4 +1,4 @@
-/** Optimistic transactions: what the client sends, and when it runs the function again. */
+/** Tests what the client sends for optimistic transactions and when it reruns the function. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
@@ -24,7 +24,7 @@ afterEach(async () => {
 
 const ends = () => cluster.replays.map(({ end }) => end);
 
-test("each request repeats the earlier steps, and steps that start together travel together", async () => {
+test("each request replays the earlier steps, and concurrent steps are sent together", async () => {
   const result = await db.transaction(async (tx) => {
     await insert(tx);
     await Promise.all([insert(tx), insert(tx)]);
@@ -35,7 +35,7 @@ test("each request repeats the earlier steps, and steps that start together trav
   expect(cluster.replays[2]).toMatchObject({ timeMs: 1_000, seed: writeSeed(7), end: "open" });
   expect(cluster.replays[2]?.steps.map(({ checksum }) => checksum.length)).toEqual([1, 1, 1, 0]);
   expect(ends()).toEqual(["open", "open", "open", "commit"]);
-  // The rowid is that of the commit, because the function has not read another one.
+  // The result has the rowid assigned at commit, because the function never read the provisional one.
   expect(result).toEqual({ changes: 1, lastInsertRowid: 6, index: 0 });
 });
 
@@ -50,7 +50,7 @@ test("a rowid that is too large for a number does not make a committed transacti
   expect(() => result.lastInsertRowid).toThrow("too large for a number");
 });
 
-test("a rowid that the function has read must stay the same", async () => {
+test("a rowid that the function has read is pinned in later replays", async () => {
   await db.transaction(async (tx) => {
     const { lastInsertRowid } = await insert(tx);
     await tx.prepare("UPDATE t SET a = 1 WHERE id = ?").run(lastInsertRowid);
@@ -58,7 +58,7 @@ test("a rowid that the function has read must stay the same", async () => {
   expect(cluster.replays.map(({ steps }) => steps[0]?.rowids)).toEqual([[], [5], [5]]);
 });
 
-test("after a conflict the function runs again, and in its last attempt it holds the writer", async () => {
+test("the function is rerun after a conflict and holds the writer in its last attempt", async () => {
   cluster.answer = (_replay, id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
@@ -76,7 +76,7 @@ test("after a conflict the function runs again, and in its last attempt it holds
   ]);
 });
 
-test("retries do not make a transaction optimistic", async () => {
+test("setting retries does not make a transaction optimistic", async () => {
   for (const retries of [0, 1, 3]) await db.transaction(insert, { retries });
   expect([cluster.replays.length, cluster.begins]).toEqual([0, 3]);
 });
@@ -84,16 +84,19 @@ test("retries do not make a transaction optimistic", async () => {
 test.each([
   ["conflict", "TRANSACTION_ABORTED"],
   ["needsWriter", "REFUSED"],
-])("an optimistic transaction without retries fails after %s with %s", async (reason, code) => {
-  cluster.answer = (_replay, id, stream) => {
-    stream.fail(id, "TRANSACTION_ABORTED", { facts: { reason } });
-    return true;
-  };
-  await expect(db.transaction(insert, { locking: "optimistic" })).rejects.toMatchObject({ code });
-  expect([cluster.replays.length, cluster.begins]).toEqual([1, 0]);
-});
+])(
+  "an optimistic transaction without retries that is aborted for %s fails with %s",
+  async (reason, code) => {
+    cluster.answer = (_replay, id, stream) => {
+      stream.fail(id, "TRANSACTION_ABORTED", { facts: { reason } });
+      return true;
+    };
+    await expect(db.transaction(insert, { locking: "optimistic" })).rejects.toMatchObject({ code });
+    expect([cluster.replays.length, cluster.begins]).toEqual([1, 0]);
+  },
+);
 
-test("a query builder's transaction has the locking of its client, unless it is IMMEDIATE", async () => {
+test("a query builder's transaction uses the client's locking mode unless it is IMMEDIATE", async () => {
   const connection = new SqlConnection(db.with(RETRIES));
   for (const begin of ["BEGIN", "BEGIN IMMEDIATE"]) {
     for (const sql of [begin, "INSERT INTO t VALUES (1)", "COMMIT"]) await connection.query(sql);
@@ -101,7 +104,7 @@ test("a query builder's transaction has the locking of its client, unless it is 
   expect([ends(), cluster.begins]).toEqual([["open", "commit"], 1]);
 });
 
-test("an error of the function is thrown only if what it has read is still true", async () => {
+test("the function's error is thrown only if the data it has read is still current", async () => {
   let conflicts = 1;
   cluster.answer = ({ end }, id, stream) => {
     if (end !== "rollback" || conflicts === 0) return false;
@@ -120,9 +123,9 @@ test("an error of the function is thrown only if what it has read is still true"
 });
 
 test.each([
-  ["was not applied runs again", NOT_APPLIED, 2],
-  ["was applied returns its result", resultOf({ steps: [], end: "commit" } as never), 1],
-])("a commit that conflicts after a lost response, and %s", async (_what, outcome, expected) => {
+  ["is retried if it was not applied", NOT_APPLIED, 2],
+  ["succeeds if it was applied", resultOf({ steps: [], end: "commit" } as never), 1],
+])("a commit that conflicts after a lost response %s", async (_what, outcome, expected) => {
   let commits = 0;
   const settled: number[] = [];
   for (const node of cluster.nodes) {
@@ -151,7 +154,7 @@ test.each([
   expect([runs, settled]).toEqual([expected, [1]]);
 });
 
-test("a conflict causes no unhandled rejections of concurrent calls", async () => {
+test("a conflict does not cause unhandled rejections of concurrent calls", async () => {
   let conflicts = 1;
   cluster.answer = ({ steps }, id, stream) => {
     if (steps.length < 3 || conflicts === 0) return false;
@@ -171,7 +174,7 @@ test("a conflict causes no unhandled rejections of concurrent calls", async () =
       await both[0];
       await both[1];
     }, RETRIES);
-    // Node reports them when the microtasks have run.
+    // Node reports unhandled rejections only after the microtask queue has drained.
     await new Promise((resolve) => setImmediate(resolve));
   } finally {
     process.off("unhandledRejection", note);
@@ -189,7 +192,7 @@ test("a transaction with slow statements holds the writer in its next attempt", 
   expect([cluster.replays.length, cluster.begins]).toEqual([1, 1]);
 });
 
-test("a closed client does not run the function again", async () => {
+test("a closed client does not rerun the transaction's function", async () => {
   let runs = 0;
   const closed = db.transaction(async (tx) => {
     runs += 1;
@@ -201,7 +204,7 @@ test("a closed client does not run the function again", async () => {
   expect(runs).toBe(1);
 });
 
-test("the function's own error is the cause if its results cannot be compared", async () => {
+test("the function's error becomes the cause of an abort if its reads cannot be validated", async () => {
   const own = new Error("not enough money");
   const failing = db.transaction(async (tx) => {
     await insert(tx);
@@ -211,7 +214,7 @@ test("the function's own error is the cause if its results cannot be compared", 
   await expect(failing).rejects.toMatchObject({ code: "TRANSACTION_ABORTED", cause: own });
 });
 
-test("a nested transaction that was not awaited cannot go on after the end", async () => {
+test("a nested transaction that was not awaited cannot continue after its parent has ended", async () => {
   let late: Promise<unknown> = Promise.resolve();
   const ended = gate();
   const outer = db.transaction(async (tx) => {

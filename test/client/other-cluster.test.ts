@@ -1,4 +1,4 @@
-/** Endpoints of two clusters: a client refuses them. */
+/** Tests that a client refuses to mix endpoints from different clusters. */
 
 import { afterEach, expect, test, vi } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
@@ -18,14 +18,14 @@ async function start(clusterId: string, nodes = 1, ports?: number[]): Promise<Fa
   return cluster;
 }
 
-/** Waits until the client knows that all nodes belong to its cluster. */
+/** Waits until the client has confirmed that all nodes belong to its cluster. */
 async function greeted(cluster: FakeCluster, db: Database): Promise<void> {
   await until(() => cluster.nodes.every(({ streams }) => streams.size === 1));
-  // The answers follow the greetings on the same connections.
+  // Status responses arrive after the greetings, because they use the same connections.
   await db.status();
 }
 
-test("a client with endpoints of two clusters refuses all calls, and names both", async () => {
+test("a client with endpoints in two clusters fails all calls with an error that names both", async () => {
   const [one, other] = [await start("one"), await start("other")];
   const db = connect({ endpoints: [one.node(0).address, other.node(0).address] });
   const message = expect.stringMatching(/:\d+ to (one, and .* to other|other, and .* to one);/);
@@ -39,7 +39,7 @@ test("a client with endpoints of two clusters refuses all calls, and names both"
   await db.close();
 });
 
-test("a client goes on if a node of its cluster is replaced by one of another", async () => {
+test("a client keeps working if one of its nodes is replaced by a node from another cluster", async () => {
   const own = await start("one", 2);
   const db = connect({ endpoints: own.endpoints });
   await db.prepare("SELECT 1").all();
@@ -48,7 +48,7 @@ test("a client goes on if a node of its cluster is replaced by one of another", 
   own.node(1).kill();
   const other = await start("other", 1, [port]);
   const opened = vi.spyOn(other.node(0).streams, "add");
-  // It connects again only after it has closed the connection to the other cluster.
+  // The client reconnects only after it has closed the connection to the other cluster.
   while (opened.mock.calls.length < 2) await db.status();
   await db.prepare("INSERT INTO t VALUES (1)").run();
   expect(own.executed).toHaveLength(1);
@@ -73,7 +73,7 @@ test("a client stops using its cluster once it has reached a node that was recov
   await db.close();
 });
 
-test("a client whose cluster was replaced by another one fails with WRONG_CLUSTER and one advice", async () => {
+test("a client whose cluster was replaced fails with WRONG_CLUSTER and suggests a restart only once", async () => {
   const one = await start("one", 3);
   const db = connect({ endpoints: one.endpoints });
   await db.prepare("INSERT INTO t VALUES (1)").run();
@@ -115,7 +115,7 @@ test("a client that reconnects before the new cluster is formed fails with WRONG
   await db.close();
 });
 
-test("a client that connected before its cluster was formed notices that another one replaced it", async () => {
+test("a client that connected before its cluster was formed still detects a replaced cluster", async () => {
   const one = await start("");
   one.lead(null);
   const db = connect({ endpoints: one.endpoints });

@@ -1,4 +1,7 @@
-/** Writes through the outer client of Kysely and Prisma while a transaction is open. docs/guides/prisma.md runs Prisma itself. */
+/**
+ * Tests writes through the outer Kysely or Prisma client while a transaction is open. The real Prisma client is exercised by
+ * docs/guides/prisma.md.
+ */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Kysely, sql } from "kysely";
@@ -75,7 +78,7 @@ const ORMS = [
 ] as const;
 
 test.each(ORMS)(
-  "a write or transaction through the outer client of %s fails in the function",
+  "a write or transaction through the outer %s client fails inside the transaction callback",
   async (_name, open) => {
     const orm = await open();
     const nested = { code: "NESTED_CALL", message: expect.stringContaining("use the tx") };
@@ -88,7 +91,7 @@ test.each(ORMS)(
 );
 
 test.each(ORMS)(
-  "%s accepts the writes and transactions of other code during a transaction",
+  "%s accepts writes and transactions from unrelated code during a transaction",
   async (_name, open) => {
     const orm = await open();
     const [entered, written] = [gate(), gate()];
@@ -110,7 +113,7 @@ test.each(ORMS)(
 );
 
 test.each(ORMS)(
-  "%s accepts a write in the transaction of another client while its own is open",
+  "%s accepts a write from another client's transaction while its own transaction is open",
   async (_name, open) => {
     const [orm, other] = [await open(), await open()];
     const [entered, written] = [gate(), gate()];
@@ -128,7 +131,7 @@ test.each(ORMS)(
   },
 );
 
-test("Prisma refuses the write also if the transaction is awaited only later", async () => {
+test("Prisma refuses an outer write even if the transaction is only awaited later", async () => {
   const orm = await prisma();
   const [entered, awaited] = [gate(), gate()];
   const transaction = orm.transaction(async () => {
@@ -142,7 +145,7 @@ test("Prisma refuses the write also if the transaction is awaited only later", a
   expect(error).toMatchObject({ code: "NESTED_CALL" });
 });
 
-test("Prisma accepts a write and a transaction that the function does not await", async () => {
+test("Prisma accepts an outer write or transaction that the callback does not await", async () => {
   const orm = await prisma();
   const started: Promise<unknown>[] = [];
   await orm.transaction(async () => {
@@ -156,7 +159,7 @@ test("Prisma accepts a write and a transaction that the function does not await"
   expect(cluster.executed).toEqual([WRITE]);
 });
 
-test("a read through Prisma waits for a write of its turn while another request has a transaction", async () => {
+test("a Prisma read waits for a write from the same tick while another request has a transaction open", async () => {
   const orm = await prisma();
   const [entered, sent] = [gate(), gate()];
   const other = orm.transaction(async () => {
@@ -170,7 +173,7 @@ test("a read through Prisma waits for a write of its turn while another request 
     const { kind } = request.body;
     if (kind === "query") order.push("read");
     if (kind !== "execute") return cluster.serveTransactions(request, stream);
-    // A read that has not waited is in the same frame, or in an earlier one.
+    // If the read had not waited, it would arrive in this frame or an earlier one.
     setImmediate(() => {
       order.push("write");
       stream.fail(request.id, "REFUSED");

@@ -1,4 +1,4 @@
-/** Parts of the client without a cluster: routes, options, sessions and pauses. */
+/** Tests the parts of the client that need no cluster: statement routing, options, sessions and backoff. */
 
 import { expect, test } from "vitest";
 import { pauseMs } from "../../src/client/connection/retry.ts";
@@ -38,7 +38,7 @@ const ROUTES: [string, StatementRoute][] = [
   ["WITH a AS", "read"],
 ];
 
-test.each(ROUTES)("%s is a %s", (sql, route) => {
+test.each(ROUTES)("the statement %j is routed as %j", (sql, route) => {
   expect(routeOf(sql)).toBe(route);
 });
 
@@ -75,14 +75,14 @@ const BAD: [string, unknown][] = [
   ['did you mean "valueBytes"', { endpoints, limits: { valueByte: 1 } }],
 ];
 
-test.each(BAD)("bad options are named: %s", (words, options) => {
+test.each(BAD)("invalid connect options cause an error that contains: %s", (words, options) => {
   expect(() => connect(options as ConnectOptions)).toThrow(words);
   expect(() => connect(options as ConnectOptions)).toThrow(
     expect.objectContaining({ code: "INVALID_ARGUMENT" }),
   );
 });
 
-test("options of a call are checked as those of a client", async () => {
+test("per-call options are validated like client options", async () => {
   const db = connect({ endpoints: ["[::1]:4001", "node-1.example:4001"] });
   expect(() => db.with({ deadlineMs: -1 })).toThrow("deadlineMs");
   // @ts-expect-error endpoints belong to the client
@@ -92,7 +92,7 @@ test("options of a call are checked as those of a client", async () => {
   await db.close();
 });
 
-test("a session's floor follows the oldest open write, in any order of answers", () => {
+test("a session's floor tracks the oldest pending write, regardless of the order of responses", () => {
   const session = new Session(7);
   const taken = Array.from({ length: WINDOW }, () => session.take());
   expect(taken[0]).toBe(1);
@@ -110,7 +110,7 @@ test("a session's floor follows the oldest open write, in any order of answers",
   expect(session.acknowledgedThrough).toBe(4 * WINDOW - 1);
 });
 
-test("pauses grow with the time spent, within their bounds, and spread", () => {
+test("retry delays grow with the elapsed time, stay within their bounds and are jittered", () => {
   expect(pauseMs(0, 0.5)).toBe(20);
   expect(pauseMs(600, 0.5)).toBe(100);
   expect(pauseMs(60_000, 0.5)).toBe(500);
@@ -118,7 +118,7 @@ test("pauses grow with the time spent, within their bounds, and spread", () => {
   expect(pauseMs(600, 1)).toBe(125);
 });
 
-test("a closed client leaves no socket and no timer", async () => {
+test("a closed client leaves no sockets or timers behind", async () => {
   const cluster = new FakeCluster();
   await cluster.start(2);
   const before = count(process.getActiveResourcesInfo());

@@ -1,4 +1,4 @@
-/** A fake cluster that serves optimistic and pessimistic transactions, as nodes without conflicts do. */
+/** A fake cluster that serves optimistic and pessimistic transactions without conflicts. */
 
 import type { Transaction } from "../../src/client/index.ts";
 import type { Replay, Request } from "../../src/wire/generated/messages.ts";
@@ -13,11 +13,11 @@ export const RETRIES = { locking: "optimistic", retries: 3 } as const;
 export const insert = (tx: Transaction) => tx.prepare("INSERT INTO t VALUES (?)").run(1);
 
 export class ReplayCluster extends FakeCluster {
-  /** All that the nodes have received. */
+  /** All replays that the nodes have received. */
   readonly replays: Replay[] = [];
-  /** Answers a replay itself, or returns false. */
+  /** Lets a test answer a replay. Returning false selects the default response. */
   answer: (replay: Replay, id: number, stream: FakeStream) => boolean = () => false;
-  /** The same for a step of a transaction that holds the writer. */
+  /** Lets a test answer a step of a pessimistic transaction. Returning false selects the default response. */
   answerStep: (id: number, stream: FakeStream) => boolean = () => false;
 
   override async start(nodes: number): Promise<void> {
@@ -57,7 +57,7 @@ export class ReplayCluster extends FakeCluster {
   };
 }
 
-/** Of one statement, with the rowid 5. */
+/** Encodes the result of a single statement with rowid 5. */
 function plainResult(): Buffer {
   const writer = new BatchResultWriter();
   writer.start();
@@ -66,7 +66,7 @@ function plainResult(): Buffer {
   return writer.finish();
 }
 
-/** At the commit, rowids that the function has not read are 6. */
+/** Encodes the result of a replay. On commit, rowids that the function has not read change to 6. */
 export function resultOf({ steps, end }: Replay, rowid: number | bigint = 5): Uint8Array {
   const fresh = steps.filter(({ checksum }) => checksum.length === 0);
   return encodeReplayResult({

@@ -1,4 +1,4 @@
-/** Encoding of requests, and results of each method. */
+/** Tests how requests are encoded and what each method returns. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { BalsaError, connect, type Database } from "../../src/client/index.ts";
@@ -21,14 +21,14 @@ afterEach(async () => {
   cluster.stop();
 });
 
-test("run gives changes, rowid and index, in better-sqlite3's words", async () => {
+test("run() returns the index, along with changes and lastInsertRowid as in better-sqlite3", async () => {
   const result = await db.prepare("INSERT INTO t(name) VALUES (?)").run("Lisboa");
   expect(result).toEqual({ changes: 1, lastInsertRowid: 1, index: 2 });
   expect(cluster.executed).toEqual(["INSERT INTO t(name) VALUES (?)"]);
   expect(cluster.args).toEqual([{ kind: "positional", values: ["Lisboa"] }]);
 });
 
-test("parameters go by position, as a list, or by name", async () => {
+test("parameters can be passed by position, as an array, or by name", async () => {
   const insert = db.prepare("INSERT INTO t VALUES (?, ?)");
   await insert.run(1, "a");
   await insert.run([2, null]);
@@ -44,7 +44,7 @@ test("parameters go by position, as a list, or by name", async () => {
   ]);
 });
 
-test("get gives the first row or undefined, all gives every row", async () => {
+test("get() returns the first row or undefined, and all() returns every row", async () => {
   cluster.columns = ["id", "name"];
   cluster.rows = [
     [1n, "a"],
@@ -63,7 +63,7 @@ test("get gives the first row or undefined, all gives every row", async () => {
   expect(await select.all()).toEqual([]);
 });
 
-test("get stops the node after the first chunk", async () => {
+test("get() cancels the query after the first chunk", async () => {
   cluster.rows = Array.from({ length: 100 }, (_, n) => [BigInt(n)]);
   expect(await db.prepare("SELECT n FROM t").get()).toEqual({ n: 0 });
   await until(() => cluster.queries.size === 0);
@@ -71,7 +71,7 @@ test("get stops the node after the first chunk", async () => {
   expect(cluster.nodes.flatMap((node) => node.of("cancel"))).toHaveLength(1);
 });
 
-test("integers come back as the option says", async () => {
+test("integers are returned according to the integers option", async () => {
   cluster.columns = ["small", "large", "real"];
   cluster.rows = [[1n, 2n ** 53n + 1n, 2]];
   const select = db.prepare("SELECT 1");
@@ -86,7 +86,7 @@ test("integers come back as the option says", async () => {
   expect(await select.get()).toBeDefined();
 });
 
-test("a write is applied although its result does not fit into a number, and the error says so", async () => {
+test("a write whose result does not fit in a number fails with the outcome applied", async () => {
   cluster.columns = ["large"];
   cluster.returned = [[2n ** 60n]];
   const insert = db
@@ -96,7 +96,7 @@ test("a write is applied although its result does not fit into a number, and the
   expect(cluster.executed).toHaveLength(1);
 });
 
-test("a blob comes back as memory of its own", async () => {
+test("a returned blob has its own buffer", async () => {
   cluster.rows = [[Buffer.from([1, 2, 3])]];
   const row = await db.prepare("SELECT x").get();
   const blob = row?.["n"];
@@ -104,7 +104,7 @@ test("a blob comes back as memory of its own", async () => {
   expect((blob as Uint8Array).buffer.byteLength).toBe(3);
 });
 
-test("a write with RETURNING gives its rows through get, all and iterate", async () => {
+test("a write with RETURNING returns its rows through get(), all() and iterate()", async () => {
   cluster.returned = [[1n], [2n]];
   const insert = db.prepare("INSERT INTO t VALUES (1), (2) RETURNING n");
   expect(await insert.get()).toEqual({ n: 1 });
@@ -115,7 +115,7 @@ test("a write with RETURNING gives its rows through get, all and iterate", async
   expect(cluster.executed).toHaveLength(3);
 });
 
-test("a write without RETURNING through get, all or iterate is refused before anything is sent", async () => {
+test("get(), all() and iterate() reject a write without RETURNING before sending anything", async () => {
   const update = db.prepare("UPDATE t SET n = 1");
   await expect(update.get()).rejects.toMatchObject({ code: "REFUSED" });
   await expect(update.all()).rejects.toThrow("use run() instead of all()");
@@ -123,7 +123,7 @@ test("a write without RETURNING through get, all or iterate is refused before an
   expect(cluster.nodes.flatMap((node) => node.received)).toEqual([]);
 });
 
-test("a script is one entry, a batch is one request with a result each", async () => {
+test("a script is one log entry, and a batch is one request with a result per statement", async () => {
   const script = await db.exec("CREATE TABLE t (n); CREATE INDEX i ON t(n);");
   expect(script).toMatchObject({ changes: 1, index: 2 });
   const results = await db.batch([
@@ -138,7 +138,7 @@ test("a script is one entry, a batch is one request with a result each", async (
   expect(await db.batch([])).toEqual([]);
 });
 
-test("requests of one tick travel in one frame", async () => {
+test("requests made in the same tick are sent in one frame", async () => {
   await db.prepare("INSERT INTO t VALUES (0)").run();
   const before = cluster.node(0).frames;
   const insert = db.prepare("INSERT INTO t VALUES (?)");
@@ -146,7 +146,7 @@ test("requests of one tick travel in one frame", async () => {
   expect(cluster.node(0).frames - before).toBe(1);
 });
 
-test("frames stay below a megabyte, and a larger request travels alone", async () => {
+test("request frames stay below 1 MB, and a larger request gets its own frame", async () => {
   await db.prepare("INSERT INTO t VALUES (0)").run();
   const before = cluster.node(0).frames;
   const insert = db.prepare("INSERT INTO t VALUES (?)");
@@ -156,7 +156,7 @@ test("frames stay below a megabyte, and a larger request travels alone", async (
   expect(cluster.node(0).frames - before).toBe(3);
 });
 
-test("query gives rows, columns, and who served them and how fresh they are", async () => {
+test("query() returns the rows and columns, the node that served them, and their freshness", async () => {
   const result = await db.prepare<{ n: number }>("SELECT n FROM t").query();
   const [node] = cluster.nodes.filter((each) => each.of("query").length > 0);
   expect(result).toEqual({
@@ -177,7 +177,7 @@ test("query gives rows, columns, and who served them and how fresh they are", as
   expect(write.iterate().served).toBeNull();
 });
 
-test("how fresh a read is may be unknown", async () => {
+test("a read reports a lag of null if its freshness is unknown", async () => {
   for (const node of cluster.nodes) {
     node.script = ({ id, body }, stream) => {
       if (body.kind !== "query") return false;
@@ -194,11 +194,11 @@ test("how fresh a read is may be unknown", async () => {
 
 test("a session token is refused for reads that would ignore it", async () => {
   expect(() => db.with({ consistency: "stale", atLeast: 5 })).toThrow(/"atLeast".*"session"/);
-  // A linearizable read sees all that was acknowledged.
+  // A linearizable read already sees every acknowledged write.
   await db.with({ atLeast: 5 }).prepare("SELECT 1").get();
 });
 
-test("a session read names the highest index that the client has received", async () => {
+test("a session read sends the highest index that the client has seen", async () => {
   const session = db.with({ consistency: "session" });
   const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
   await session.prepare("SELECT 1").all();
@@ -211,7 +211,7 @@ test("a session read names the highest index that the client has received", asyn
   expect(asked.map((query) => query.atLeast)).toEqual([index, 0, 70, 90]);
 });
 
-test("SQLite's own refusals arrive as SqlError", async () => {
+test("SQLite errors reach the caller as SqlError", async () => {
   cluster.node(0).script = (request, stream) => {
     if (request.body.kind !== "execute") return false;
     stream.fail(request.id, "SQLITE_CONSTRAINT_UNIQUE", {
@@ -258,11 +258,11 @@ test("an error's stack shows the line that awaits the call", async () => {
   }
 });
 
-test("values that cannot be bound and requests beyond the limits fail before they are sent", async () => {
+test("unbindable values and oversized requests fail before they are sent", async () => {
   const insert = db.prepare("INSERT INTO t VALUES (:a, :b)");
-  // @ts-expect-error undefined is no value
+  // @ts-expect-error undefined is not a valid value
   await expect(insert.run({ a: 1, b: undefined })).rejects.toThrow("parameter b is undefined");
-  // @ts-expect-error a Map is no value
+  // @ts-expect-error a Map is not a valid value
   await expect(insert.run(1, new Map())).rejects.toThrow("parameter 2");
   await expect(insert.run(2n ** 64n)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(insert.run(new Uint8Array(7 << 20))).rejects.toMatchObject({
@@ -272,19 +272,19 @@ test("values that cannot be bound and requests beyond the limits fail before the
   const long = `SELECT '${"x".repeat(10_000_000)}'`;
   await expect(db.exec(long)).rejects.toMatchObject({ facts: { limit: "statementBytes" } });
   await expect(db.prepare(long).all()).rejects.toMatchObject({ code: "LIMIT_EXCEEDED" });
-  // @ts-expect-error a statement is text
+  // @ts-expect-error a statement must be a string
   expect(() => db.prepare(17)).toThrow(BalsaError);
-  // @ts-expect-error a symbol is no value
+  // @ts-expect-error a symbol is not a valid value
   const second = db.batch([{ sql: "SELECT 1" }, { sql: "SELECT ?", args: [Symbol("x")] }]);
   await expect(second).rejects.toMatchObject({ code: "INVALID_ARGUMENT", statementIndex: 1 });
-  // @ts-expect-error a statement of a batch is an object
+  // @ts-expect-error a statement in a batch must be an object
   await expect(db.batch([null])).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
-  // @ts-expect-error a batch is a list
+  // @ts-expect-error a batch must be an array
   await expect(db.batch("SELECT 1")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   expect(cluster.nodes.flatMap((node) => node.received)).toEqual([]);
 });
 
-test("status lists every endpoint, the unreachable with the reason", async () => {
+test("status() lists every endpoint and gives the reason for each unreachable one", async () => {
   cluster.node(2).kill();
   const status = await db.status();
   expect(status.leader).toEqual({ id: 1, address: cluster.node(0).address });
@@ -296,7 +296,7 @@ test("status lists every endpoint, the unreachable with the reason", async () =>
   expect(status.nodes[2]?.error?.message).toContain(cluster.node(2).address);
 });
 
-test("status shows a node once, though it is known by two addresses", async () => {
+test("status() lists a node only once even if it is known by two addresses", async () => {
   const [one, two] = cluster.endpoints as [string, string];
   const members = cluster.nodes.map(({ id, address }) => ({
     id,
@@ -322,13 +322,13 @@ test("status shows a node once, though it is known by two addresses", async () =
   await other.close();
 });
 
-test("ready resolves when a linearizable read was answered", async () => {
+test("ready() resolves once a linearizable read has succeeded", async () => {
   await db.with({ consistency: "stale" }).ready();
   const queries = cluster.nodes.flatMap((node) => node.of("query"));
   expect(queries).toMatchObject([{ consistency: "linearizable" }]);
 });
 
-test("every error of archived has the outcome applied, because the write before it took effect", async () => {
+test("every error from archived() has the outcome applied, because the preceding write took effect", async () => {
   const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
   const outcome = "applied";
   const cancelled = { signal: AbortSignal.abort("enough") };

@@ -1,4 +1,4 @@
-/** Which requests are retried, and the outcome that the caller gets. */
+/** Tests which requests are retried and which outcome the caller sees. */
 
 import { getEventListeners } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -7,7 +7,7 @@ import type { BalsaCode } from "../../src/model/errors.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { type Body, FakeCluster, type FakeNode, type Script, until } from "./fake-cluster.ts";
 
-/** A test can replace the pause between attempts; 0: the client's own. */
+/** Lets a test override the delay between attempts. If it is 0, the client's own delay is used. */
 const pauses = vi.hoisted(() => ({ next: 0 }));
 vi.mock(import("../../src/client/connection/retry.ts"), async (original) => {
   const real = await original();
@@ -51,7 +51,7 @@ function first(times: number, script: Script): Script {
   };
 }
 
-test("a write whose response is lost is sent again with its sequence number, and applied once", async () => {
+test("a write whose response is lost is resent with the same sequence number and applied once", async () => {
   await insert(0);
   leader.script = first(1, (request, stream) => {
     if (request.body.kind === "execute") cluster.apply(request.body);
@@ -64,7 +64,7 @@ test("a write whose response is lost is sent again with its sequence number, and
   expect(again).toEqual(sent);
 });
 
-test("many writes under way when the connection breaks are each applied once", async () => {
+test("writes that are in flight when the connection breaks are each applied exactly once", async () => {
   await insert(0);
   let seen = 0;
   leader.script = (request, stream) => {
@@ -81,7 +81,7 @@ test("many writes under way when the connection breaks are each applied once", a
   expect(values).toHaveLength(101);
 });
 
-test("the acknowledged floor is the highest sequence with nothing open below it", async () => {
+test("the acknowledged floor is the highest sequence number with no pending write below it", async () => {
   await insert(1);
   let held: (() => void) | null = null;
   leader.script = first(1, (request, stream) => {
@@ -105,7 +105,7 @@ test("the acknowledged floor is the highest sequence with nothing open below it"
   ]);
 });
 
-test("no more writes are numbered than the window holds, and the rest follow in order", async () => {
+test("writes beyond the session window wait and are then sent in order", async () => {
   await insert(0);
   let held: (() => void) | null = null;
   leader.script = first(1, (request, stream) => {
@@ -121,7 +121,7 @@ test("no more writes are numbered than the window holds, and the rest follow in 
   expect(sequences).toEqual(Array.from({ length: 4201 }, (_, n) => n + 1));
 });
 
-test("an expired session is replaced, and a write that was never open in it moves on", async () => {
+test("an expired session is replaced, and writes that it refused are resent in the new session", async () => {
   await insert(1);
   cluster.sessions.clear();
   await Promise.all([insert(2), insert(3)]);
@@ -132,7 +132,7 @@ test("an expired session is replaced, and a write that was never open in it move
   expect([again, last].map((write) => write?.sequence)).toEqual([1, 2]);
 });
 
-test("a write that may have been applied in a session that expired is not executed again", async () => {
+test("a write that may have been applied in an expired session is not executed again", async () => {
   await insert(1);
   leader.script = first(1, (request, stream) => {
     if (request.body.kind === "execute") cluster.apply(request.body);
@@ -158,7 +158,7 @@ test("a write that a deposed leader could not answer is not executed again in a 
   expect(cluster.executed).toHaveLength(2);
 });
 
-test("opening a session is repeated until it succeeds", async () => {
+test("opening a session is retried until it succeeds", async () => {
   let refusals = 0;
   leader.script = (request, stream) => {
     if (request.body.kind !== "openSession" || refusals === 3) return false;
@@ -181,19 +181,22 @@ const AGAIN: BalsaCode[] = [
   "CLOSED",
 ];
 
-test.each(AGAIN)("a write refused with %s is repeated under its number", async (code) => {
-  leader.script = first(2, (request, stream) => {
-    stream.fail(request.id, code, { outcome: "unknown" });
-    return true;
-  });
-  await insert(1);
-  expect(cluster.executed).toHaveLength(1);
-  expect(insertsSeen().map(({ sequence }) => sequence)).toEqual([1, 1, 1]);
-});
+test.each(AGAIN)(
+  "a write refused with %s is retried with the same sequence number",
+  async (code) => {
+    leader.script = first(2, (request, stream) => {
+      stream.fail(request.id, code, { outcome: "unknown" });
+      return true;
+    });
+    await insert(1);
+    expect(cluster.executed).toHaveLength(1);
+    expect(insertsSeen().map(({ sequence }) => sequence)).toEqual([1, 1, 1]);
+  },
+);
 
 const FINAL: BalsaCode[] = ["INVALID_ARGUMENT", "REFUSED", "DEADLINE_EXCEEDED", "INTERNAL"];
 
-test.each(FINAL)("a write refused with %s is not repeated", async (code) => {
+test.each(FINAL)("a write refused with %s is not retried", async (code) => {
   leader.script = first(1, (request, stream) => {
     stream.fail(request.id, code, { outcome: "not-applied" });
     return true;
@@ -202,7 +205,7 @@ test.each(FINAL)("a write refused with %s is not repeated", async (code) => {
   expect(insertsSeen()).toHaveLength(1);
 });
 
-describe("a repeated write that SQLite refuses", () => {
+describe("a retried write that SQLite refuses", () => {
   /** The connection breaks during the first attempt, and SQLite refuses the second. */
   const refuseSecond = (arriveLate: (first: Body<"execute">) => void): Script => {
     const attempts: Body<"execute">[] = [];
@@ -220,7 +223,7 @@ describe("a repeated write that SQLite refuses", () => {
     };
   };
 
-  test("is reported after the nodes have excluded that the first attempt is applied later", async () => {
+  test("the error is reported only once the first attempt can no longer be applied", async () => {
     await insert(0);
     leader.script = refuseSecond(() => {});
     const error = { name: "SqlError", code: "SQLITE_CONSTRAINT_UNIQUE" };
@@ -232,14 +235,14 @@ describe("a repeated write that SQLite refuses", () => {
     expect(cluster.executed).toHaveLength(1);
   });
 
-  test("succeeds if the first attempt was applied after the second", async () => {
+  test("the write succeeds if its first attempt was applied after the second", async () => {
     await insert(0);
     leader.script = refuseSecond((first) => cluster.apply(first));
     expect(await insert(1)).toMatchObject({ changes: 1, lastInsertRowid: 2 });
     expect(cluster.executed).toHaveLength(2);
   });
 
-  test("has an unknown outcome if the nodes do not answer in time", async () => {
+  test("the write has an unknown outcome if the nodes do not respond in time", async () => {
     await insert(0);
     const refuse = refuseSecond(() => {});
     leader.script = (request, stream) => {
@@ -251,7 +254,7 @@ describe("a repeated write that SQLite refuses", () => {
   });
 });
 
-test("a read is repeated when its connection breaks", async () => {
+test("a read is retried when its connection breaks", async () => {
   let asked = 0;
   leader.script = (request, stream) => {
     if (request.body.kind !== "query") return false;
@@ -262,14 +265,14 @@ test("a read is repeated when its connection breaks", async () => {
   expect(await db.prepare("SELECT 1").all()).toEqual([{ n: 1 }]);
 });
 
-test("a deadline that passes while the write may be under way leaves its outcome unknown", async () => {
+test("a write that times out while it may be in progress has an unknown outcome", async () => {
   await insert(0);
   leader.script = first(1, () => true);
   const late = insert(1, db.with({ deadlineMs: 400 }));
   await expect(late).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
   await expect(late).rejects.toThrow(/\b400 ms/);
   await until(() => leader.of("cancel").length === 1);
-  // The acknowledged floor passes its number, so that a late duplicate is refused.
+  // The acknowledged floor moves past the write's sequence number, so that a late duplicate is refused.
   await insert(2);
   await insert(3);
   expect(leader.of("execute").at(-1)?.acknowledgedThrough).toBe(3);
@@ -282,10 +285,10 @@ test("the node gets a little less time than the call's deadline", async () => {
   expect(timeoutMs).toBeLessThanOrEqual(900);
 });
 
-test("a deadline that passes between attempts, each refused, leaves the write not applied", async () => {
+test("a write that times out between refused attempts is reported as not applied", async () => {
   await insert(0);
   leader.script = first(1_000, (request, stream) => {
-    // The deadline must pass between two attempts, because a pending one has an unknown outcome.
+    // The deadline must expire between two attempts, because a pending attempt has an unknown outcome.
     if (insertsSeen().length === 1 + 5) pauses.next = 60_000;
     stream.fail(request.id, "OVERLOADED", { facts: { limit: "pendingWrites" } });
     return true;
@@ -299,7 +302,7 @@ test("a deadline that passes between attempts, each refused, leaves the write no
   expect(insertsSeen()).toHaveLength(1 + 5);
 });
 
-test("a leader that refuses everything is not asked without a pause", async () => {
+test("the client backs off when the leader keeps responding with OVERLOADED", async () => {
   await insert(0);
   leader.script = first(1_000, (request, stream) => {
     stream.fail(request.id, "OVERLOADED");
@@ -310,7 +313,7 @@ test("a leader that refuses everything is not asked without a pause", async () =
   expect(insertsSeen().length).toBeLessThan(40);
 });
 
-test("a leader that reports NO_LEADER is retried only after a pause", async () => {
+test("the client backs off when the leader keeps responding with UNAVAILABLE", async () => {
   leader.script = first(1_000, (request, stream) => {
     stream.fail(request.id, "UNAVAILABLE");
     return true;
@@ -320,7 +323,7 @@ test("a leader that reports NO_LEADER is retried only after a pause", async () =
   expect(insertsSeen().length).toBeLessThan(40);
 });
 
-test("without a leader writes and transactions fail with one code, and nothing was sent", async () => {
+test("without a leader, writes and transactions fail with the same error and are never sent", async () => {
   cluster.lead(null);
   cluster.node(2).kill();
   const late = db.with({ deadlineMs: 1_500 });
@@ -339,7 +342,7 @@ test("without a leader writes and transactions fail with one code, and nothing w
   expect(insertsSeen()).toEqual([]);
 });
 
-test("an abort signal ends the call and cancels it at the node", async () => {
+test("an abort signal ends the call and cancels it on the node", async () => {
   await insert(0);
   leader.script = first(1, () => true);
   const controller = new AbortController();
@@ -361,7 +364,7 @@ test("an abort signal ends the call and cancels it at the node", async () => {
   await insert(2);
 });
 
-test("one signal may serve thousands of calls without a warning", async () => {
+test("many calls can share one abort signal without causing a listener warning", async () => {
   const warnings: Error[] = [];
   const listen = (warning: Error): number => warnings.push(warning);
   process.on("warning", listen);
@@ -374,7 +377,7 @@ test("one signal may serve thousands of calls without a warning", async () => {
   expect(getEventListeners(signal, "abort")).toEqual([]);
 });
 
-test("requests above the limit of pending ones are refused at once", async () => {
+test("requests beyond the client's limits on pending work are refused immediately", async () => {
   leader.script = () => true;
   const small = connect({
     endpoints: cluster.endpoints,
@@ -398,7 +401,7 @@ test("requests above the limit of pending ones are refused at once", async () =>
   await settled;
 });
 
-test("closing the client rejects the calls that are pending at its deadline, and later ones", async () => {
+test("closing the client rejects calls still pending at its deadline, as well as later calls", async () => {
   await insert(0);
   leader.script = (request) => request.body.kind !== "openSession";
   const write = insert(1);

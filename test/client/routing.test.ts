@@ -1,4 +1,4 @@
-/** Which node a request is sent to. */
+/** Tests how the client chooses the node for each request. */
 
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -51,8 +51,8 @@ test("writes go to the leader, whichever endpoint it is", async () => {
   expect(cluster.nodes.map(writesAt)).toEqual([0, 0, 2]);
 });
 
-test("a hint is followed, also to a node that is not among the endpoints", async () => {
-  // A silent node would be asked for its status, also one that only has no processor time.
+test("the client follows a leader hint even to a node that is not among its endpoints", async () => {
+  // Use a long silence timeout, because a node that is merely starved of CPU would otherwise be asked for its status.
   const db = open([cluster.node(0).address, cluster.node(1).address], 10_000, 5_000);
   await insert(db);
   cluster.lead(cluster.node(2));
@@ -67,7 +67,7 @@ test("a hint is followed, also to a node that is not among the endpoints", async
   expect(writesAt(cluster.node(2))).toBe(2);
 });
 
-test("a leader outside of the endpoints is found through a follower", async () => {
+test("a leader that is not among the endpoints is found through a follower", async () => {
   cluster.lead(cluster.node(2));
   await insert(open([cluster.node(0).address]));
   expect(cluster.nodes.map(writesAt)).toEqual([0, 0, 1]);
@@ -80,7 +80,7 @@ test("a client whose only endpoint is cut off from the leader finds it through t
     ...{ matchIndex: 0, caughtUp: false, stuck: false, engineVersion: "" },
   }));
   cutOff.statusOverrides = { leader: 0, leaderAddress: "", members };
-  // Such a node keeps a read for a while before it refuses it.
+  // A partitioned node holds a read for a while before refusing it.
   cutOff.script = ({ id }, stream) => {
     void until(() => leader.streams.size === 1).then(() => stream.fail(id, "NO_LEADER"));
     return true;
@@ -89,7 +89,7 @@ test("a client whose only endpoint is cut off from the leader finds it through t
   expect(await db.prepare("SELECT 1").all()).toHaveLength(1);
 });
 
-test("two nodes that name each other as leader are not asked without end", async () => {
+test("the client does not spin between two nodes that each name the other as leader", async () => {
   const db = open(undefined, 600);
   await insert(db);
   const [a, b] = [cluster.node(0), cluster.node(1)];
@@ -107,7 +107,7 @@ test("two nodes that name each other as leader are not asked without end", async
   expect(writesAt(a) + writesAt(b)).toBeLessThan(60);
 });
 
-test("when the leader's connection breaks, the others are asked at once and the new leader is found", async () => {
+test("the client immediately looks for a new leader when its connection to the leader breaks", async () => {
   const db = open();
   await insert(db);
   await until(() => cluster.nodes.every((node) => node.streams.size === 1));
@@ -132,7 +132,7 @@ test("a node that comes back is used again", async () => {
   expect(cluster.executed).toHaveLength(2);
 });
 
-test("a client leaves a silent leader for the one that the other nodes follow", async () => {
+test("a client abandons an unresponsive leader for the one that the other nodes follow", async () => {
   const db = open();
   await insert(db);
   cluster.node(0).isFrozen = true;
@@ -144,7 +144,7 @@ test("a client leaves a silent leader for the one that the other nodes follow", 
   expect(cluster.executed).toHaveLength(2);
 });
 
-test("a client leaves a leader that shows its status but no majority answers it", async () => {
+test("a client abandons an isolated leader that still answers status requests", async () => {
   const db = open();
   await insert(db);
   const isolated = cluster.node(0);
@@ -157,7 +157,7 @@ test("a client leaves a leader that shows its status but no majority answers it"
   expect(writesAt(cluster.node(1))).toBe(1);
 });
 
-test("while a leader is silent, the other nodes are asked repeatedly", async () => {
+test("the client keeps polling the other nodes while the leader is unresponsive", async () => {
   const db = connect({ endpoints: cluster.endpoints, silenceMs: 2_000 });
   opened.push(db);
   await insert(db);
@@ -174,7 +174,7 @@ test("while a leader is silent, the other nodes are asked repeatedly", async () 
   await until(() => leader.streams.size === 0);
 });
 
-test("a silent leader without a successor is given up, and found again when it answers", async () => {
+test("the client drops an unresponsive leader with no successor and reconnects when it recovers", async () => {
   const db = open();
   await insert(db);
   const node = cluster.node(0);
@@ -186,7 +186,7 @@ test("a silent leader without a successor is given up, and found again when it a
   expect(cluster.executed).toHaveLength(2);
 });
 
-test("a slow request is not given up while its node answers others", async () => {
+test("a slow request is not abandoned while its node is still responsive", async () => {
   const db = open();
   await insert(db);
   let answer: (() => void) | null = null;
@@ -211,7 +211,7 @@ test("writes reach an unreachable leader through a follower", async () => {
   expect(cluster.nodes.map(writesAt)).toEqual([1, 0, 0]);
 });
 
-test("stale reads are spread over the nodes, others go to the leader", async () => {
+test("stale reads are spread across the nodes, while other reads go to the leader", async () => {
   const db = open();
   const stale = db.with({ consistency: "stale", maxStalenessMs: 500 });
   await stale.prepare("SELECT 1").all();
@@ -228,7 +228,7 @@ test("stale reads are spread over the nodes, others go to the leader", async () 
   expect(after.map((count, at) => count - (before[at] ?? 0))).toEqual([20, 0, 0]);
 });
 
-test("stale reads continue while a node is down, and use it again afterwards", async () => {
+test("stale reads continue while a node is down and use it again once it is back", async () => {
   const stale = open().with({ consistency: "stale" });
   await stale.prepare("SELECT 1").all();
   cluster.node(1).kill();
@@ -244,7 +244,7 @@ test("stale reads continue while a node is down, and use it again afterwards", a
   });
 });
 
-test("a read that a node refuses because it cannot serve is sent to another", async () => {
+test("a read that fails with NOT_SERVING is retried on another node", async () => {
   const [fresh, behind] = [cluster.node(0), cluster.node(1)];
   const stale = open([fresh.address, behind.address]).with({ consistency: "stale" });
   await stale.prepare("SELECT 1").all();
@@ -256,11 +256,11 @@ test("a read that a node refuses because it cannot serve is sent to another", as
   };
   for (let n = 0; n < 200; n += 1) await stale.prepare("SELECT 1").all();
   expect(fresh.of("query").length - before).toBe(200);
-  // About half of the reads are sent to it first, and none twice.
+  // About half of the reads try the lagging node first, and none try it twice.
   expect(behind.of("query").length).toBeLessThan(150);
 });
 
-test("reads are served by any node while there is no leader to send them to", async () => {
+test("reads are sent to any available node while there is no leader", async () => {
   const db = open();
   await insert(db);
   await until(() => cluster.nodes.every((node) => node.streams.size === 1));
@@ -271,7 +271,7 @@ test("reads are served by any node while there is no leader to send them to", as
   expect(asked).toBe(1);
 });
 
-// --- something else listens --------------------------------------------------------------------------------------
+// --- endpoints that are not nodes --------------------------------------------------------------------------------
 
 async function listen(server: {
   listen(port: number, host: string, then: () => void): unknown;
@@ -297,7 +297,7 @@ async function withOther(address: string, code: unknown, close: () => void): Pro
   }
 }
 
-test("an HTTP/1 server at an endpoint is named in the error, and others are used", async () => {
+test("an endpoint with an HTTP/1 server is named in the error or skipped if others work", async () => {
   const server: Server = createServer((_request, response) => response.end("hello"));
   await withOther(await listen(server), "PROTOCOL", () => {
     server.closeAllConnections();
@@ -305,7 +305,7 @@ test("an HTTP/1 server at an endpoint is named in the error, and others are used
   });
 });
 
-test("a call outlasts a load balancer that reaches no node", async () => {
+test("a call keeps retrying while its load balancer cannot reach any node", async () => {
   let refusals = 0;
   const server = createHttp2Server((_request, response) => {
     refusals += 1;
@@ -320,7 +320,7 @@ test("a call outlasts a load balancer that reaches no node", async () => {
   expect(await ended).toMatchObject({ code: "CANCELLED", outcome: "not-applied" });
 });
 
-test("a port that takes connections and stays silent is named in the error, and others are used", async () => {
+test("an endpoint that accepts connections but never responds is named in the error or skipped", async () => {
   const sockets = new Set<Socket>();
   const server = createTcpServer((socket) => {
     sockets.add(socket);
@@ -332,7 +332,7 @@ test("a port that takes connections and stays silent is named in the error, and 
   });
 });
 
-test("a TLS server at an endpoint is named in the error, and others are used", async () => {
+test("an endpoint with a TLS server is named in the error or skipped if others work", async () => {
   const server = createSecureServer({}, () => {});
   server.on("tlsClientError", () => {});
   server.on("error", () => {});
@@ -340,7 +340,7 @@ test("a TLS server at an endpoint is named in the error, and others are used", a
   await withOther(await listen(server), code, () => server.close());
 });
 
-test("closing a client ends a TLS handshake that hangs", async () => {
+test("closing a client aborts a hung TLS handshake", async () => {
   const dir = mkdtempSync(join(tmpdir(), "balsa-routing-"));
   await writeCertificates({ dir, nodes: new Map(), clients: ["app"], days: 1 });
   const server = createTcpServer();
@@ -353,7 +353,7 @@ test("closing a client ends a TLS handshake that hangs", async () => {
   rmSync(dir, { recursive: true });
 });
 
-test("a hint to a port that stays silent leaves the write not applied", async () => {
+test("a write redirected to an unresponsive port times out as not applied", async () => {
   const silent = createTcpServer((socket) => socket.on("error", () => {}));
   const address = await listen(silent);
   const db = open([cluster.node(0).address], 900);
@@ -371,7 +371,7 @@ test("a hint to a port that stays silent leaves the write not applied", async ()
   silent.close();
 });
 
-test("an endpoint is used once a node listens there", async () => {
+test("an endpoint is used once a node starts listening on it", async () => {
   const server: Server = createServer((_request, response) => response.end("hello"));
   const address = await listen(server);
   const db = open([address]);
@@ -385,7 +385,7 @@ test("an endpoint is used once a node listens there", async () => {
   expect(cluster.executed).toHaveLength(1);
 });
 
-test("a port where nothing listens is named in the error, and others are used", async () => {
+test("an endpoint where nothing is listening is named in the error or skipped if others work", async () => {
   const server = createTcpServer();
   const address = await listen(server);
   await new Promise((resolve) => server.close(resolve));
@@ -403,7 +403,7 @@ test("a gRPC server that is not Balsa is named in the error", async () => {
   await withOther(`127.0.0.1:${port}`, "PROTOCOL", () => server.forceShutdown());
 });
 
-test("an answer that cannot be read is a PROTOCOL error of that connection", async () => {
+test("an undecodable response fails the request with a protocol error", async () => {
   const db = open([cluster.node(0).address], 500);
   cluster.node(0).script = (_request, stream) => {
     stream.raw(Buffer.from([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]));

@@ -1,4 +1,4 @@
-/** The adapters for ORMs and query builders refuse anything but a client or a URL. */
+/** Tests that the ORM and query builder adapters accept only a client or a URL. */
 
 import { expect, test } from "vitest";
 import { drizzle } from "../../src/adapters/drizzle/index.ts";
@@ -15,11 +15,14 @@ test.each<[string, (given: never) => unknown, unknown, RegExp]>([
   ["new BalsaDialect(db)", (given) => new BalsaDialect(given), db, /\{ database: "balsa:/],
   ["new BalsaDialect()", (given) => new BalsaDialect(given), undefined, /\{ database: "balsa:/],
   ["knexClient(options)", knexClient, { endpoints: [] }, /knexClient\("balsa:/],
-])("%s fails at once, and the error shows the right call", (_call, make, given, message) => {
-  expect(() => make(given as never)).toThrow(
-    expect.objectContaining({
-      code: "INVALID_ARGUMENT",
-      message: expect.stringMatching(message),
-    }),
-  );
-});
+])(
+  "%s fails immediately with an error that shows the correct usage",
+  (_call, make, given, message) => {
+    expect(() => make(given as never)).toThrow(
+      expect.objectContaining({
+        code: "INVALID_ARGUMENT",
+        message: expect.stringMatching(message),
+      }),
+    );
+  },
+);

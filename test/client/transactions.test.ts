@@ -1,4 +1,4 @@
-/** Interactive transactions in the client: retries, lost responses and outcomes. */
+/** Tests interactive transactions in the client, including retries, lost responses and outcomes. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
@@ -26,7 +26,7 @@ afterEach(async () => {
   cluster.stop();
 });
 
-/** Opens every transaction of the leader's, and does every step. */
+/** Accepts every transaction that begins on the leader, and executes every step. */
 const serve: Script = ({ id, body }, stream) => {
   if (body.kind === "begin") {
     if (stream.node === cluster.leader) {
@@ -46,7 +46,7 @@ const serve: Script = ({ id, body }, stream) => {
   return true;
 };
 
-/** As `serve`, but for what the test does itself. */
+/** Returns a script that tries `own` first and falls back to `serve`. */
 function but(own: (request: Request, stream: FakeStream) => boolean): Script {
   return (request, stream) => own(request, stream) || serve(request, stream);
 }
@@ -83,7 +83,7 @@ test("tx.exec() returns the rows of each statement, as db.exec() does", async ()
   expect(result).toEqual({ changes: 1, lastInsertRowid: 5, index: 0, results: [inserted] });
 });
 
-test("an error of the function reaches the caller, and rolls the transaction back", async () => {
+test("an error thrown by the function rolls the transaction back and reaches the caller", async () => {
   const failure = new Error("no");
   const failed = db.transaction(async (tx) => {
     await tx
@@ -99,7 +99,7 @@ test("an error of the function reaches the caller, and rolls the transaction bac
   expect(steps()).toEqual(["savepoint", "run", "rollbackTo", "rollback"]);
 });
 
-test("savepoints that a driver sends as SQL are nested transactions, in SQLite's order", async () => {
+test("savepoints sent as SQL behave as nested transactions with SQLite's semantics", async () => {
   const name = '"Second one"';
   await db.transaction(async (tx) => {
     await tx.exec("SAVEPOINT first;");
@@ -118,7 +118,7 @@ test("savepoints that a driver sends as SQL are nested transactions, in SQLite's
   expect(steps()).toEqual([...nested, ...rolledBack]);
 });
 
-test("savepoints that a nested transaction left open end with it", async () => {
+test("savepoints left open by a nested transaction are closed when it ends", async () => {
   const open = (tx: Transaction) => tx.exec("SAVEPOINT s");
   await db.transaction(async (tx) => {
     await tx.transaction(open);
@@ -132,7 +132,7 @@ test("savepoints that a nested transaction left open end with it", async () => {
   expect(steps()).toEqual(["savepoint", "savepoint", "release", "release", ...undone]);
 });
 
-test("the begin of a transaction is sent to the leader, and repeated with its sequence number", async () => {
+test("a transaction's begin is sent to the leader and retried with the same sequence number", async () => {
   let lost = 0;
   leader.script = but(({ body }, stream) => {
     if (body.kind !== "begin" || lost > 0) return false;
@@ -172,7 +172,7 @@ test("a transaction is aborted when its connection is lost before the commit", a
   expect(runs).toBe(3);
 });
 
-test("a transaction that one of its statements has ended is not run again", async () => {
+test("a transaction that was rolled back by a failed statement is not retried", async () => {
   const message = "rolled back by a statement that failed: UNIQUE constraint failed";
   const error = { code: "SQLITE_CONSTRAINT_UNIQUE", message: "UNIQUE constraint failed" };
   const facts = { reason: "statement", ...error };
@@ -194,7 +194,7 @@ test("a transaction that one of its statements has ended is not run again", asyn
   expect(steps()).toEqual(["run"]);
 });
 
-test("the outcome of a commit without a response is queried by its sequence number", async () => {
+test("the client resolves a commit whose response was lost by querying its sequence number", async () => {
   leader.script = but((request, stream) => {
     if (!isCommit(request)) return false;
     stream.drop();
@@ -221,7 +221,7 @@ test.each([
   ["UNAVAILABLE", "unknown"],
   ["LEADERSHIP_LOST", "unknown"],
 ] as const)(
-  "a commit that failed with %s, %s, was not applied if the nodes say so",
+  "a commit that fails with %s (outcome %s) is reported as not applied once the nodes confirm that",
   async (code, outcome) => {
     leader.script = but((request, stream) => {
       if (isCommit(request)) stream.fail(request.id, code, { outcome });
@@ -237,7 +237,7 @@ test.each([
   },
 );
 
-test("a refused commit is not queried", async () => {
+test("the client does not query the outcome of a refused commit", async () => {
   leader.script = but((request, stream) => {
     if (!isCommit(request)) return false;
     stream.fail(request.id, "SQLITE_CONSTRAINT_FOREIGNKEY");
@@ -250,7 +250,7 @@ test("a refused commit is not queried", async () => {
   expect(settles()).toEqual([]);
 });
 
-test("a commit's outcome stays unknown only without a reachable node or session", async () => {
+test("a commit's outcome remains unknown if its session has expired or no node responds", async () => {
   leader.script = but((request, stream) => {
     if (isCommit(request)) stream.fail(request.id, "LEADERSHIP_LOST", { outcome: "unknown" });
     else if (isSettle(request)) stream.fail(request.id, "SESSION_EXPIRED");
@@ -267,7 +267,7 @@ test("a commit's outcome stays unknown only without a reachable node or session"
   await expect(late).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
 });
 
-test("a transaction that the node ends sends nothing more, and reports the reason", async () => {
+test("a transaction aborted by the node sends no more steps and reports the reason", async () => {
   let begun = 0;
   leader.script = but(({ id, body }, stream) => {
     if (body.kind === "begin") begun = id;
@@ -289,7 +289,7 @@ test("a transaction that the node ends sends nothing more, and reports the reaso
   expect(steps()).toEqual(["run"]);
 });
 
-test("writes go on when the function of a transaction that the node has ended never returns", async () => {
+test("writes continue even if the function of an aborted transaction never returns", async () => {
   leader.script = but(({ id, body }, stream) => {
     if (body.kind === "step") stream.fail(id, "TRANSACTION_TIMEOUT");
     return body.kind === "step";
@@ -309,7 +309,7 @@ test("a transaction's sequence number is not acknowledged before its outcome is 
   await db.prepare("INSERT INTO t VALUES (0)").run();
   await db.transaction(async (tx) => {
     await insert(tx);
-    // Another client does not belong to the transaction.
+    // A separate client is not part of the transaction.
     const outside = connect({ endpoints: cluster.endpoints });
     await outside.close();
   });
@@ -335,7 +335,7 @@ test("writes through db inside the function are refused, because they would wait
   expect(leader.of("execute")).toHaveLength(1);
 });
 
-test("the first read through db inside the function warns that it misses the transaction's writes", async () => {
+test("the first read through db inside the function warns that it cannot see the transaction's writes", async () => {
   const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
   const read = (client: Database) => client.prepare("SELECT 1").get();
   await db.transaction(async (tx) => {
@@ -379,7 +379,7 @@ test("nested transactions must be awaited, one at a time", async () => {
   await expect(careless).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
 });
 
-test("invalid options and arguments of a transaction are named", async () => {
+test("errors for invalid transaction options name the option", async () => {
   const of = (options: object) => db.transaction(insert, options);
   await expect(of({ idleMS: 1 })).rejects.toThrow('did you mean "idleMs"');
   await expect(of({ totalMs: 0 })).rejects.toThrow("totalMs");

@@ -1,10 +1,10 @@
-/** Turns of optimistic transactions at a contended step. */
+/** Tests how optimistic transactions take turns at a contended step. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Turns } from "../../src/client/transaction/turns.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 
-// The client's own timers ignore fake ones.
+// The client's own timers are not affected by fake timers, so they are mocked.
 vi.mock("../../src/std/timers.ts", () => ({
   setTimeout: (run: () => void, delayMs: number) => setTimeout(run, delayMs),
   clearTimeout: (timer: NodeJS.Timeout) => clearTimeout(timer),
@@ -27,7 +27,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-/** Takes a turn, and notes it in `order` when it begins. */
+/** Takes a turn and appends `name` to `order` when the turn begins. */
 async function take(order: string[], name: string): Promise<() => void> {
   const end = await turns.take(read(1));
   order.push(name);
@@ -62,7 +62,7 @@ test("an idle transaction delays those behind it only for a short time", async (
   expect(order).toHaveLength(3);
 });
 
-test("steps that are not contended any more make room for others", () => {
+test("steps that are no longer contended are evicted to make room for others", () => {
   for (let id = 0; id < 1_000; id += 1) turns.conflicted(read(id));
   turns.conflicted(read(1_000));
   expect(turns.take(read(1_000))).toBeNull();
@@ -71,12 +71,12 @@ test("steps that are not contended any more make room for others", () => {
   expect(turns.take(read(1_000))).not.toBeNull();
 });
 
-test("inserts into one table take turns whatever their values are", async () => {
+test("inserts into the same table take turns regardless of their values", async () => {
   turns.conflicted(insert("a"));
   expect(turns.take(insert("b"))).not.toBeNull();
 });
 
-test("a step is no longer contended some time after its last conflict", async () => {
+test("a step stops being contended some time after its last conflict", async () => {
   turns.conflicted(read(1));
   await vi.advanceTimersByTimeAsync(2_000);
   (await turns.take(read(1)))?.();

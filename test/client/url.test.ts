@@ -40,12 +40,12 @@ test.each<[string | URL, ConnectOptions]>([
     `balsa://${TOKEN}@a?tls.ca=/@b/c`,
     { endpoints: ["a:4001"], token: TOKEN, tls: { ca: "/@b/c" } },
   ],
-])("URL %# stands for its options", (url, options) => {
+])("URL %# is parsed into the expected options", (url, options) => {
   expect(toConnectOptions(url)).toEqual(options);
   expect(toConnectOptions({ url })).toEqual(options);
 });
 
-test("a formatted URL keeps any path", () => {
+test("a formatted URL preserves special characters in file paths", () => {
   const options = {
     endpoints: ["[::1]:1", "b:2"],
     tls: { ca: "/a b/+&#%.pem", cert: "c", key: "k" },
@@ -53,7 +53,7 @@ test("a formatted URL keeps any path", () => {
   expect(toConnectOptions(formatUrl(options.endpoints, options.tls))).toEqual(options);
 });
 
-test("options win over the URL, but those without a value remove nothing", () => {
+test("explicit options override the URL unless they are undefined or empty", () => {
   const url = `balsa://:${TOKEN}@a?tls.ca=ca&deadlineMs=1`;
   const kept = { endpoints: ["a:4001"], token: TOKEN, tls: { ca: "ca" }, deadlineMs: 1 };
   expect(toConnectOptions(url, { tls: undefined, token: "" })).toEqual(kept);
@@ -66,7 +66,7 @@ test("options win over the URL, but those without a value remove nothing", () =>
   expect(errorOf(() => connect(url, { endpoints: ["b:1"] })).message).toMatch(/with a URL/);
 });
 
-test("endpoints may be one text, with spaces and without ports, and an empty token is none", () => {
+test("endpoints can be a comma-separated string with optional ports, and an empty token is ignored", () => {
   const { client } = resolveConnectOptions({ endpoints: " a:1, b", token: "" });
   expect(client).toMatchObject({ endpoints: ["a:1", "b:4001"], tls: null });
 });
@@ -92,13 +92,13 @@ test.each<[string | undefined, RegExp]>([
   ["balsa://a?deadlineMs=5s", /"deadlineMs" must be an integer/],
   [`balsa://:${TOKEN}@a`, /requires the tls option/],
   [`balsa://app:${TOKEN}@a`, /has a user name.*balsa:\/\/:TOKEN@HOST/],
-])("URL %# is refused with %s", (url, message) => {
+])("invalid URL %# (%s) is rejected with a helpful message", (url, message) => {
   expect(errorOf(() => connect(url)).message).toMatch(message);
   expect(errorOf(() => connect({ url })).message).toMatch(message);
   expect(errorOf(() => new ClusterAdmin(url)).message).toMatch(message);
 });
 
-test("no error shows a secret, wherever it is put", () => {
+test("errors never reveal a secret, wherever it appears in the options", () => {
   const forms = [
     ...["balsa://app:$@a", "balsa://:$@a", "balsa://:$", "balsa://a:$", "postgres://app:$@a"],
     ...["balsa://app:1/$@a", "balsa://app:1?$@a", "balsa://app:1#$@a", "balsa://app:$@$@a"],
@@ -131,7 +131,7 @@ test("no error shows a secret, wherever it is put", () => {
   }
 });
 
-test("an error does not show a key that is not PEM text", async () => {
+test("the error for a malformed private key does not reveal the key", async () => {
   const { cert, key } = await createAuthority("CA", 1);
   for (const damaged of [
     btoa(key),
@@ -143,7 +143,7 @@ test("an error does not show a key that is not PEM text", async () => {
   }
 });
 
-test("inspecting a client or its objects shows no token", async () => {
+test("inspecting a client or its objects does not reveal the token", async () => {
   const options = { tls: { ca: (await createAuthority("CA", 1)).cert } };
   await using db = connect(`balsa://:${TOKEN}@a`, options);
   const statement = db.prepare("SELECT 1");

@@ -1,4 +1,4 @@
-/** Which statements begin or end a transaction, or switch foreign keys. */
+/** Tests the detection of statements that begin or end a transaction or toggle foreign keys. */
 
 import { expect, test } from "vitest";
 import { controlOf } from "../../src/model/control-statement.ts";

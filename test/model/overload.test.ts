@@ -1,4 +1,4 @@
-/** OVERLOADED errors: their one constructor, their count and their runbook. */
+/** Tests that OVERLOADED errors are constructed in one place and documented in the runbook. */
 
 import { readdirSync, readFileSync } from "node:fs";
 import { expect, test } from "vitest";
@@ -16,7 +16,7 @@ test("each limit is named in its error and has a row in the runbook", () => {
   }
 });
 
-test("no other file constructs an OVERLOADED error", () => {
+test("only model/overload.ts constructs OVERLOADED errors", () => {
   const names = readdirSync(new URL("src", ROOT), { recursive: true, encoding: "utf8" });
   const constructs = (name: string) => /\(\s*(\d+, )?"OVERLOADED",/.test(read(`src/${name}`));
   expect(names.filter((name) => name.endsWith(".ts") && constructs(name))).toEqual([

@@ -46,7 +46,7 @@ test.each<[() => unknown, RegExp]>([
   [() => sql`ORDER BY ${"name"} DESC`, /constant, not a column/],
   [() => sql("SELECT 1" as never), /is a tag/],
   [() => sql(["SELECT 1"] as never), /is a tag/],
-])("template %# is refused with %s", (make, message) => {
+])("invalid template %# is rejected with a helpful message", (make, message) => {
   expect(make).toThrow(expect.objectContaining({ code: "INVALID_ARGUMENT" }));
   expect(make).toThrow(message);
 });

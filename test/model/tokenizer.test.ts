@@ -1,4 +1,4 @@
-/** Tokens, statements and parameters, compared with SQLite where possible. */
+/** Tests tokenizing, statement splitting and parameter detection, against SQLite where possible. */
 
 import Database from "better-sqlite3";
 import fc from "fast-check";
@@ -103,7 +103,7 @@ describe("splitting", () => {
       ["EXPLAIN QUERY PLAN CREATE TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END", "b"],
     ],
     ["CREATE TABLE trigger_(a); SELECT 1", ["CREATE TABLE trigger_(a)", "SELECT 1"]],
-  ])("a script is split into its statements: %s", (text, expected) => {
+  ])("the script %j is split into its statements", (text, expected) => {
     expect(split(text)).toStrictEqual(expected);
   });
 
@@ -137,7 +137,7 @@ describe("splitting", () => {
     );
   });
 
-  test("tokens cover the text in order, except for white space and comments", () => {
+  test("tokens are non-empty, in order and never overlap", () => {
     const anything = fc.oneof(
       fc.string({ maxLength: 60 }),
       fc.array(piece, { maxLength: 10 }).map((all) => all.join("")),
@@ -159,7 +159,7 @@ describe("splitting", () => {
     );
   });
 
-  test("SQLite compiles each statement of a split script, but no two together", () => {
+  test("SQLite compiles each piece of a split script as a single statement", () => {
     const database = new Database(":memory:");
     database.exec("CREATE TABLE t(a, b)");
     const real = fc.constantFrom(
@@ -198,11 +198,11 @@ describe("parameters", () => {
     [":a, ?3, ?", ["a", null, "3", null]],
     ["1", []],
     ["':a', \"?\", [?2], /* ? */ 1 -- ?", []],
-  ])("the parameters of SELECT %s have SQLite's numbers and names", (text, names) => {
+  ])("the parameters of SELECT %s are numbered and named as in SQLite", (text, names) => {
     expect(parametersOf(`SELECT ${text}`)).toMatchObject({ names });
   });
 
-  test("SQLite counts the same number of parameters", () => {
+  test("the tokenizer and SQLite count the same number of parameters", () => {
     const database = new Database(":memory:");
     const parameter = fc.constantFrom("?", "?1", "?3", "?7", ":a", ":b", "@a", "$c", "'?'");
     fc.assert(

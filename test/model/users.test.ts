@@ -1,4 +1,4 @@
-/** Rules of users and tokens, which every node applies to the same log entries. */
+/** Tests the rules for users and tokens, which every node applies to the same log entries. */
 
 import { describe, expect, test } from "vitest";
 import { DEFAULT_SETTINGS, type Setting, withSetting } from "../../src/model/settings.ts";
@@ -25,17 +25,17 @@ function apply(...settings: readonly Setting[]): Users {
 }
 
 describe("users", () => {
-  test("a user has the role that was set last", () => {
+  test("a user has the most recently assigned role", () => {
     const users = apply(userSetting("app", "read"), userSetting("app", "write"));
     expect(roleOf(users, "app")).toBe("write");
   });
 
-  test("the user admin is an administrator without an entry, and cannot be changed", () => {
+  test("the built-in admin user is always an administrator and cannot be changed", () => {
     expect(roleOf(NO_USERS, "admin")).toBe("admin");
     expect(() => apply(userSetting("admin", "read"))).toThrow(/always exists/);
   });
 
-  test("names of JavaScript's own properties are no users", () => {
+  test("the names of Object.prototype properties are not mistaken for users", () => {
     for (const name of ["constructor", "toString", "__proto__"]) {
       expect(roleOf(NO_USERS, name)).toBeNull();
       expect(userOfToken(NO_USERS, name, 0)).toBeNull();
@@ -50,13 +50,13 @@ describe("users", () => {
     },
   );
 
-  test("one user more than the limit is refused, a change of an existing one is not", () => {
+  test("at the user limit, new users are refused but existing ones can still be changed", () => {
     const many = Array.from({ length: 1_000 }, (_, at) => userSetting(`u${at}`, "read"));
     expect(() => apply(...many, userSetting("more", "read"))).toThrow(/1000 users/);
     expect(roleOf(apply(...many, userSetting("u0", "admin")), "u0")).toBe("admin");
   });
 
-  test("a role includes the roles before it, and no other", () => {
+  test("a role includes the lower roles but not the higher ones", () => {
     expect(includesRole("admin", "read")).toBe(true);
     expect(includesRole("write", "write")).toBe(true);
     expect(includesRole("write", "admin")).toBe(false);
@@ -75,25 +75,28 @@ describe("tokens", () => {
     expect(userOfToken(forever, HASH, 1e15)).toBe("app");
   });
 
-  test("a token without a user is refused", () => {
+  test("a token for an unknown user is rejected", () => {
     const setting = tokenSetting(HASH, { user: "app", expiresMs: 0 });
     expect(() => apply(setting)).toThrow(/no user app: add it with balsa user add/);
   });
 
-  test("a removed user leaves no token for the next one of its name", () => {
+  test("a removed user's tokens are not inherited by a new user with the same name", () => {
     const token = tokenSetting(HASH, { user: "app", expiresMs: 0 });
     const users = apply(user, token, userSetting("app", null), user);
     expect(userOfToken(users, HASH, 0)).toBeNull();
     expect(users.tokens).toEqual({});
   });
 
-  test("the tokens of admin are removed with its entry", () => {
+  test("removing the admin user's entry removes its tokens", () => {
     const token = tokenSetting(HASH, { user: "admin", expiresMs: 0 });
     expect(userOfToken(apply(token), HASH, 0)).toBe("admin");
     expect(apply(token, userSetting("admin", null)).tokens).toEqual({});
   });
 
-  test.each(["app", "app x", "app -1", "app 1e3"])("the value %j is refused", (value) => {
-    expect(() => apply(user, { name: `token.${HASH}`, value })).toThrow(/needs its SHA-256/);
-  });
+  test.each(["app", "app x", "app -1", "app 1e3"])(
+    "the malformed token setting %j is rejected",
+    (value) => {
+      expect(() => apply(user, { name: `token.${HASH}`, value })).toThrow(/needs its SHA-256/);
+    },
+  );
 });

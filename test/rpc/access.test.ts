@@ -1,4 +1,4 @@
-/** Access control without a network: calls of nodes for their clients, and users that change. */
+/** Tests access control without a network, including delegated calls and changes to the users. */
 
 import type { IncomingMessage } from "node:http";
 import { Socket } from "node:net";
@@ -42,7 +42,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-/** Begins a call, by default without credentials. */
+/** Starts a call, without credentials by default. */
 function begin(path: string, token = "", certificate = "", metadata = new Metadata()) {
   if (token !== "") metadata.set("authorization", `Bearer ${token}`);
   const sendStatus = vi.fn();
@@ -73,7 +73,7 @@ test.each([
   ["node/2", "for:certificate:writer", "10.0.0.9:5"],
   ["client/writer", "", "client"],
 ])(
-  "a call of %s %s that claims to be relayed has the client %s",
+  "a call with certificate %j and token %j that claims to be relayed gets the client address %s",
   (certificate, token, clientAddress) => {
     const metadata = new Metadata();
     metadata.set("balsa-relayed-for", "10.0.0.9:5");
@@ -93,15 +93,12 @@ test.each([
   ["node/3", "for:certificate:writer", null],
   ["client/writer", "for:certificate:admin", null],
   ["", "for:certificate:admin", null],
-])(
-  "a write with the certificate %j and the token %j is made as %j",
-  async (certificate, token, user) => {
-    vi.useFakeTimers();
-    const call = begin("/balsa.v1.Sql/Execute", token, certificate);
-    await vi.advanceTimersByTimeAsync(10_000);
-    expect(call.sendStatus.mock.calls.length > 0 ? null : access.callerOf(call).user).toBe(user);
-  },
-);
+])("a write with certificate %j and token %j runs as user %j", async (certificate, token, user) => {
+  vi.useFakeTimers();
+  const call = begin("/balsa.v1.Sql/Execute", token, certificate);
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(call.sendStatus.mock.calls.length > 0 ? null : access.callerOf(call).user).toBe(user);
+});
 
 test("a call whose user is removed before its request is complete is never executed", () => {
   const call = begin("/balsa.v1.Sql/Execute", "", "client/writer");
@@ -111,7 +108,7 @@ test("a call whose user is removed before its request is complete is never execu
   expect(call.onReceiveHalfClose).not.toHaveBeenCalled();
 });
 
-test("a change of the users ends streams at once, but not a write that is being executed", () => {
+test("removing a user ends its streams immediately but does not abort a running write", () => {
   const stream = begin("/balsa.v1.Sql/Connect", "", "client/writer");
   const write = begin("/balsa.v1.Sql/Execute", "", "client/writer");
   write.finish();
@@ -121,7 +118,7 @@ test("a change of the users ends streams at once, but not a write that is being 
   expect(write.sendStatus).not.toHaveBeenCalled();
 });
 
-test("every call of an administrator is in the audit log, also during a flood of refusals", () => {
+test("every administrative call is written to the audit log, even during a flood of refusals", () => {
   const info = vi.fn();
   access.close();
   access = new Access({ node, tls: TLS, logger: { ...SILENT, info } });
@@ -132,23 +129,23 @@ test("every call of an administrator is in the audit log, also during a flood of
   expect(info).toHaveBeenCalledTimes(100);
 });
 
-test("a reader may not write, a writer may", () => {
+test("a user with the write role can write, but one with the read role cannot", () => {
   expect(access.writeDenial(READER)).toMatchObject({ code: "PERMISSION_DENIED" });
   expect(access.writeDenial(WRITER)).toBeNull();
 });
 
-test("gRPC reads no message of a caller without rights", async () => {
+test("gRPC does not read any messages from an unauthenticated caller", async () => {
   vi.useFakeTimers();
   const { onReceiveMetadata, sendStatus } = begin("/balsa.v1.Sql/Execute");
   await vi.advanceTimersByTimeAsync(10_000);
   expect(sendStatus.mock.calls).toMatchObject([
     [{ details: expect.stringMatching(/^UNAUTHENTICATED/) }],
   ]);
-  // With the metadata, gRPC begins to read.
+  // gRPC only starts reading messages once it has received the metadata.
   expect(onReceiveMetadata).not.toHaveBeenCalled();
 });
 
-test("a token that a node learns while it catches up with the leader is accepted", async () => {
+test("a node accepts a token that it learns about while catching up with the leader", async () => {
   vi.useFakeTimers();
   access.close();
   const token = createToken();
@@ -167,7 +164,7 @@ test("a token that a node learns while it catches up with the leader is accepted
   expect(onReceiveMetadata).toHaveBeenCalledOnce();
 });
 
-test("a watched health check without credentials stays open", () => {
+test("a health watch stays open without credentials", () => {
   vi.useFakeTimers();
   access.close();
   access = new Access({ node, tls: TLS, logger: SILENT });
@@ -177,7 +174,7 @@ test("a watched health check without credentials stays open", () => {
   expect(sendStatus).not.toHaveBeenCalled();
 });
 
-test("the audit log has the path of a refused request, without its query", async () => {
+test("the audit log records the path of a refused request but not its query string", async () => {
   const warn = vi.fn();
   access.close();
   access = new Access({ node, tls: TLS, logger: { ...SILENT, warn } });
@@ -198,22 +195,25 @@ test.each([
   ["that has never caught up", { lagMs: -1 }, false, "UNAVAILABLE"],
   ["that was removed", {}, true, "NOT_SERVING"],
   ["that has only lost its leader", {}, false, "UNAUTHENTICATED"],
-])("an unknown token at a node %s", async (_name, state, isRemoved, code) => {
-  access.close();
-  vi.useFakeTimers();
-  const status = () => ({ ...node.status(), ...state });
-  const query = () => {
-    throw new Error("no leader");
-  };
-  access = new Access({ node: { ...node, status, query, isRemoved }, tls: TLS, logger: SILENT });
-  const { sendStatus } = begin("/balsa.v1.Cluster/Status", createToken());
-  await vi.advanceTimersByTimeAsync(1_000);
-  const refusal = sentFailure(sendStatus.mock.calls[0]?.[0]);
-  expect(refusal?.code).toBe(code);
-  expect(refusal?.facts["relay"]).toBe(code === "UNAUTHENTICATED" ? undefined : "1");
-});
+])(
+  "a node %s refuses an unknown token with the appropriate code",
+  async (_name, state, isRemoved, code) => {
+    access.close();
+    vi.useFakeTimers();
+    const status = () => ({ ...node.status(), ...state });
+    const query = () => {
+      throw new Error("no leader");
+    };
+    access = new Access({ node: { ...node, status, query, isRemoved }, tls: TLS, logger: SILENT });
+    const { sendStatus } = begin("/balsa.v1.Cluster/Status", createToken());
+    await vi.advanceTimersByTimeAsync(1_000);
+    const refusal = sentFailure(sendStatus.mock.calls[0]?.[0]);
+    expect(refusal?.code).toBe(code);
+    expect(refusal?.facts["relay"]).toBe(code === "UNAUTHENTICATED" ? undefined : "1");
+  },
+);
 
-test("a removed node reports its status, but hands out nothing of its database", () => {
+test("a removed node reports its status but does not serve any of its data", () => {
   access.close();
   access = new Access({ node: { ...node, isRemoved: true }, tls: TLS, logger: SILENT });
   const served = ["Status", "Export", "Digest", "Users", "SlowStatements", "Activity"].filter(

@@ -1,4 +1,4 @@
-/** Parsing addresses, and detecting loopback ones. */
+/** Tests address parsing and loopback detection. */
 
 import { describe, expect, test } from "vitest";
 import { BalsaError } from "../../src/model/errors.ts";
@@ -10,7 +10,7 @@ describe("an address", () => {
     ["db-1.example:65535", { host: "db-1.example", port: 65_535 }],
     ["[::1]:0", { host: "::1", port: 0 }],
     ["[fe80::1%eth0]:4001", { host: "fe80::1%eth0", port: 4001 }],
-  ])("%s is read and written back", (text, address) => {
+  ])("the address %s survives being parsed and formatted", (text, address) => {
     expect(parseAddress(text)).toEqual(address);
     expect(formatAddress(address)).toBe(text);
   });
@@ -25,7 +25,7 @@ describe("an address", () => {
     "host:-1",
     "a b:1",
     "host:1 ",
-  ])("%j is refused with the way to write it", (text) => {
+  ])("the address %j is rejected with an example of the correct format", (text) => {
     expect(() => parseAddress(text)).toThrow(/is not HOST:PORT, such as 127.0.0.1:4001/);
   });
 });
@@ -42,7 +42,7 @@ describe("exposure", () => {
     ["10.0.0.1", false],
     ["127.example.org", false],
     ["db-1", false],
-  ])("%s is loopback: %s", (host, expected) => {
+  ])("isLoopback(%j) returns %s", (host, expected) => {
     expect(isLoopback(host)).toBe(expected);
   });
 
@@ -52,7 +52,7 @@ describe("exposure", () => {
   test.each([
     ["listen", { listen: outside, advertise: inside }],
     ["advertise", { listen: inside, advertise: outside }],
-  ])("to %s beyond loopback needs the word insecure", (what, addresses) => {
+  ])("a node without TLS needs --insecure to %s on a non-loopback address", (what, addresses) => {
     const refused = () => checkExposure({ ...addresses, insecure: false });
     expect(refused).toThrow(BalsaError);
     expect(refused).toThrow(
@@ -61,7 +61,7 @@ describe("exposure", () => {
     expect(() => checkExposure({ ...addresses, insecure: true })).not.toThrow();
   });
 
-  test("loopback addresses need no --insecure", () => {
+  test("loopback addresses do not require --insecure", () => {
     expect(() =>
       checkExposure({ listen: inside, advertise: inside, insecure: false }),
     ).not.toThrow();

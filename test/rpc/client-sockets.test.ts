@@ -1,4 +1,4 @@
-/** Connections of clients that are gone, although Node.js has not closed them. */
+/** Tests the cleanup of dead client connections that Node.js has left open. */
 
 import { EventEmitter } from "node:events";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -12,7 +12,7 @@ class FakeSocket extends EventEmitter {
   readonly destroy = vi.fn();
 }
 
-test("a connection without an answer to a ping is closed, a live one stays", () => {
+test("a connection that does not answer pings is closed, while a live one stays open", () => {
   const sockets = new ClientSockets();
   const [live, dead] = [new FakeSocket(), new FakeSocket()];
   for (const socket of [live, dead]) sockets.add(socket);

@@ -1,4 +1,4 @@
-/** ClusterAdmin over a real port, with a fake node. */
+/** Tests ClusterAdmin against a fake node on a real port. */
 
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
@@ -30,7 +30,7 @@ beforeEach(async () => {
 
 afterEach(closeEverything);
 
-test("a change of the members reaches the node with its steps, and returns the new index", async () => {
+test("a membership change reaches the node with all its steps and returns the new index", async () => {
   const steps = [
     { kind: "add", id: 4, address: "[::1]:4004", learner: true },
     { kind: "remove", id: 2 },
@@ -52,9 +52,9 @@ test("a change of the members reaches the node with its steps, and returns the n
 
 test.each([
   [{ kind: "demote", id: 4 }, /unknown step kind "demote"/],
-  [{ kind: "remove", id: 0 }, /0 is no node's id/],
+  [{ kind: "remove", id: 0 }, /0 is not a valid node id/],
   [{ kind: "add", id: 4, address: "here" }, /not HOST:PORT/],
-])("%j is no change", async (step, message) => {
+])("the invalid membership step %j is rejected", async (step, message) => {
   const change = admin.changeMembers({ steps: [step as { kind: "add"; id: number }] });
   await expect(change).rejects.toMatchObject({
     code: "INVALID_ARGUMENT",
@@ -63,30 +63,30 @@ test.each([
   expect(node.changes).toEqual([]);
 });
 
-test("a refused change is reported with all facts", async () => {
+test("a refused membership change reports the node's code, message and outcome", async () => {
   node.onChange = (_call, sink) => sink.failed(failure("REFUSED", "node 4 has not caught up"));
   const change = admin.changeMembers({ steps: [{ kind: "promote", id: 4 }] });
   const whole = { code: "REFUSED", message: "node 4 has not caught up", outcome: "not-applied" };
   await expect(change).rejects.toMatchObject(whole);
 });
 
-test("a transfer of the leadership names the next leader", async () => {
+test("a leadership transfer returns the id of the new leader", async () => {
   expect(await admin.transferLeadership(3)).toBe(3);
 });
 
-test("a setting reaches the leader", async () => {
+test("a settings change reaches the leader", async () => {
   await admin.set("foreign_keys", "off");
   expect(node.settings).toMatchObject([{ name: "foreign_keys", value: "off" }]);
 });
 
-test("an admin request finds the leader after it has changed", async () => {
+test("an admin request finds the new leader after a leader change", async () => {
   const second = await startNode(2);
   second.node.current = { ...second.node.current, role: "follower", leader: 1, term: 3 };
   const endpoints = [second.endpoint, node.current.address];
   const both = new ClusterAdmin({ endpoints, deadlineMs: 5_000 });
   closeLater(async () => both.close());
   node.onTransfer = (_call, sink) => {
-    // It has just lost the leadership to the other one.
+    // This node has just lost leadership to the other node.
     node.current = { ...node.current, role: "follower", leader: 2, term: 4 };
     second.node.current = { ...second.node.current, role: "leader", leader: 2, term: 4 };
     sink.failed(failure("NOT_LEADER", "node 2 leads"));
@@ -95,7 +95,7 @@ test("an admin request finds the leader after it has changed", async () => {
   expect(await both.transferLeadership()).toBe(2);
 });
 
-test("an admin request with endpoints of two clusters is refused, and names both", async () => {
+test("an admin request to endpoints of two clusters fails with an error that names both", async () => {
   const second = await startNode(2);
   second.node.current = { ...second.node.current, clusterId: "another" };
   const both = new ClusterAdmin({ endpoints: [second.endpoint, node.current.address] });
@@ -108,7 +108,7 @@ test("an admin request with endpoints of two clusters is refused, and names both
   });
 });
 
-test("the status arrives although a load balancer first chooses a node that hangs", async () => {
+test("an admin request succeeds even if the load balancer first picks a hung node", async () => {
   let connections = 0;
   const balancer = createServer((front) => {
     connections += 1;
@@ -131,7 +131,7 @@ test("a node reports its slow statements", async () => {
   expect(await one.slowStatements(1)).toEqual(MONITOR.slowStatements());
 });
 
-test("an admin request without a leader reports each node's role, or that no node answers", async () => {
+test("an admin request that finds no leader reports each node's role or that no node responded", async () => {
   node.current = { ...node.current, role: "candidate", leader: 0 };
   const { address } = node.current;
   const hasty = new ClusterAdmin({ endpoints: [address], deadlineMs: 300 });
@@ -143,7 +143,7 @@ test("an admin request without a leader reports each node's role, or that no nod
   await closeEverything();
   const unreachable = new ClusterAdmin({ endpoints: [address], deadlineMs: 300 });
   await expect(unreachable.leader()).rejects.toMatchObject({ code: "UNAVAILABLE" });
-  // Also in a second client, after the first one has failed.
+  // A second client reports the same error after the first one has failed.
   const later = new ClusterAdmin({ endpoints: [address], deadlineMs: 300 });
   expect((await later.status()).nodes[0]?.error?.message).toBe("connection refused");
   later.close();

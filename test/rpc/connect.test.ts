@@ -1,4 +1,4 @@
-/** The stream of many requests: matching, batching, windows, cancellation, limits and invalid clients. */
+/** Tests the Connect stream: response matching, batching, flow control, cancellation, limits and misbehaving clients. */
 
 import { setImmediate as turn } from "node:timers/promises";
 import { type ClientDuplexStream, status as Code } from "@grpc/grpc-js";
@@ -85,7 +85,7 @@ describe("requests and answers", () => {
     expect(node.executes.map(({ sequence }) => sequence)).toEqual([1, 2, 0]);
   });
 
-  test("requests that are answered in one turn share a frame", async () => {
+  test("responses produced in the same event loop turn share a frame", async () => {
     const { node, stream } = await open();
     const sinks: ExecuteSink[] = [];
     node.onExecute = (_call, sink) => sinks.push(sink);
@@ -98,7 +98,7 @@ describe("requests and answers", () => {
     expect(stream.frames).toHaveLength(1);
   });
 
-  test("frames stay below 1 MB; a single larger answer travels alone", async () => {
+  test("response frames stay below 1 MB, and a larger response gets its own frame", async () => {
     const { node, stream } = await open();
     const result = Buffer.concat([EMPTY_RESULT, unknownField(300_000)]);
     const large = Buffer.concat([EMPTY_RESULT, unknownField(3_000_000)]);
@@ -114,12 +114,12 @@ describe("requests and answers", () => {
     expect(alone.responses).toHaveLength(1);
   });
 
-  test("a stream is confirmed before the client sends a request", async () => {
+  test("the server confirms a stream before the client sends any request", async () => {
     const { stream } = await open();
     await new Promise((resolve) => stream.call.once("metadata", resolve));
   });
 
-  test("a write above the limit fails alone", async () => {
+  test("a write that exceeds the size limit fails without affecting other requests", async () => {
     const { node, stream } = await open({ limits: { requestBytes: 100 } });
     const batch = { statements: [{ sql: "x".repeat(200) }] };
     stream.send({ id: 1, execute: { batch } }, { id: 2, execute: { batch: BATCH } });
@@ -131,7 +131,7 @@ describe("requests and answers", () => {
 });
 
 describe("rows", () => {
-  test("a read without a window gets all chunks in order", async () => {
+  test("a read without a window receives all chunks in order", async () => {
     const { node, stream } = await open();
     node.chunks = 100;
     stream.send({ id: 1, query: SELECT });
@@ -140,7 +140,7 @@ describe("rows", () => {
     expect(stream.of(1).at(-1)?.query.done).toBe(true);
   });
 
-  test("a read with a window gets further chunks after a Fetch", async () => {
+  test("a read with a window receives more chunks only after a Fetch", async () => {
     const { node, stream } = await open();
     node.chunks = 20;
     stream.send({ id: 1, query: { ...SELECT, window: 3 } }, { id: 2, query: SELECT });
@@ -154,7 +154,7 @@ describe("rows", () => {
     expect(stream.of(1)).toHaveLength(20);
   });
 
-  test("a Cancel ends a read without a response, and frees its id", async () => {
+  test("a Cancel ends a read without a response and frees its id", async () => {
     const { node, stream } = await open();
     node.chunks = 10;
     stream.send({ id: 1, query: { ...SELECT, window: 2 } });
@@ -166,14 +166,14 @@ describe("rows", () => {
     await eventually(() => expect(stream.of(1)).toHaveLength(3));
   });
 
-  test("a failure ends the read", async () => {
+  test("a read that fails on the node returns the failure to the client", async () => {
     const { node, stream } = await open();
     node.queryFailure = failure("NOT_SERVING", "its data differ");
     stream.send({ id: 1, query: SELECT });
     await eventually(() => expect(stream.of(1)[0]?.failure.code).toBe("NOT_SERVING"));
   });
 
-  test("a Fetch or Cancel for an ended request is ignored", async () => {
+  test("a Fetch or Cancel for a finished request is ignored", async () => {
     const { stream } = await open();
     stream.send({ id: 8, fetch: { chunks: 1 } }, { id: 9, cancel: {} }, { id: 1, query: SELECT });
     await eventually(() => expect(stream.responses).toHaveLength(1));
@@ -182,7 +182,7 @@ describe("rows", () => {
 });
 
 describe("the end of a stream", () => {
-  test("a client that disconnects cancels its requests", async () => {
+  test("a client's pending requests are cancelled when it disconnects", async () => {
     const { node, stream } = await open();
     node.onExecute = () => {};
     node.chunks = 10;
@@ -196,7 +196,7 @@ describe("the end of a stream", () => {
     expect(node.queries[0]?.produced).toBe(1);
   });
 
-  test("a client that half-closes its stream gets all responses, then the end", async () => {
+  test("a client that half-closes its stream receives all responses before the stream ends", async () => {
     const { node, stream } = await open();
     const sinks: ExecuteSink[] = [];
     node.onExecute = (_call, sink) => sinks.push(sink);
@@ -228,9 +228,9 @@ describe("the end of a stream", () => {
   });
 
   test.each([
-    ["an id that is in use", () => [{ id: 1, query: { ...SELECT, window: 1 } }]],
-    ["a request of no kind", () => [{ id: 2 }]],
-  ])("%s ends the stream with PROTOCOL, and cancels the rest", async (_what, requests) => {
+    ["a duplicate request id", () => [{ id: 1, query: { ...SELECT, window: 1 } }]],
+    ["a request without a body", () => [{ id: 2 }]],
+  ])("%s ends the stream with PROTOCOL and cancels its other requests", async (_what, requests) => {
     const { node, stream } = await open();
     node.chunks = 10;
     stream.send({ id: 1, query: { ...SELECT, window: 1 } });
@@ -241,7 +241,7 @@ describe("the end of a stream", () => {
     expect(node.queries[0]?.cancelled).toBe(true);
   });
 
-  test("a frame of 100 MB ends that stream only", async () => {
+  test("a 100 MB frame ends its own stream but not other streams", async () => {
     const { node, server, stream } = await open();
     const other = new Stream(server);
     node.onExecute = (call, sink) => {
@@ -276,7 +276,7 @@ describe("bounds", () => {
     );
   });
 
-  test("a stream with too many pending bytes is not read until they are answered", async () => {
+  test("a stream with too many pending bytes is not read any further", async () => {
     const { node, stream } = await open({ bounds: { writeBytes: 4_000_000 } });
     const sinks: ExecuteSink[] = [];
     node.onExecute = (_call, sink) => sinks.push(sink);
@@ -290,7 +290,7 @@ describe("bounds", () => {
     await eventually(() => expect(node.executes.length).toBeGreaterThan(3));
     await settled(() => taken);
     expect(node.executes.length).toBeLessThan(8);
-    // Beyond those: one that waits, one in gRPC, and HTTP/2's window of 1 MiB.
+    // The rest are buffered: one message in the stream, one in gRPC, and 1 MiB in the HTTP/2 window.
     expect(taken).toBeLessThan(14);
   });
 
@@ -303,14 +303,14 @@ describe("bounds", () => {
     await eventually(() => expect(stream.responses).toHaveLength(400));
   });
 
-  test("too many open reads are OVERLOADED", async () => {
+  test("reads beyond the limit on open reads fail with OVERLOADED", async () => {
     const { node, stream } = await open({ bounds: { openQueries: 2 } });
     node.chunks = 2;
     for (const id of [1, 2, 3]) stream.send({ id, query: { ...SELECT, window: 1 } });
     await eventually(() => expect(stream.of(3)[0]?.failure.code).toBe("OVERLOADED"));
   });
 
-  test("a client that stops reading pauses its reads until it reads again", async () => {
+  test("reads are paused while the client is not consuming their results", async () => {
     const { node, stream } = await open();
     node.chunks = 400;
     node.chunkBytes = 50_000;
@@ -319,11 +319,11 @@ describe("bounds", () => {
     stream.call.pause();
     const produced = () => node.queries.reduce((sum, query) => sum + query.produced, 0);
     await settled(produced);
-    // The node is informed that the client does not read.
+    // The node is notified that the client has stopped reading.
     expect(node.queries.map(({ holds }) => holds.at(-1))).toEqual([true, true]);
-    // Of 40 MB only this is in transit: 2 MiB of responses, HTTP/2's window, and 16 frames that grpc-js buffers.
+    // Only part of the 40 MB is in transit: 2 MiB of responses, the HTTP/2 window, and 16 frames buffered by grpc-js.
     expect(produced()).toBeLessThan(500);
-    // Its requests are not read either.
+    // The client's new requests are not read either.
     node.chunks = 1;
     for (let id = 3; id < 100; id++) stream.send({ id, query: SELECT });
     await settled(() => node.queries.length);
@@ -355,7 +355,7 @@ describe("bounds", () => {
   });
 });
 
-/** An unknown field, which makes a response larger. */
+/** Encodes an unknown field, which is used to pad a response. */
 function unknownField(bytes: number): Buffer {
   const header = [0xfa, 0x01];
   for (let rest = bytes; rest > 0; rest = Math.floor(rest / 128)) {
@@ -364,12 +364,12 @@ function unknownField(bytes: number): Buffer {
   return Buffer.concat([Buffer.from(header), Buffer.alloc(bytes)]);
 }
 
-describe("a node that has too much to do", () => {
+describe("an overloaded node", () => {
   const TOO_MUCH = failure("OVERLOADED", "too much", "not-applied", { limit: "pendingWrites" });
   const requests = (from: number, count: number) =>
     Array.from({ length: count }, (_, at) => ({ id: from + at, execute: { batch: BATCH } }));
 
-  test("requests to an overloaded node are refused without calling it", async () => {
+  test("requests to an overloaded node are refused before they reach it", async () => {
     const { node, stream } = await open();
     node.full = TOO_MUCH;
     stream.send(...requests(1, 100), { id: 101, query: SELECT });
@@ -381,7 +381,7 @@ describe("a node that has too much to do", () => {
     expect([node.executes.length, node.queries.length]).toEqual([0, 0]);
   });
 
-  test("an overloaded node throttles a flooding stream and no other", async () => {
+  test("an overloaded node throttles only the stream that is flooding it", async () => {
     const { node, server, stream } = await open({
       bounds: { refusalsPerSecond: 1, restMs: 3_600_000 },
     });
@@ -395,7 +395,7 @@ describe("a node that has too much to do", () => {
       other.send(...requests(id, 1));
       await eventually(() => expect(other.of(id)[0]?.execute).toBeDefined());
     }
-    // At most the message that was in transit when the pause began.
+    // Only the message that was already in transit when the pause began may have been executed.
     expect(node.executes.length).toBeLessThanOrEqual(120);
     stream.send(...requests(201, 100));
     other.send(...requests(21, 1));

@@ -1,4 +1,4 @@
-/** Connections from node to node: with TLS, without it, and to the wrong node. */
+/** Tests connections between nodes with TLS, without TLS, and to the wrong node. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,7 +26,7 @@ function tlsOf(id: number, allowsPlain = false, home = dir): NodeTls {
   return new NodeTls({ id, files: certificateOf(home, `node-${id}`), allowsPlain, logger: SILENT });
 }
 
-/** Dials node `to` at a node that answers with `answering`; returns how it is connected, or the error. */
+/** Dials node `to` at a listener with the TLS settings `answering`. Returns the connection type or the error message. */
 async function dial(to: number, own: NodeTls | null, answering: NodeTls | null): Promise<string> {
   const listen = { host: "127.0.0.1", port: 0 };
   const listener = await Listener.bind({ listen, logger: SILENT, tls: answering });
@@ -43,15 +43,15 @@ async function dial(to: number, own: NodeTls | null, answering: NodeTls | null):
   });
 }
 
-test("nodes with certificates of one CA connect with TLS", async () => {
+test("nodes with certificates from the same CA connect over TLS", async () => {
   expect(await dial(2, tlsOf(1), tlsOf(2))).toBe("encrypted");
 });
 
-test("a node does not connect to one that shows the certificate of another node", async () => {
+test("a node does not connect to a peer that presents another node's certificate", async () => {
   expect(await dial(3, tlsOf(1), tlsOf(2))).toBe("node 3 uses the certificate of node 2");
 });
 
-test("a node does not connect to one with a certificate of an unknown CA", async () => {
+test("a node does not connect to a peer whose certificate is from an unknown CA", async () => {
   const stranger = tlsOf(2, false, join(dir, "other"));
   expect(await dial(2, tlsOf(1), stranger)).toMatch(/not accepted: it comes from an unknown CA/);
 });

@@ -1,4 +1,4 @@
-/** A node's content digest over gRPC: order, errors and cancellation. */
+/** Tests the content digest over gRPC, including message order, errors and cancellation. */
 
 import { Client, credentials } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
@@ -9,7 +9,7 @@ import { formatAddress } from "../../src/rpc/addresses.ts";
 import { FakeNode, serve } from "./fake-node.ts";
 import { eventually } from "./loopback.ts";
 
-/** The test plays the process that reads. */
+/** Lets the test stand in for the child process that reads the database. */
 class PlayedFiles {
   events: DigestEvents | null = null;
   deep = false;
@@ -65,7 +65,7 @@ test("a digest is cancelled when its client disconnects", async () => {
   const { files, digest, events } = await asked();
   events.ready();
   await digest.ready;
-  // Before `open`, the end of the stream would cancel it as well.
+  // Open first, because before `open` the end of the stream would also cancel the digest.
   digest.open();
   await eventually(() => expect(files.opened).toBe(1));
   digest.cancel();
@@ -73,7 +73,7 @@ test("a digest is cancelled when its client disconnects", async () => {
   await expect(digest.content).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
-test("errors of a digest reach the client unchanged", async () => {
+test("digest errors reach the client unchanged", async () => {
   const first = await asked();
   first.events.ended(new BalsaError("OVERLOADED", "2 others are comparing nodes already"), null);
   await expect(first.digest.ready).rejects.toMatchObject({ code: "OVERLOADED" });
@@ -93,7 +93,7 @@ test("errors of a digest reach the client unchanged", async () => {
   expect(second.files.cancelled).toBeGreaterThan(0);
 });
 
-test("a digest without progress fails after a timeout", async () => {
+test("a digest that makes no progress times out", async () => {
   const { digest } = await asked(false, 1_000);
   await expect(digest.ready).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
 });
@@ -109,7 +109,7 @@ test("a digest is cancelled when its client ends the stream before the snapshot"
   call.on("data", () => {});
   call.write(Buffer.alloc(0));
   call.end();
-  expect((await ended).message).toContain("before it said open");
+  expect((await ended).message).toContain("before the client sent an open request");
   await eventually(() => expect(files.cancelled).toBeGreaterThan(0));
   client.close();
 });

@@ -89,7 +89,7 @@ export function failure(
   return { code, message, outcome, statementIndex: 0, facts };
 }
 
-/** One call that reached the node. */
+/** A write that reached the node. */
 export interface SeenExecute extends ExecuteCall {
   cancelled: boolean;
 }
@@ -98,18 +98,18 @@ export function batchOf(call: ExecuteCall | undefined): Uint8Array {
   return call?.action.kind === "batch" ? call.action.batch : new Uint8Array(0);
 }
 
-/** One read that reached the node: rows of `chunkBytes`, `chunks` of them, as credit allows. */
+/** A read that reached the node. It produces `chunks` chunks of `chunkBytes` each, as its credit allows. */
 export interface SeenQuery extends QueryRequest {
   produced: number;
   credit: number;
   cancelled: boolean;
-  /** Whether the client had stopped reading, at each change. */
+  /** The history of backpressure changes, with true meaning that the client stopped reading. */
   readonly holds: boolean[];
-  /** Continues the query if the node does not answer by itself. */
+  /** Produces the query's next chunks when `pumpsQueries` is false. */
   pump(): void;
 }
 
-/** One transaction that reached the node. */
+/** A transaction that reached the node. */
 export interface SeenTransaction extends BeginCall {
   readonly steps: StepCall[];
   readonly sink: BeginSink;
@@ -117,7 +117,7 @@ export interface SeenTransaction extends BeginCall {
 }
 
 export class FakeNode implements NodeService {
-  /** The refusal of any further request; null: none. */
+  /** The failure with which further requests are refused, or null to accept them. */
   full: Failure | null = null;
   current: LocalStatus = STATUS;
   knownUsers: Users | null = NO_USERS;
@@ -127,12 +127,12 @@ export class FakeNode implements NodeService {
   onBegin: (seen: SeenTransaction) => void = ({ sink }) => {
     sink.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
   };
-  /** What to answer; by default each write gets the next index. */
+  /** Responds to a write. By default, each write gets the next index. */
   onExecute: (call: SeenExecute, sink: ExecuteSink) => void = (call, sink) => {
     const result = call.action.kind === "openSession" ? OPENED : EMPTY_RESULT;
     sink.done(result, this.executes.length);
   };
-  /** False: each query waits until the test calls `pump`. */
+  /** If false, each query waits until the test calls `pump`. */
   pumpsQueries = true;
   chunks = 1;
   chunkBytes = 10;
@@ -242,7 +242,7 @@ export class FakeNode implements NodeService {
     return {
       hold: (isHeld) => seen.holds.push(isHeld),
       fetch: (chunks) => {
-        // Later, as with a reader in a process of its own.
+        // Respond asynchronously, like a reader in a separate process.
         setImmediate(() => {
           seen.credit += chunks;
           pump();
@@ -276,7 +276,7 @@ export class FakeNode implements NodeService {
     for (const watcher of this.#watchers) watcher(this.current);
   }
 
-  /** Refuses writes as a follower does. */
+  /** Makes this node a follower, which refuses writes. */
   follow(leaderAddress: string): void {
     this.become({ role: "follower", leader: 2, leaderAddress });
     this.onExecute = (_call, sink) => {
@@ -291,7 +291,7 @@ export function encode(type: string, object: object): Buffer {
   return Buffer.from(found.encode(found.fromObject(object)).finish());
 }
 
-/** The schema's own view of encoded bytes. */
+/** Decodes bytes with protobufjs, according to the .proto schema. */
 export function decode(type: string, bytes: Uint8Array): unknown {
   const found = messageType(type);
   return found.toObject(found.decode(bytes), { longs: Number });
@@ -337,7 +337,7 @@ export async function serve(
 const LOADER = { keepCase: true, longs: Number, enums: String, defaults: false, oneofs: true };
 
 type Answer<T> = (error: ServiceError | null, response: T) => void;
-// biome-ignore lint/suspicious/noExplicitAny: what proto-loader makes of a schema has no static type
+// biome-ignore lint/suspicious/noExplicitAny: proto-loader's output has no static type
 export type Loose = any;
 
 /** The part of proto-loader's balsa.v1 that the tests use. */
@@ -379,7 +379,7 @@ export function clusterClient(address: Address): ClusterClient {
   return newClient(loadService([path], [PROTO_DIRECTORY], "balsa.v1.Cluster"), address);
 }
 
-/** A unary call as a promise of either its response or its error. */
+/** Wraps a unary call in a promise. */
 export function ask<T = Loose>(call: (answer: Answer<T>) => unknown): Promise<T> {
   return new Promise((resolve, reject) => {
     call((error, response) => (error === null ? resolve(response) : reject(error)));
@@ -395,7 +395,7 @@ export async function refusal(answer: Promise<unknown>): Promise<ServiceError> {
   throw new Error("the call succeeded");
 }
 
-/** Waits until the figure was the same three times in a row. */
+/** Waits until the value has stayed the same for three consecutive polls. */
 export async function settled(figure: () => number): Promise<number> {
   let last = Number.NaN;
   let same = 0;

@@ -1,4 +1,4 @@
-/** Writes that a follower forwards: deadlines, limits, and a leader that disconnects. */
+/** Tests write forwarding, including deadlines, limits and leader disconnects. */
 
 import { createServer, type Server } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
@@ -25,7 +25,7 @@ afterEach(closeEverything);
 
 const BATCH = { statements: [{ sql: "INSERT INTO t VALUES (1)" }] };
 
-/** A leader, a follower that knows it, and a client of the follower. */
+/** Starts a leader, its follower, and a client connected to the follower. */
 async function pair(options: Partial<ServerOptions> = {}) {
   const leader = new FakeNode();
   const follower = new FakeNode();
@@ -46,7 +46,7 @@ async function failed(answer: Promise<unknown>): Promise<Failure> {
 }
 
 describe("a write at a follower", () => {
-  test("a follower forwards a write with its session and the rest of its deadline", async () => {
+  test("a follower forwards a write with its session and remaining deadline", async () => {
     const { leader, follower, client } = await pair();
     const numbers = { session: 3, sequence: 8, acknowledged_through: 7 };
     const response = await execute(client, { ...numbers, timeout_ms: 9_000 });
@@ -77,13 +77,13 @@ describe("a write at a follower", () => {
     expect(leader.executes).toHaveLength(0);
   });
 
-  test("a forwarded write without a deadline gets the default", async () => {
+  test("a forwarded write without a deadline gets the default timeout", async () => {
     const { leader, client } = await pair({ writeTimeoutMs: 7_000 });
     await execute(client, {});
     expect(leader.executes[0]?.timeoutMs).toBe(7_000);
   });
 
-  test("a write of a deposed leader is forwarded with the rest of its deadline", async () => {
+  test("a deposed leader forwards a write with its remaining deadline", async () => {
     const { leader, leading, follower, client } = await pair({ writeTimeoutMs: 7_000 });
     follower.become({ role: "leader", leaderAddress: "" });
     for (const request of [{ timeout_ms: 9_000 }, {}]) {
@@ -98,7 +98,7 @@ describe("a write at a follower", () => {
     expect(leading.connections()).toBe(1);
   });
 
-  test("a follower forwards requests for a session, and writes of a stream", async () => {
+  test("a follower forwards OpenSession requests and streamed writes", async () => {
     const { leader, client } = await pair();
     const opened = await ask((answer) => client.OpenSession({}, answer));
     expect(opened).toEqual({ session: 77, index: 5 });
@@ -139,7 +139,7 @@ describe("a write at a follower", () => {
     expect(leading.connections()).toBe(1);
   });
 
-  test("a forwarded write gets the leader's failure unchanged", async () => {
+  test("the leader's failure of a forwarded write reaches the client unchanged", async () => {
     const { leader, client } = await pair();
     const whole: Failure = {
       ...failure("SQLITE_CONSTRAINT_CHECK", "CHECK constraint failed: x > 0"),
@@ -150,7 +150,7 @@ describe("a write at a follower", () => {
     expect(await failed(execute(client, {}))).toEqual(whole);
   });
 
-  test("a write is forwarded only once, although two followers name each other as leader", async () => {
+  test("a write is forwarded only once, even if two followers consider each other the leader", async () => {
     const { leader: other, follower, following, client } = await pair();
     other.follow(formatAddress(following.address));
     const refused = await failed(execute(client, {}));
@@ -168,8 +168,8 @@ describe("a write at a follower", () => {
   });
 });
 
-describe("a leader that goes away", () => {
-  test("a forwarded write has an unknown outcome if the leader disconnects before its response", async () => {
+describe("losing the leader", () => {
+  test("a forwarded write has an unknown outcome if the leader disconnects before responding", async () => {
     const { leader, leading, client } = await pair();
     leader.onExecute = () => {};
     const numbered = failed(execute(client, { session: 1, sequence: 1 }));
@@ -182,7 +182,7 @@ describe("a leader that goes away", () => {
     }
   });
 
-  test("a forwarded write does not wait for a deposed leader that hangs", async () => {
+  test("a forwarded write does not wait for an unresponsive former leader", async () => {
     const { leader, follower, leading, client } = await pair();
     leader.onExecute = () => {};
     const hung = failed(execute(client, { timeout_ms: 60_000 }));
@@ -207,7 +207,7 @@ describe("a leader that goes away", () => {
     expect(lost).toMatchObject({ code: "UNAVAILABLE", outcome: "not-applied" });
   });
 
-  test("a leader that comes back gets forwarded writes again", async () => {
+  test("forwarding resumes when the leader comes back", async () => {
     const { leader, leading, client } = await pair();
     await execute(client, {});
     await leading.stop(0);
@@ -219,7 +219,7 @@ describe("a leader that goes away", () => {
     );
   });
 
-  test("a forwarded write without a response has an unknown outcome at its deadline", async () => {
+  test("a forwarded write that times out without a response has an unknown outcome", async () => {
     const { leader, client } = await pair();
     leader.onExecute = () => {};
     const late = await failed(execute(client, { timeout_ms: 30 }));
@@ -227,9 +227,9 @@ describe("a leader that goes away", () => {
     await eventually(() => expect(leader.executes[0]?.cancelled).toBe(true));
   });
 
-  test("a forwarded write that was never sent is not applied at its deadline", async () => {
+  test("a forwarded write that times out before it is sent is reported as not applied", async () => {
     const { follower, client } = await pair();
-    // Accepts connections and never answers.
+    // This server accepts connections but never responds.
     const mute: Server = createServer(() => {});
     await new Promise<void>((resolve) => mute.listen(0, "127.0.0.1", resolve));
     closeLater(async () => {
@@ -282,7 +282,7 @@ test("forwarded writes above the limit are refused, and only their stream is thr
   leader.onExecute = (_call, sink) => sink.done(EMPTY_RESULT, 1);
   for (const sink of sinks) sink.done(EMPTY_RESULT, 1);
   await eventually(() => expect(responses).toHaveLength(76));
-  // The first may have been in transit when the pause began.
+  // The first request may already have been in transit when the pause began.
   for (const id of [301, 302]) stream.write(requests(id, 1));
   const other = open();
   for (let id = 1; id <= 20; id += 1) {
@@ -293,14 +293,14 @@ test("forwarded writes above the limit are refused, and only their stream is thr
   expect(responses.find(({ id }) => id === 302)).toBeUndefined();
 });
 
-test("a client that disconnects cancels its forwarded writes", async () => {
+test("a client's forwarded writes are cancelled when it disconnects", async () => {
   const { leader, leading, follower, client } = await pair();
   leader.onExecute = () => {};
   const kept = execute(client, { sequence: 1 });
   await eventually(() => expect(leader.executes).toHaveLength(1));
   const stream = client.Connect();
   stream.on("error", () => {});
-  // Less than half of what may be under way on a stream: beyond, the leader reads on when some are done, and none will be.
+  // Stay below half of the stream's limit. Otherwise the leader would stop reading until writes finish, which they never do.
   const requests = Array.from({ length: 1_500 }, (_, at) => {
     return { id: at + 1, execute: { batch: BATCH, sequence: at + 2 } };
   });

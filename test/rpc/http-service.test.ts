@@ -1,4 +1,4 @@
-/** HTTP/1.1 on the node's port: health checks, limits and errors. */
+/** Tests HTTP/1.1 on the node's port, including health checks, limits and errors. */
 
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -53,7 +53,7 @@ function fetchText(
   });
 }
 
-test("a request without TLS is refused if its Host is not a name of the node", async () => {
+test("a plaintext request is refused if its Host header is not an allowed name", async () => {
   const { address } = await serve(new FakeNode(), { allowedHosts: ["DB-1", ".svc.local"] });
   const statusFor = async (host: string, path = "/metrics", method = "GET") =>
     (await fetchText(address, path, { method, headers: { host } })).status;
@@ -82,7 +82,7 @@ describe("health checks", () => {
     expect((await fetchText(address, "/livez")).status).toBe(503);
   });
 
-  test("only a node that does not serve or has an invalid certificate fails a probe", () => {
+  test("a probe fails only if the node is not serving or its certificate is invalid", () => {
     const node = new FakeNode();
     const health = new HealthChecks(node);
     const failing = (Object.keys(PROBLEMS) as ProblemCode[]).filter((code) => {
@@ -94,7 +94,7 @@ describe("health checks", () => {
     expect(failing).toEqual(["NOT_SERVING", "CERTIFICATE_INVALID"]);
   });
 
-  test("/readyz fails while the node does not serve, without the reason", async () => {
+  test("/readyz fails while the node is not serving and does not reveal the reason", async () => {
     const node = new FakeNode();
     const { address } = await serve(node);
     expect((await fetchText(address, "/readyz")).status).toBe(200);
@@ -107,7 +107,7 @@ describe("health checks", () => {
     expect((await fetchText(address, "/readyz")).status).toBe(503);
   });
 
-  test("/readyz passes from the first time on that the node has caught up, also without a leader", async () => {
+  test("/readyz keeps passing once the node has caught up, even without a leader", async () => {
     const node = new FakeNode();
     node.become({ role: "follower", leader: 2, lagMs: -1 });
     const { address } = await serve(node);
@@ -131,7 +131,7 @@ describe("health checks", () => {
     expect(failed.text).toContain("[-]leader failed: a linearizable read failed: NO_LEADER\n");
   });
 
-  test("concurrent checks for a leader share one read", async () => {
+  test("concurrent leader checks share a single read", async () => {
     const node = new FakeNode();
     const health = new HealthChecks(node);
     const checks = [health.leader(), health.leader()];
@@ -175,7 +175,7 @@ describe("another protocol", () => {
   class EchoHandler implements HttpHandler {
     readonly requests: HttpRequest[] = [];
     isClosed = false;
-    /** Until it resolves, requests are pending. */
+    /** Requests stay pending until this promise resolves. */
     gate: Promise<void> = Promise.resolve();
 
     has(path: string): boolean {
@@ -201,7 +201,7 @@ describe("another protocol", () => {
     return fetchText(address, "/echo", { method: "POST", headers: JSON_TYPE, body, ...options });
   };
 
-  test("requests on one connection are passed to the handler with their caller", async () => {
+  test("requests on a keep-alive connection reach the handler along with their caller", async () => {
     const http = new EchoHandler();
     const { address, connections } = await serve(new FakeNode(), { http });
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -213,13 +213,13 @@ describe("another protocol", () => {
     expect(http.requests[1]).toMatchObject({ path: "/echo", caller: { user: "", role: "admin" } });
   });
 
-  test("a request without a Content-Type is accepted, because libSQL's clients for Go and Rust send none", async () => {
+  test("a request without a Content-Type is accepted, because the Go and Rust libSQL clients omit it", async () => {
     const { address } = await serve(new FakeNode(), { http: new EchoHandler() });
     const headers = { "user-agent": "Go-http-client/1.1" };
     expect(await post(address, "{}", { headers })).toMatchObject({ status: 200, text: "{}" });
   });
 
-  test("health checks are answered, and close no connection of the other protocol", async () => {
+  test("a flood of health checks does not close the protocol handler's connections", async () => {
     const http = new EchoHandler();
     const { address } = await serve(new FakeNode(), { http });
     let open = () => {};
@@ -237,7 +237,7 @@ describe("another protocol", () => {
     expect(answers.map(({ text }) => text)).toEqual(answers.map((_, at) => `${at}`));
   });
 
-  test("the handler gets no request of a web page, and none that is too large", async () => {
+  test("requests that come from web pages, are not UTF-8 or are too large never reach the handler", async () => {
     const http = new EchoHandler();
     const { address } = await serve(new FakeNode(), { http });
     const origin = { ...JSON_TYPE, origin: "http://localhost" };
@@ -253,10 +253,10 @@ describe("another protocol", () => {
         expect((await post(address, "{}", { headers })).status).toBe(403);
       }
     }
-    // An old browser with a body that has no type.
+    // Simulate an old browser that sends a body without a content type.
     const agent = { "user-agent": "Mozilla/5.0 (X11; Linux x86_64)" };
     expect((await post(address, "{}", { headers: agent })).status).toBe(403);
-    // Its other bytes would become U+FFFD, and be stored.
+    // Invalid UTF-8 bytes would otherwise be stored as U+FFFD.
     const latin1 = Buffer.from("ação", "latin1");
     expect(await post(address, latin1)).toMatchObject({ status: 400, text: "INVALID_ARGUMENT" });
     const socket = await dial(address);
@@ -277,7 +277,7 @@ describe("another protocol", () => {
     }
   });
 
-  test("the answer to a request that is refused arrives, although its client still sends the body", async () => {
+  test("a client receives its refusal even while it is still sending the body", async () => {
     const { address } = await serve(new FakeNode(), { http: new EchoHandler() });
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
     closeLater(async () => agent.destroy());
@@ -288,7 +288,7 @@ describe("another protocol", () => {
     expect((await post(address, "{}", { agent })).text).toBe("{}");
   });
 
-  test("clients that do not read their answers are cut off before these use much memory", async () => {
+  test("clients that do not read their responses are disconnected to limit memory use", async () => {
     const { address, connections } = await serve(new FakeNode(), { http: new EchoHandler() });
     const head = "POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
     const body = Buffer.alloc(12 * 1024 * 1024);
@@ -302,7 +302,7 @@ describe("another protocol", () => {
     expect((await post(address, "{}")).text).toBe("{}");
   });
 
-  test("a client is cut off if too many are connected, and health checks are answered", async () => {
+  test("clients beyond the connection limit are disconnected, but health checks still work", async () => {
     const listen = { host: "127.0.0.1", port: 0 };
     const listener = await Listener.bind({ listen, logger: SILENT, clientsMax: 1 });
     const { address } = await serve(new FakeNode(), { listen: listener, http: new EchoHandler() });
@@ -314,7 +314,7 @@ describe("another protocol", () => {
     expect((await fetchText(address, "/livez")).status).toBe(200);
   });
 
-  test("a node that stops answers what is pending first", async () => {
+  test("a stopping node finishes its pending HTTP requests first", async () => {
     const http = new EchoHandler();
     const server = await serve(new FakeNode(), { http });
     let open = () => {};
@@ -333,21 +333,21 @@ describe("another protocol", () => {
 });
 
 describe("other requests", () => {
-  test("/metrics is passed on in the text format of Prometheus", async () => {
+  test("/metrics is served in the Prometheus text format", async () => {
     const { address } = await serve(new FakeNode());
     const { status, headers, text } = await fetchText(address, "/metrics");
     expect({ status, text }).toEqual({ status: 200, text: "# no metrics\n" });
     expect(headers["content-type"]).toMatch(/^text\/plain; version=0\.0\.4/);
   });
 
-  test("a failure to collect metrics ends the connection, and not the node", async () => {
+  test("a failure to collect metrics closes the connection but does not crash the node", async () => {
     const metrics = () => Promise.reject(new Error("no metrics"));
     const { address } = await serve(new FakeNode(), { monitor: { ...MONITOR, metrics } });
     await expect(fetchText(address, "/metrics")).rejects.toThrow();
     expect((await fetchText(address, "/livez")).status).toBe(200);
   });
 
-  test("/ shows the role of the node and the leader", async () => {
+  test("GET / shows the node's role and the current leader", async () => {
     const node = new FakeNode();
     node.become({ id: 1, role: "follower", leader: 2, leaderAddress: "db-2:4001" });
     const { status, text } = await fetchText((await serve(node)).address, "/");
@@ -355,7 +355,7 @@ describe("other requests", () => {
     expect(text).toMatch(/^node +1\nrole +follower\nleader +node 2 at db-2:4001\n[\s\S]*\/readyz/);
   });
 
-  test("an unknown path is 404, and lists the paths that exist", async () => {
+  test("an unknown path returns 404 with a list of the valid paths", async () => {
     const { address } = await serve(new FakeNode());
     const { status, text } = await fetchText(address, "/health");
     expect(status).toBe(404);
@@ -363,7 +363,7 @@ describe("other requests", () => {
       expect(text).toContain(path);
   });
 
-  test("methods other than GET and HEAD are 405, and HEAD has no body", async () => {
+  test("methods other than GET and HEAD return 405, and HEAD returns no body", async () => {
     const { address } = await serve(new FakeNode());
     const posted = await fetchText(address, "/livez", { method: "POST" });
     expect(posted.status).toBe(405);
@@ -373,14 +373,14 @@ describe("other requests", () => {
     expect(head.headers["content-length"]).toBe("14");
   });
 
-  test("a request whose head is too large is refused", async () => {
+  test("a request with oversized headers is refused", async () => {
     const { address } = await serve(new FakeNode());
     const socket = await dial(address);
     socket.write(`GET /livez HTTP/1.1\r\nHost: localhost\r\nX: ${"x".repeat(9_000)}\r\n\r\n`);
     expect((await readAll(socket)).toString()).toMatch(/^HTTP\/1.1 431 /);
   });
 
-  test("the oldest connections are closed when there are too many, so that new ones are answered", async () => {
+  test("the oldest HTTP connections are closed at the limit so that new ones can be served", async () => {
     const { address } = await serve(new FakeNode());
     const slow = await dial(address);
     const closed = readAll(slow);

@@ -1,4 +1,4 @@
-/** One port for gRPC and peers: detecting the protocol, limits, and other connections. */
+/** Tests the port shared by gRPC and peers, including protocol detection, limits and unrecognized connections. */
 
 import type { Socket } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
@@ -24,7 +24,7 @@ async function openListener(silenceMs?: number, clientsMax?: number) {
 }
 
 describe("detecting the protocol", () => {
-  test("an HTTP/2 connection is passed on with its preface unread", async () => {
+  test("an HTTP/2 connection is handed over with its preface unread", async () => {
     const { listener, through } = await openListener();
     const socket = await dial(listener.address);
     socket.write(Buffer.concat([PREFACE, Buffer.from("settings")]));
@@ -34,14 +34,14 @@ describe("detecting the protocol", () => {
     });
   });
 
-  test("a peer's connection is passed on without its magic number", async () => {
+  test("a peer connection is handed over without its magic number", async () => {
     const { listener, through } = await openListener();
     const socket = await dial(listener.address);
     socket.write(Buffer.concat([PEER_MAGIC, Buffer.from("hello")]));
     await eventually(() => expect(through).toEqual([["peer", "hello"]]));
   });
 
-  test("the protocol is detected although the first bytes arrive one by one", async () => {
+  test("the protocol is detected even if the first bytes arrive one at a time", async () => {
     const { listener, through } = await openListener();
     const [http1, http2, peer] = [
       await dial(listener.address),
@@ -80,13 +80,18 @@ describe("other connections", () => {
     ["TLS", Buffer.from([0x16, 3, 1, 2, 0, 1])],
     ["an incomplete HTTP/2 preface", Buffer.from("PRI * HTTP/2.1\r\n")],
     ["an incomplete magic number", Buffer.from("\0balsam")],
-  ])("a connection that begins with %s gets a message that names Balsa", async (_what, bytes) => {
-    const { listener, through } = await openListener();
-    const socket = await dial(listener.address);
-    socket.write(bytes);
-    expect((await readAll(socket)).toString()).toMatch(/This is a Balsa node: it speaks gRPC.*\n$/);
-    expect(through).toEqual([]);
-  });
+  ])(
+    "a connection that begins with %s receives a message identifying Balsa",
+    async (_what, bytes) => {
+      const { listener, through } = await openListener();
+      const socket = await dial(listener.address);
+      socket.write(bytes);
+      expect((await readAll(socket)).toString()).toMatch(
+        /This is a Balsa node: it speaks gRPC.*\n$/,
+      );
+      expect(through).toEqual([]);
+    },
+  );
 
   test("a silent connection is closed", async () => {
     const { listener } = await openListener(20);
@@ -94,7 +99,7 @@ describe("other connections", () => {
     expect(await readAll(socket)).toHaveLength(0);
   });
 
-  test("a connection that stops within its first bytes is closed", async () => {
+  test("a connection that stalls partway through its first bytes is closed", async () => {
     const { listener, through } = await openListener(20);
     const socket = await dial(listener.address);
     socket.write("PRI * HT");
@@ -102,7 +107,7 @@ describe("other connections", () => {
     expect(through).toEqual([]);
   });
 
-  test("a connection that closes or resets at once has no effect", async () => {
+  test("connections that close or reset immediately do not disturb the listener", async () => {
     const { listener, through } = await openListener();
     for (let times = 0; times < 20; times++) {
       const socket = await dial(listener.address);
@@ -115,7 +120,7 @@ describe("other connections", () => {
   });
 });
 
-describe("the limit of connections", () => {
+describe("the connection limit", () => {
   const client = async (listener: Listener): Promise<Socket> => {
     const socket = await dial(listener.address);
     socket.write(PREFACE);
@@ -124,7 +129,7 @@ describe("the limit of connections", () => {
   const clientsOf = (through: [string, string][]) =>
     through.filter(([door]) => door === "http2").length;
 
-  test("clients above the limit are refused until one has left; peers are always accepted", async () => {
+  test("clients beyond the limit are refused until one disconnects, but peers are always accepted", async () => {
     const { listener, through } = await openListener(10_000, 2);
     const [first] = [await client(listener), await client(listener)];
     await eventually(() => expect(clientsOf(through)).toBe(2));
@@ -139,7 +144,7 @@ describe("the limit of connections", () => {
     await eventually(() => expect(clientsOf(through)).toBe(3));
   });
 
-  test("above the limit the oldest silent connection is closed, so that peers can connect", async () => {
+  test("the oldest silent connection is closed at the limit so that peers can connect", async () => {
     const { listener, through } = await openListener(10_000, 1);
     const oldest = await dial(listener.address);
     const closed = readAll(oldest);
@@ -151,7 +156,7 @@ describe("the limit of connections", () => {
     expect(listener.connections).toBeLessThan(70);
   });
 
-  test("a process may open more files than it has clients, however few it may open", () => {
+  test("the client limit leaves file descriptors in reserve, even with a low ulimit", () => {
     expect([64, 512, 1024, 20_000].map(connectionsMax)).toEqual([32, 256, 768, 19_744]);
     expect(connectionsMax()).toBeGreaterThan(0);
   });
@@ -169,7 +174,7 @@ describe("binding", () => {
     throw new Error("it could be bound");
   }
 
-  test("a port in use is UNAVAILABLE, and says which", async () => {
+  test("binding a port that is in use fails with UNAVAILABLE and names the address", async () => {
     const { address } = await bindListener();
     const error = await failure(address.host, address.port);
     expect(error.code).toBe("UNAVAILABLE");
@@ -177,13 +182,13 @@ describe("binding", () => {
     expect(error.message).toMatch(/in use by another process: stop it, or listen on another port/);
   });
 
-  test("an address of another machine is INVALID_ARGUMENT", async () => {
+  test("binding another machine's address fails with INVALID_ARGUMENT", async () => {
     const error = await failure("192.0.2.1", 4001);
     expect(error.code).toBe("INVALID_ARGUMENT");
     expect(error.facts["system"]).toBe("EADDRNOTAVAIL");
   });
 
-  test("a closed listener leaves its port free, and its connections ended", async () => {
+  test("closing a listener releases its port and closes its connections", async () => {
     const { listener } = await openListener();
     const socket = await dial(listener.address);
     const ended = readAll(socket);

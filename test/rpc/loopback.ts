@@ -1,4 +1,4 @@
-/** Peer transports on loopback ports that record their events. */
+/** Test helpers that run peer transports on loopback ports and record their events. */
 
 import { connect, type Socket } from "node:net";
 import { vi } from "vitest";
@@ -37,7 +37,7 @@ export type PeerEvent =
 /** Records the events of a transport. */
 export class EventRecorder implements TransportEvents {
   readonly seen: PeerEvent[] = [];
-  /** Directories that yield to another process of their id. */
+  /** The incarnations that are outranked by any other process with the same id. */
   readonly weak = new Set<string>();
 
   hello(peer: PeerHello): void {
@@ -111,7 +111,7 @@ export function eventually<T>(check: () => T | Promise<T>, intervalMs = 10): Pro
 
 const open: (() => Promise<void>)[] = [];
 
-/** For afterEach. */
+/** Runs the cleanups registered with `closeLater`. Call it from afterEach. */
 export async function closeEverything(): Promise<void> {
   for (const close of open.splice(0).reverse()) await close();
 }
@@ -159,7 +159,7 @@ export function stopTransport(transport: PeerTransport): Promise<void> {
   return new Promise((resolve) => transport.stop(resolve));
 }
 
-/** Nodes 1..count that all know each other and are connected both ways. */
+/** Starts nodes 1 to `count` and waits until they are all connected to each other. */
 export async function startPeers(
   count: number,
   timing: Partial<PeerTiming> = {},
@@ -192,7 +192,7 @@ export async function dial(address: Address): Promise<Socket> {
   return socket;
 }
 
-/** All that comes until the other end closes. */
+/** Reads from the socket until the other end closes it. */
 export function readAll(socket: Socket): Promise<Buffer> {
   const chunks: Buffer[] = [];
   socket.on("data", (chunk) => chunks.push(chunk));

@@ -1,4 +1,4 @@
-/** The certificates of a node: which it accepts, how it reloads them, and when it warns. */
+/** Tests how a node validates and reloads its certificates, and when it warns about them. */
 
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
@@ -49,7 +49,7 @@ describe("the certificate of a node", () => {
     expect(() => open(1, "client-app")).toThrow(/not a node certificate.*balsa cert --nodes/);
   });
 
-  test("a node does not start with a certificate that its CA did not sign, and keeps its own if one replaces it", async () => {
+  test("a node rejects a certificate that its CA did not sign, both at startup and on reload", async () => {
     await write(dir);
     const tls = open();
     const first = tls.credentials.context;
@@ -63,14 +63,14 @@ describe("the certificate of a node", () => {
     expect(lines).toEqual([expect.stringMatching(/^warn: cannot load the changed certificates/)]);
   });
 
-  test("a file that is missing, or is no certificate, is named in the error", async () => {
+  test("the error for a missing or invalid certificate names the file", async () => {
     await write(dir);
     expect(() => open(1, "node-7")).toThrow(/cannot read the TLS file .*node-7\.pem/);
     copyFileSync(join(dir, "node-1.key"), join(dir, "node-1.pem"));
     expect(() => open()).toThrow(/node-1\.pem is not a certificate/);
   });
 
-  test("changed files are loaded once they fit together", async () => {
+  test("changed certificate files are loaded only once they match each other", async () => {
     await write(dir);
     const tls = open();
     const first = tls.credentials.context;
@@ -120,9 +120,9 @@ describe("the certificate of a node", () => {
     expect(codes(tls)).toEqual(["CERTIFICATE_INVALID", "CERTIFICATE_WRONG_HOST"]);
   });
 
-  test("a certificate is reported each day from 14 days before it expires, until it is renewed", async () => {
+  test("a node warns daily from 14 days before its certificate expires until it is renewed", async () => {
     const start = Date.now();
-    /** Moves the wall clock, and lets the node look at its files twice. */
+    /** Sets the wall clock and lets the node recheck its certificate files. */
     const atDay = (day: number) => {
       vi.setSystemTime(start + day * DAY_MS);
       vi.advanceTimersByTime(10_000);
@@ -143,7 +143,7 @@ describe("the certificate of a node", () => {
   });
 });
 
-test("a flood of broken handshakes is logged once", async () => {
+test("a flood of failed TLS handshakes is logged only once", async () => {
   await write(dir);
   const tls = open();
   const server = createServer((socket) => tls.accept(socket, () => {}));
@@ -205,7 +205,7 @@ test("a connection to another node is closed when the CA of that node's certific
   server.close();
 });
 
-test("a handshake that began before the removal of its CA does not lead to a connection", async () => {
+test("a handshake is aborted if its CA is removed while it is in progress", async () => {
   const next = join(dir, "next");
   await write(dir);
   await write(next);

@@ -5,7 +5,7 @@ import { closeEverything } from "./loopback.ts";
 
 afterEach(closeEverything);
 
-test("a refusal is reported once, whether it ends a call or one request of a stream", async () => {
+test("an overload refusal is counted once, whether it ends a call or a single request on a stream", async () => {
   const node = new FakeNode();
   node.onExecute = (_call, sink) => sink.failed(overloaded("rememberedBytes", 1));
   const limits: unknown[] = [];

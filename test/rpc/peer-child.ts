@@ -1,4 +1,4 @@
-/** A node's transport in a process that a test can kill. Prints its port. */
+/** Runs a peer transport in a child process that a test can kill, and prints its port. */
 
 import { Listener } from "../../src/rpc/listener.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";

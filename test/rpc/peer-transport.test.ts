@@ -1,4 +1,4 @@
-/** Peer transports on loopback: delivery, disconnects, refused peers and dropped messages. */
+/** Tests peer transports over loopback, including delivery, disconnects, refused peers and dropped messages. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -58,7 +58,7 @@ describe("peers", () => {
       const others = nodes.filter((other) => other !== node);
       for (const { id } of others) {
         expect(node.recorder.received()).toContainEqual(readIndex(id, node.id, 10 * id + node.id));
-        // One from the connection that this node opened, one from the other's.
+        // Each peer sends one hello on the outgoing connection and one on the incoming connection.
         const hellos = node.recorder.of("hello").filter(({ peer }) => peer.id === id);
         expect(hellos.map(({ peer }) => peer)).toEqual([helloOf(id), helloOf(id)]);
       }
@@ -67,7 +67,7 @@ describe("peers", () => {
     }
   });
 
-  test("messages arrive in order and whole, whatever their size", async () => {
+  test("messages of any size arrive intact and in order", async () => {
     const [one, two] = pair(await startPeers(2));
     const sizes = [0, 1, 100_000, 3_000_000, 5, 900_000, 70_000, 7_500_000];
     const payloads = sizes.map((size, at) => Buffer.alloc(size, at + 1));
@@ -82,7 +82,7 @@ describe("peers", () => {
     });
   });
 
-  test("messages of the formation are delivered as well as Raft's", async () => {
+  test("cluster formation messages are delivered between peers", async () => {
     const [one, two] = pair(await startPeers(2));
     const admission = { incarnation: "cd", votesFrom: 7 };
     const request = { clusterId: "ab", phase: "forming", members: [1, 2, 300], admission } as const;
@@ -95,13 +95,13 @@ describe("peers", () => {
     });
   });
 
-  test("messages that name another sender or receiver are not delivered", async () => {
+  test("messages with the wrong sender or recipient are not delivered", async () => {
     const [one, two] = pair(await startPeers(2));
     one.transport.send(2, [readIndex(9, 2, 1), readIndex(1, 9, 2), readIndex(1, 2, 3)], 0);
     await eventually(() => expect(two.recorder.received()).toEqual([readIndex(1, 2, 3)]));
   });
 
-  test("messages sent while a connection is opened arrive when it is established", async () => {
+  test("messages sent while connecting are delivered once the connection is established", async () => {
     const listeners = [await bindListener(), await bindListener()] as const;
     const peers = new Map(listeners.map(({ address }, at) => [at + 1, formatAddress(address)]));
     const two = startPeerNode({ id: 2, listener: listeners[1], peers });
@@ -114,7 +114,7 @@ describe("peers", () => {
     { directory: "the same", incarnation: helloOf(2).incarnation, arriving: [5, 6] },
     { directory: "another", incarnation: "f".repeat(32), arriving: [6] },
   ])(
-    "of the messages sent during and after a reconnect, $arriving reach $directory directory",
+    "a peer that reconnects with $directory directory receives the messages $arriving",
     async ({ incarnation, arriving }) => {
       const listeners = [await bindListener(), await bindListener()] as const;
       const peers = new Map(listeners.map(({ address }, at) => [at + 1, formatAddress(address)]));
@@ -122,7 +122,7 @@ describe("peers", () => {
       const one = startPeerNode({ id: 1, listener: listeners[0], peers, timing });
       const dialed: Socket[] = [];
       listeners[1].open({ http2: (socket) => socket.destroy(), peer: (s) => dialed.push(s) });
-      /** Answers the next connection of node 1 as a new process of node 2. */
+      /** Accepts node 1's next connection as a new process of node 2. */
       const answer = async (hello: PeerHello, whileDialing: () => void) => {
         await eventually(() => expect(dialed).toHaveLength(1));
         whileDialing();
@@ -145,8 +145,8 @@ describe("peers", () => {
   );
 });
 
-describe("the log of a transport", () => {
-  test("an unreachable peer is logged once, and only after the time that a start takes", async () => {
+describe("transport logging", () => {
+  test("an unreachable peer is logged once, and only after the startup grace period", async () => {
     const lines = { debug: 0, info: 0 };
     const countIn = (level: "debug" | "info") => (_: object, message: string) => {
       if (message === "cannot reach the peer") lines[level] += 1;
@@ -168,8 +168,8 @@ describe("the log of a transport", () => {
   });
 });
 
-describe("a connection that a peer gives up before it uses it", () => {
-  test("the log of the node does not call the peer crashed", async () => {
+describe("unused connections", () => {
+  test("a peer that abandons an unused connection is not logged as crashed", async () => {
     const info: unknown[] = [];
     const debug: string[] = [];
     const logger = {
@@ -183,14 +183,14 @@ describe("a connection that a peer gives up before it uses it", () => {
     const { socket, kinds } = await claim(node, "one", false);
     await eventually(() => expect(kinds()).toEqual(["hello"]));
     socket.destroy();
-    await eventually(() => expect(debug).toContain("the peer has given up a connection"));
+    await eventually(() => expect(debug).toContain("the peer abandoned a connection"));
     expect(info).not.toContainEqual(expect.objectContaining({ how: "crashed" }));
     expect(node.recorder.of("disconnected")).toMatchObject([{ peer: 7 }]);
   });
 });
 
 describe("the end of a connection", () => {
-  test("a peer's goodbye and its crash are reported differently", async () => {
+  test("a peer that says goodbye is not reported as crashed", async () => {
     const [one, two] = pair(await startPeers(2));
     await stopTransport(two.transport);
     await two.listener.close();
@@ -212,7 +212,7 @@ describe("the end of a connection", () => {
     expect(one.recorder.received()).toHaveLength(1);
   });
 
-  test("a stopped transport reports nothing more and refuses connections", async () => {
+  test("a stopped transport emits no more events and refuses connections", async () => {
     const [one, two] = pair(await startPeers(2));
     await stopTransport(one.transport);
     const before = one.recorder.seen.length;
@@ -223,12 +223,12 @@ describe("the end of a connection", () => {
     expect(one.recorder.seen).toHaveLength(before);
   });
 
-  test("a killed peer is reported as crashed at once, then as refusing connections", async () => {
+  test("a killed peer is immediately reported as crashed, and then as refusing connections", async () => {
     const listener = await bindListener();
     const child = spawnPeer(2, formatAddress(listener.address));
     const port = Number(String((await once(child.stdout ?? child, "data"))[0]));
     const peers = new Map([[2, `127.0.0.1:${port}`]]);
-    // Faster than any ping: the kernel closes the connections of a dead process.
+    // No ping is needed to detect this, because the kernel closes the connections of a dead process.
     const one = startPeerNode({ id: 1, listener, peers, timing: { pingMs: 60_000 } });
     await eventually(() => expect(one.recorder.of("hello")).toHaveLength(2));
     child.kill("SIGKILL");
@@ -240,7 +240,7 @@ describe("the end of a connection", () => {
     }, 5);
   });
 
-  test("a restarted peer is connected again with a new hello", async () => {
+  test("a restarted peer reconnects and sends a new hello", async () => {
     const [one, two] = pair(await startPeers(2));
     const { port } = two.listener.address;
     await stopTransport(two.transport);
@@ -257,7 +257,7 @@ describe("the end of a connection", () => {
     await eventually(() => expect(again.recorder.received()).toEqual([readIndex(1, 2, 8)]));
   });
 
-  test("a peer that hangs counts as disconnected after unanswered pings", async () => {
+  test("a hung peer is considered disconnected after it misses several pings", async () => {
     const listener = await bindListener();
     const mute = await bindListener();
     mute.open({
@@ -283,7 +283,7 @@ describe("the end of a connection", () => {
     });
   });
 
-  test("an idle connection stays open by its pings", async () => {
+  test("an idle connection stays open as long as its pings are answered", async () => {
     const listener = await bindListener();
     const other = await bindListener();
     let answered = 0;
@@ -337,7 +337,7 @@ describe("the end of a connection", () => {
 });
 
 describe("the wrong peer", () => {
-  test("an address where another node answers is not used", async () => {
+  test("a peer is unreachable if a different node answers at its address", async () => {
     const [one, two] = pair(await startPeers(2));
     const peers = new Map([[3, formatAddress(two.listener.address)]]);
     const lost = startPeerNode({ id: 4, listener: await bindListener(), peers });
@@ -350,7 +350,7 @@ describe("the wrong peer", () => {
     expect(one.recorder.of("disconnected")).toEqual([]);
   });
 
-  test("an address where something else answers is unreachable", async () => {
+  test("a peer is unreachable if something other than a node answers at its address", async () => {
     const listener = await bindListener();
     const other = await bindListener();
     other.open({ http2() {}, peer: (socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n") });
@@ -361,7 +361,7 @@ describe("the wrong peer", () => {
     });
   });
 
-  test("the hello of an unknown node is passed to the node", async () => {
+  test("a hello from an unknown node is passed on to the local node", async () => {
     const [one] = pair(await startPeers(2));
     const socket = await dial(one.listener.address);
     const hello = { ...helloOf(7), clusterId: "d".repeat(32) };
@@ -381,42 +381,48 @@ describe("the wrong peer", () => {
 
   test.each([
     ["another version", { version: PEER_VERSION + 1, to: 1, id: 7 }],
-    ["another receiver", { version: PEER_VERSION, to: 2, id: 7 }],
-    ["our own id", { version: PEER_VERSION, to: 1, id: 1 }],
-    ["another machine", { version: PEER_VERSION, to: 1, id: 7, host: "arm64 musl" }],
-  ])("a hello with %s is answered with ours and refused", async (_what, wrong) => {
-    const [one] = pair(await startPeers(2));
-    const hellos = one.recorder.of("hello").length;
-    const socket = await dial(one.listener.address);
-    socket.write(PEER_MAGIC);
-    socket.write(encodePeerFrame("hello", { ...helloOf(7), ...ownPlatform(), ...wrong }));
-    const answer = await readAll(socket);
-    const to = wrong.id;
-    expect(decodePeerFrame(answer.subarray(FRAME_HEADER_BYTES))).toMatchObject({
-      kind: "hello",
-      hello: { ...helloOf(1), ...ownPlatform(), version: PEER_VERSION, to },
-    });
-    expect(one.recorder.of("hello")).toHaveLength(hellos);
-  });
+    ["the wrong recipient", { version: PEER_VERSION, to: 2, id: 7 }],
+    ["the node's own id", { version: PEER_VERSION, to: 1, id: 1 }],
+    ["another platform", { version: PEER_VERSION, to: 1, id: 7, host: "arm64 musl" }],
+  ])(
+    "a hello with %s is refused after the node replies with its own hello",
+    async (_what, wrong) => {
+      const [one] = pair(await startPeers(2));
+      const hellos = one.recorder.of("hello").length;
+      const socket = await dial(one.listener.address);
+      socket.write(PEER_MAGIC);
+      socket.write(encodePeerFrame("hello", { ...helloOf(7), ...ownPlatform(), ...wrong }));
+      const answer = await readAll(socket);
+      const to = wrong.id;
+      expect(decodePeerFrame(answer.subarray(FRAME_HEADER_BYTES))).toMatchObject({
+        kind: "hello",
+        hello: { ...helloOf(1), ...ownPlatform(), version: PEER_VERSION, to },
+      });
+      expect(one.recorder.of("hello")).toHaveLength(hellos);
+    },
+  );
 
   test.each([
-    ["no hello first", encodePeerFrame("goodbye", {})],
-    ["a frame of 4 GB", Buffer.from([255, 255, 255, 255, 0])],
-    ["bytes that are no frame", Buffer.from([0, 0, 0, 3, 255, 255, 255])],
+    ["a frame other than a hello", encodePeerFrame("goodbye", {})],
+    ["a 4 GB frame", Buffer.from([255, 255, 255, 255, 0])],
+    ["a malformed frame", Buffer.from([0, 0, 0, 3, 255, 255, 255])],
     ["a large frame before the hello", Buffer.from([0, 16, 0, 0])],
-  ])("%s closes the connection and no other", async (_what, bytes) => {
-    const [one, two] = pair(await startPeers(2));
-    const socket = await dial(one.listener.address);
-    socket.write(PEER_MAGIC);
-    socket.write(bytes);
-    expect(await readAll(socket)).toHaveLength(0);
-    two.transport.send(1, [readIndex(2, 1, 1)], 0);
-    await eventually(() => expect(one.recorder.received()).toHaveLength(1));
-    expect(one.recorder.of("disconnected")).toEqual([]);
-  });
+  ])(
+    "a peer that starts with %s is disconnected without affecting other connections",
+    async (_what, bytes) => {
+      const [one, two] = pair(await startPeers(2));
+      const socket = await dial(one.listener.address);
+      socket.write(PEER_MAGIC);
+      socket.write(bytes);
+      expect(await readAll(socket)).toHaveLength(0);
+      two.transport.send(1, [readIndex(2, 1, 1)], 0);
+      await eventually(() => expect(one.recorder.received()).toHaveLength(1));
+      expect(one.recorder.of("disconnected")).toEqual([]);
+    },
+  );
 });
 
-/** A connection with the hello of node 7, which answers pings or not. */
+/** Opens a connection that claims to be node 7. `answers` controls whether it replies to pings. */
 async function claim(node: PeerNode, run: string, answers: boolean, given: Partial<Hello> = {}) {
   const socket = await dial(node.listener.address);
   const hello = { ...helloOf(7), ...ownPlatform(), version: PEER_VERSION, to: 1, run, ...given };
@@ -441,7 +447,7 @@ describe("two processes with one id", () => {
   const lost = (node: PeerNode) =>
     node.recorder.of("disconnected").filter(({ peer }) => peer === 7);
 
-  test("a second process with the same id is refused while the first one answers", async () => {
+  test("a second process with the same id is refused while the first one is responsive", async () => {
     const [one] = pair(await startPeers(2));
     const first = await claim(one, "first", true);
     await eventually(() => expect(first.kinds()).toContain("hello"));
@@ -452,7 +458,7 @@ describe("two processes with one id", () => {
     expect(second.frames).toEqual([{ kind: "taken", taken: { address: holder, incarnation } }]);
     expect(hellos(one)).toHaveLength(1);
     expect(lost(one)).toEqual([]);
-    // A copy of the first one's hello is refused as well.
+    // A copy of the first process's hello is also refused.
     const copy = await claim(one, "first", true);
     await copy.closed;
     expect(copy.kinds()).toEqual(["taken"]);
@@ -461,7 +467,7 @@ describe("two processes with one id", () => {
     await eventually(() => expect(first.kinds()).toEqual(["hello", "ping", "ping", "ping"]));
   });
 
-  test("a second process with the same id is accepted when the first one has ended or does not answer", async () => {
+  test("a second process with the same id is accepted once the first one exits or stops responding", async () => {
     const [one] = pair(await startPeers(2, { pingMs: 50 }));
     const first = await claim(one, "first", false);
     await eventually(() => expect(first.kinds()).toContain("hello"));
@@ -475,7 +481,7 @@ describe("two processes with one id", () => {
     expect(hellos(one)).toHaveLength(3);
   });
 
-  test("a second process with the same id replaces a first one of lower rank", async () => {
+  test("a process replaces a lower-ranked process that has the same id", async () => {
     const [one] = pair(await startPeers(2));
     const first = await claim(one, "first", true, { incarnation: "weak" });
     await eventually(() => expect(first.kinds()).toContain("hello"));
@@ -487,7 +493,7 @@ describe("two processes with one id", () => {
     expect(last).toEqual(["disconnected", "hello"]);
   });
 
-  test("a process whose id is taken is refused when it connects, and reports that", async () => {
+  test("a process whose id is already in use is refused and reports the conflict", async () => {
     const [one, two] = pair(await startPeers(2));
     const peers = new Map([[1, formatAddress(one.listener.address)]]);
     const second = startPeerNode({ id: 2, listener: await bindListener(), peers });
@@ -514,7 +520,7 @@ test("a peer that reconnects is accepted when its old connection has ended or is
   expect(last).toEqual(["disconnected", "hello"]);
 });
 
-test("a peer with several addresses is reached at the one where it is", async () => {
+test("a peer with several addresses is reached at whichever one it listens on", async () => {
   const [listener, other, free] = [
     await bindListener(),
     await bindListener(),
@@ -530,7 +536,7 @@ test("a peer with several addresses is reached at the one where it is", async ()
 });
 
 describe("the queue to a peer", () => {
-  test("messages above the limit of a peer's queue are dropped and counted", async () => {
+  test("messages that overflow a peer's queue are dropped and counted", async () => {
     const listener = await bindListener();
     const slow = await bindListener();
     const answer = encodePeerFrame("hello", {
@@ -582,7 +588,7 @@ describe("the queue to a peer", () => {
     await eventually(() => expect(one.transport.counts().get(2)?.droppedDown).toBe(2));
   });
 
-  test("an invalid address of a peer is refused when the transport is created", () => {
+  test("an invalid peer address is rejected when the transport is created", () => {
     const peers = new Map([[2, "nowhere"]]);
     expect(() => new PeerTransport({ id: 1, peers, logger: SILENT })).toThrow(/not HOST:PORT/);
   });

@@ -1,4 +1,4 @@
-/** Only nodes of the same architecture and C library connect. The dialing side: peer-transport.test.ts. */
+/** Tests that nodes only connect if their platforms match. See also peer-transport.test.ts. */
 
 import { afterEach, expect, test } from "vitest";
 import type { Extension } from "../../src/model/extension.ts";
@@ -10,20 +10,20 @@ import { bindListener, closeEverything, eventually, helloOf, startPeerNode } fro
 
 afterEach(closeEverything);
 
-test("the platform of this process is known", () => {
+test("ownPlatform detects the architecture, C library and SQLite binding", () => {
   expect(ownPlatform().host).toMatch(/^\S+ (glibc|musl|darwin|win32)$/);
   expect(ownPlatform().engine).toMatch(/^better-sqlite3 \d+\.\d+\.\d+/);
 });
 
-test("another architecture is a conflict, an unknown one is not", () => {
+test("a different architecture is a platform conflict, but an unknown one is not", () => {
   const mine = { host: "x64 glibc", engine: "e 1", extensions: [] };
   expect(platformConflict(mine, mine)).toBeNull();
   expect(platformConflict(mine, { host: "", engine: "", extensions: [] })).toBeNull();
   const conflict = platformConflict(mine, { host: "arm64 musl", engine: "e 1", extensions: [] });
-  expect(conflict).toMatch(/arm64 musl.*x64 glibc.*run all nodes on one/);
+  expect(conflict).toMatch(/arm64 musl.*x64 glibc.*run all nodes on the same/);
 });
 
-test("different SQLite extensions are a conflict, with the differences", () => {
+test("mismatched SQLite extensions cause a conflict that lists the differences", () => {
   const extension = (name: string, facts: Partial<Extension> = {}): Extension => {
     return { name, path: "", sha256: "aa", entry: null, deterministic: false, ...facts };
   };
@@ -34,28 +34,28 @@ test("different SQLite extensions are a conflict, with the differences", () => {
   ).toBeNull();
   const conflict = (...other: readonly Extension[]) => platformConflict(mine, on(...other));
   expect(conflict()).toMatch(
-    /a name is loaded here and not there, b is loaded here and not.*same files/,
+    /a name is loaded here but not there, b is loaded here but not.*same extension files/,
   );
-  expect(platformConflict(ownPlatform(), mine)).toMatch(/a name is loaded there and not here/);
+  expect(platformConflict(ownPlatform(), mine)).toMatch(/a name is loaded there but not here/);
   expect(conflict(extension("a name"), extension("b", { sha256: "bb" }))).toMatch(
-    /: b is another file there, by its SHA-256 \(here aa, there bb\);/,
+    /: b has a different SHA-256 \(here aa, there bb\);/,
   );
   expect(conflict(extension("a name", { deterministic: true }), extension("b"))).toMatch(
-    /: a name is declared otherwise there \(here undeclared, there deterministic\);/,
+    /: a name is declared differently \(here undeclared, there deterministic\);/,
   );
   expect(conflict(extension("a name"), extension("b", { entry: "f" }))).toMatch(
-    /: b begins with another function there \(here -, there f\);/,
+    /: b has a different entry point \(here -, there f\);/,
   );
   const long = platformConflict(mine, { ...mine, extensions: ["x".repeat(9_000), ""] });
   expect(long?.length).toBeLessThan(1_000);
 });
 
-test("another version of SQLite is no conflict", () => {
+test("a different SQLite version is not a platform conflict", () => {
   const mine = { host: "x64 glibc", engine: "e 1", extensions: [] };
   expect(platformConflict(mine, { ...mine, engine: "e 2" })).toBeNull();
 });
 
-test("a peer of another architecture is not connected", async () => {
+test("a node does not connect to a peer with a different architecture or extensions", async () => {
   const listener = await bindListener();
   const other = await bindListener();
   const hello = { ...helloOf(2), ...ownPlatform(), version: PEER_VERSION, to: 1 };
@@ -65,7 +65,7 @@ test("a peer of another architecture is not connected", async () => {
     peer: (socket) => {
       answers += 1;
       socket.on("error", () => undefined);
-      // The first two hellos do not match, the third one does.
+      // The first two hellos are incompatible, and the third one matches.
       const extensions = answers === 1 ? ["x aa - undeclared"] : [];
       const host = answers === 2 ? "arm64 musl" : hello.host;
       socket.write(encodePeerFrame("hello", { ...hello, extensions, host }));

@@ -1,4 +1,4 @@
-/** The pause of a stream after refused requests. */
+/** Tests how long a stream is paused after its requests are refused. */
 
 import { expect, test } from "vitest";
 import { RefusalPace } from "../../src/rpc/sql/refusal-pace.ts";
@@ -8,7 +8,7 @@ const paceOf = () => {
   return new RefusalPace({ ...DEFAULT_STREAM_BOUNDS, refusalsPerSecond: 1_000, restMs: 100 });
 };
 
-test("the pause of a stream follows from the refusals of all streams", () => {
+test("a stream's pause depends on the refusals across all streams", () => {
   const pace = paceOf();
   expect(pace.rest(10, 5_000)).toBe(10);
   expect(pace.rest(20, 5_000)).toBe(30);
@@ -21,7 +21,7 @@ test("time without refusals does not shorten later pauses", () => {
   expect(pace.rest(10, 60_000)).toBe(10);
 });
 
-test("the pause of a stream has a limit", () => {
+test("a stream's pause never exceeds the configured maximum", () => {
   const pace = paceOf();
   expect(pace.rest(1_000_000, 5_000)).toBe(100);
   expect(pace.rest(50, 5_060)).toBe(90);

@@ -1,4 +1,4 @@
-/** Calls that one node relays to another. */
+/** Tests calls that one node relays to another. */
 
 import { once } from "node:events";
 import {
@@ -59,7 +59,7 @@ function transfer(node: number, cluster = "") {
   return new NodeCalls(null).call(route, CLUSTER_METHODS.transferLeadership, request, 50_000);
 }
 
-test("a relayed transaction is rolled back when the client leaves", async () => {
+test("a relayed transaction is rolled back when the client disconnects", async () => {
   const { call } = stream("leader", { begin: {} });
   const [greeting] = await once(call, "metadata");
   expect(greeting.get(NODE_KEY)).toEqual(["2,1"]);
@@ -69,7 +69,7 @@ test("a relayed transaction is rolled back when the client leaves", async () => 
   expect(follower.transactions).toEqual([]);
 });
 
-test.each([0, 1])("a relayed stream ends when node number %i stops", async (at) => {
+test.each([0, 1])("a relayed stream ends when the server at index %i stops", async (at) => {
   const { call, failed } = stream("1", { begin: {} });
   call.resume();
   await eventually(() => expect(leader.transactions).toHaveLength(1));
@@ -78,7 +78,7 @@ test.each([0, 1])("a relayed stream ends when node number %i stops", async (at) 
   await eventually(() => expect(leader.transactions).toMatchObject([{ cancelled: true }]));
 });
 
-test("a client that does not read stops a relayed read", async () => {
+test("a relayed read is paused when the client stops reading", async () => {
   Object.assign(leader, { chunks: 10_000, chunkBytes: 64 * 1024 });
   const { call } = stream("1", { query: { statement: { sql: "SELECT 1" } } });
   await once(call, "data");
@@ -87,20 +87,20 @@ test("a client that does not read stops a relayed read", async () => {
   expect(await settled(() => leader.queries[0]?.produced ?? 0)).toBeLessThan(500);
 });
 
-test("a relayed call gets the response or the failure of the other node", async () => {
+test("a relayed call returns the target node's response or failure", async () => {
   follower.onTransfer = () => expect.unreachable();
   expect(await transfer(1)).toEqual({ leader: 2 });
   leader.onTransfer = (_call, sink) => sink.failed(failure("REFUSED", "not now"));
   await expect(transfer(1)).rejects.toMatchObject({ code: "REFUSED", message: "not now" });
 });
 
-test("a call that cannot be relayed is not applied, and says why", async () => {
+test("a call that cannot be relayed fails as not applied and reports the reason", async () => {
   const refusal = (message: string) => ({ message, outcome: "not-applied" });
-  await expect(transfer(9)).rejects.toMatchObject(refusal("node 2 knows no node 9"));
+  await expect(transfer(9)).rejects.toMatchObject(refusal("node 2 has no address for node 9"));
   expect(await stream("1,2,1").failed).toMatchObject({ code: "INVALID_ARGUMENT" });
   leader.become({ id: 3 });
   await expect(transfer(1)).rejects.toMatchObject(
-    refusal("node 3 answers at the address of node 1"),
+    refusal("node 3 is running at the address of node 1"),
   );
   const members = follower.current.members.map((member) => ({ ...member, connected: false }));
   follower.become({ members, leader: 0 });
@@ -110,7 +110,7 @@ test("a call that cannot be relayed is not applied, and says why", async () => {
   await expect(transfer(1)).rejects.toThrow("node 2 was removed");
 });
 
-test("a call for another cluster is refused by the first node and by the second", async () => {
+test("a call for another cluster is refused by both the relaying node and the target node", async () => {
   const other = "d".repeat(32);
   leader.onTransfer = () => expect.unreachable();
   const refusal = { code: "WRONG_CLUSTER", outcome: "not-applied" };
@@ -119,7 +119,7 @@ test("a call for another cluster is refused by the first node and by the second"
   await expect(transfer(1, other)).rejects.toThrow(/node 1 at .* belongs to cluster c+, not to d+/);
 });
 
-/** A client of a load balancer that asks `choose` for the node of each connection. */
+/** Returns an admin client behind a load balancer that calls `choose` to pick the node for each connection. */
 async function adminBehind(choose: () => FakeNode): Promise<ClusterAdmin> {
   const balancer = createServer((socket) => {
     pipeline(socket, connect(parseAddress(choose().current.address)), socket, () => {});
@@ -141,7 +141,7 @@ async function outsider(state: Partial<FakeNode["current"]>): Promise<FakeNode> 
   return node;
 }
 
-test("a load balancer that has led to two clusters is reported, and gets no change", async () => {
+test("a client whose load balancer routes to two clusters reports the problem and makes no changes", async () => {
   const foreign = await outsider({ clusterId: "d".repeat(32) });
   const next = [foreign];
   const admin = await adminBehind(() => next.shift() ?? leader);
@@ -152,7 +152,7 @@ test("a load balancer that has led to two clusters is reported, and gets no chan
   expect([...leader.settings, ...foreign.settings]).toEqual([]);
 });
 
-test("a change does not reach another cluster that the search for the leader has missed", async () => {
+test("a change is not applied to another cluster that went unnoticed during leader discovery", async () => {
   const foreign = await outsider({ clusterId: "d".repeat(32) });
   leader.become({ members: leader.current.members.slice(0, 1) });
   let chosen = leader;
@@ -169,7 +169,7 @@ test("a change does not reach another cluster that the search for the leader has
 test.each([
   ["blank", { clusterId: "", role: "blank" }],
   ["removed", { unavailableReason: "removed", role: "follower" }],
-] as const)("status passes over a %s node behind a load balancer", async (_name, state) => {
+] as const)("status ignores a %s node behind a load balancer", async (_name, state) => {
   const next = [await outsider({ id: 4, leader: 0, ...state })];
   const admin = await adminBehind(() => next.shift() ?? follower);
   const { nodes } = await admin.status();
@@ -205,7 +205,7 @@ test.each([
   [2, 0],
   [3, 0.99],
 ])(
-  "a probe of %i copies succeeds although a load balancer passes one to a removed node",
+  "a probe sent %i times succeeds even if the load balancer routes one copy to a removed node",
   async (copies, random) => {
     const removed = await outsider({ id: 4, leader: 0, role: "follower" });
     removed.isRemoved = true;

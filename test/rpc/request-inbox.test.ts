@@ -1,4 +1,4 @@
-/** Requests of a stream are started in order and in slices, so that a flood leaves time for other work. */
+/** Tests that a stream's requests start in order and in time slices, so that a flood leaves time for other work. */
 
 import { expect, test } from "vitest";
 import { RequestInbox, TurnBudget } from "../../src/rpc/sql/request-inbox.ts";
@@ -32,7 +32,7 @@ function inboxOf(budget: { hasTime(): boolean }, room = { most: Number.POSITIVE_
 
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-test("a few requests are started at once", () => {
+test("a small number of requests start immediately", () => {
   const { inbox, begun, emptied } = inboxOf(new TurnBudget());
   inbox.add(frameOf(1, 3));
   expect(begun).toEqual([1, 2, 3]);
@@ -40,7 +40,7 @@ test("a few requests are started at once", () => {
   expect(inbox.isEmpty).toBe(true);
 });
 
-test("without time left each turn starts some requests, in order", async () => {
+test("requests still start in order, a few per turn, when the time budget is exhausted", async () => {
   const { inbox, begun, emptied } = inboxOf({ hasTime: () => false });
   inbox.add(frameOf(1, 100));
   inbox.add(frameOf(101, 50));
@@ -55,7 +55,7 @@ test("without time left each turn starts some requests, in order", async () => {
   expect(begun).toEqual(Array.from({ length: 150 }, (_, at) => at + 1));
 });
 
-test("an inbox whose owner cannot start requests waits until `goOn`", async () => {
+test("an inbox whose owner cannot start requests waits until `resume` is called", async () => {
   const room = { most: 50 };
   const { inbox, begun, emptied } = inboxOf(new TurnBudget(), room);
   inbox.add(frameOf(1, 100));
@@ -67,12 +67,12 @@ test("an inbox whose owner cannot start requests waits until `goOn`", async () =
   for (let turns = 0; turns < 5; turns += 1) await turn();
   expect([begun.length, inbox.isEmpty, emptied()]).toEqual([first, false, 0]);
   room.most = Number.POSITIVE_INFINITY;
-  inbox.goOn();
-  inbox.goOn();
+  inbox.resume();
+  inbox.resume();
   for (let turns = 0; turns < 20 && emptied() === 0; turns += 1) await turn();
   expect(begun).toEqual(Array.from({ length: 120 }, (_, at) => at + 1));
   expect(emptied()).toBe(1);
-  inbox.goOn();
+  inbox.resume();
   await turn();
   expect(emptied()).toBe(1);
 });
@@ -80,7 +80,7 @@ test("an inbox whose owner cannot start requests waits until `goOn`", async () =
 test("a turn's time budget is shared by all streams", async () => {
   const budget = new TurnBudget();
   while (budget.hasTime()) {
-    // The whole of this turn's time.
+    // Use up this turn's entire budget.
   }
   expect(budget.hasTime()).toBe(false);
   await turn();
@@ -97,7 +97,7 @@ test("a malformed request is reported, and no later request is started", async (
   expect(begun).toEqual(Array.from({ length: 40 }, (_, at) => at + 1));
 });
 
-test("an inbox starts no request after `clear`", async () => {
+test("an inbox does not start any requests after it is cleared", async () => {
   const { inbox, begun } = inboxOf({ hasTime: () => false });
   inbox.add(frameOf(1, 100));
   const before = begun.length;

@@ -1,4 +1,4 @@
-/** Calls that the client resets in the packet that begins them: the node must not answer, which would end its process. */
+/** Tests calls that are reset in the same packet that opens them. Responding to such a call would crash the node. */
 
 import { type AddressInfo, connect, createServer } from "node:net";
 import { afterEach, expect, test } from "vitest";
@@ -47,16 +47,16 @@ async function reset(port: number, type: string): Promise<void> {
 }
 
 test.each(["application/grpc", "text/plain"])(
-  "a call of type %s with an unknown method may be reset at once",
+  "the server survives an immediate reset of a %s call to an unknown method",
   async (type) => {
     const { address } = await serve(new FakeNode());
     await reset(address.port, type);
   },
 );
 
-test("a call on a refused connection may be reset at once", async () => {
+test("the server survives an immediate reset of a call on a refused connection", async () => {
   const server = createServer((socket) => {
-    // As the listener does, which has to see the first bytes.
+    // Peek at the first bytes, as the listener does.
     socket.once("data", (bytes) => {
       socket.pause();
       socket.unshift(bytes);

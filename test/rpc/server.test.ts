@@ -1,4 +1,4 @@
-/** The whole server: health, reflection, one port for peers and gRPC, and unavailable ports. */
+/** Tests the complete server, including health, reflection, the shared port and binding errors. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -53,7 +53,7 @@ function healthClient(server: RunningServer): HealthClient {
 
 describe("health", () => {
   test.each(["", "balsa.v1.Sql", "balsa.v1.Cluster"])(
-    "service %j is SERVING only with a leader and without a reason to be unavailable",
+    "service %j is SERVING only while the node has a leader and is available",
     async (service) => {
       const node = new FakeNode();
       const client = healthClient(await serve(node));
@@ -80,7 +80,7 @@ describe("health", () => {
     },
   );
 
-  test("the health of an unknown service is NOT_FOUND", async () => {
+  test("a health check for an unknown service fails with NOT_FOUND", async () => {
     const client = healthClient(await serve(new FakeNode()));
     await expect(ask((answer) => client.Check({ service: "x" }, answer))).rejects.toThrow(
       /NOT_FOUND/,
@@ -94,48 +94,51 @@ describe("reflection", () => {
     "../build/proto/grpc/reflection",
   );
 
-  test.each(["v1", "v1alpha"])("%s lists the services and describes them", async (version) => {
-    const server = await serve(new FakeNode());
-    const name = `grpc.reflection.${version}.ServerReflection`;
-    const path = join(root, version, "reflection.proto");
-    const client = newClient<Loose>(loadService([path], [root], name), server.address);
-    const stream: ClientDuplexStream<object, Loose> = client.ServerReflectionInfo();
-    const answers: Loose[] = [];
-    stream.on("data", (answer) => answers.push(answer));
-    stream.on("error", () => {});
-    stream.write({ list_services: "*" });
-    stream.write({ file_containing_symbol: "balsa.v1.Sql" });
-    stream.write({ file_containing_symbol: "balsa.v1.Cluster.Status" });
-    await eventually(() => expect(answers).toHaveLength(3));
-    const services = answers[0].list_services_response.service.map((one: Loose) => one.name);
-    for (const service of ["balsa.v1.Sql", "balsa.v1.Cluster", "grpc.health.v1.Health"]) {
-      expect(services).toContain(service);
-    }
-    for (const answer of answers.slice(1)) {
-      const [file] = answer.file_descriptor_response.file_descriptor_proto;
-      const text = Buffer.from(file).toString("latin1");
-      expect(text).toContain("balsa.v1");
-      expect(text).toMatch(/StatusResponse/);
-      expect(text).toMatch(/ExecuteRequest/);
-      // grpcurl takes the names of fields from here, and refuses a map whose type has another name.
-      expect(text).toContain("timeout_ms");
-      const { messageType = [] } = descriptor.FileDescriptorProto.decode(
-        file,
-      ) as descriptor.IFileDescriptorProto;
-      const maps = messageType.flatMap(({ field = [], nestedType = [] }) =>
-        nestedType
-          .filter(({ options }) => options?.mapEntry)
-          .map(({ name }) => `${field.find(({ typeName }) => typeName === name)?.name}: ${name}`),
-      );
-      expect(maps).toContain("named: NamedEntry");
-      expect(maps.filter((map) => !/^(?!undefined)\w+: \w+Entry$/.test(map))).toEqual([]);
-    }
-    stream.end();
-  });
+  test.each(["v1", "v1alpha"])(
+    "reflection %s lists and describes the services",
+    async (version) => {
+      const server = await serve(new FakeNode());
+      const name = `grpc.reflection.${version}.ServerReflection`;
+      const path = join(root, version, "reflection.proto");
+      const client = newClient<Loose>(loadService([path], [root], name), server.address);
+      const stream: ClientDuplexStream<object, Loose> = client.ServerReflectionInfo();
+      const answers: Loose[] = [];
+      stream.on("data", (answer) => answers.push(answer));
+      stream.on("error", () => {});
+      stream.write({ list_services: "*" });
+      stream.write({ file_containing_symbol: "balsa.v1.Sql" });
+      stream.write({ file_containing_symbol: "balsa.v1.Cluster.Status" });
+      await eventually(() => expect(answers).toHaveLength(3));
+      const services = answers[0].list_services_response.service.map((one: Loose) => one.name);
+      for (const service of ["balsa.v1.Sql", "balsa.v1.Cluster", "grpc.health.v1.Health"]) {
+        expect(services).toContain(service);
+      }
+      for (const answer of answers.slice(1)) {
+        const [file] = answer.file_descriptor_response.file_descriptor_proto;
+        const text = Buffer.from(file).toString("latin1");
+        expect(text).toContain("balsa.v1");
+        expect(text).toMatch(/StatusResponse/);
+        expect(text).toMatch(/ExecuteRequest/);
+        // grpcurl gets field names from here, and rejects a map whose entry type is named incorrectly.
+        expect(text).toContain("timeout_ms");
+        const { messageType = [] } = descriptor.FileDescriptorProto.decode(
+          file,
+        ) as descriptor.IFileDescriptorProto;
+        const maps = messageType.flatMap(({ field = [], nestedType = [] }) =>
+          nestedType
+            .filter(({ options }) => options?.mapEntry)
+            .map(({ name }) => `${field.find(({ typeName }) => typeName === name)?.name}: ${name}`),
+        );
+        expect(maps).toContain("named: NamedEntry");
+        expect(maps.filter((map) => !/^(?!undefined)\w+: \w+Entry$/.test(map))).toEqual([]);
+      }
+      stream.end();
+    },
+  );
 });
 
 describe("one port", () => {
-  test("one port serves peers and gRPC", async () => {
+  test("a single port serves both peers and gRPC", async () => {
     const listeners = [await bindListener(), await bindListener()] as const;
     const peers = new Map(listeners.map(({ address }, at) => [at + 1, formatAddress(address)]));
     const recorders = [new EventRecorder(), new EventRecorder()] as const;
@@ -154,7 +157,7 @@ describe("one port", () => {
     await eventually(() => expect(recorders[1].received()).toEqual([readIndex(1, 2, 3)]));
   });
 
-  test("a server that binds its port itself accepts TLS connections only", async () => {
+  test("a server with certificates that binds its own port accepts only TLS connections", async () => {
     const dir = mkdtempSync(join(tmpdir(), "balsa-tls-"));
     closeLater(async () => rmSync(dir, { recursive: true }));
     await writeCertificates({ dir, nodes: new Map([[1, []]]), clients: [], days: 1 });
@@ -170,7 +173,7 @@ describe("one port", () => {
     expect((await statusWith({}))?.error?.message).toMatch(/accepts only TLS connections/);
   });
 
-  test("a port in use is an UNAVAILABLE error", async () => {
+  test("starting a server on a port that is in use fails with UNAVAILABLE", async () => {
     const { address } = await serve(new FakeNode());
     const again = startServer({
       listen: address,
@@ -186,7 +189,7 @@ describe("one port", () => {
     });
   });
 
-  test("a server without peers closes their connections and serves on", async () => {
+  test("a server without a peer transport closes peer connections and keeps serving clients", async () => {
     const server = await serve(new FakeNode());
     const peers = new Map([[2, formatAddress(server.address)]]);
     const transport = new PeerTransport({ id: 1, peers, logger: SILENT });

@@ -1,4 +1,4 @@
-/** Snapshot transfers over real sockets, with files in memory. */
+/** Tests snapshot transfers over real sockets, using in-memory files. */
 
 import { createHash } from "node:crypto";
 import { createServer, type Server, type Socket } from "node:net";
@@ -23,7 +23,7 @@ import { silent } from "../node/fakes.ts";
 
 const PAGE = SNAPSHOT_PAGE_BYTES;
 
-/** Three and a half chunks that are all different. */
+/** Returns three and a half chunks of distinct data. */
 function content(): Buffer {
   const bytes = Buffer.alloc(3.5 * SNAPSHOT_CHUNK_BYTES);
   for (let at = 0; at < bytes.length; at += 4) bytes.writeUInt32LE((at * 2_654_435_761) >>> 0, at);
@@ -39,7 +39,7 @@ function manifestOf(bytes: Buffer): SnapshotManifest {
   return { id: "a", index: 70, term: 3, configuration: null, bytes: bytes.length, chunks, digest };
 }
 
-/** Files of one node in memory: the offered snapshot, and the received part of another. */
+/** A node's in-memory files: the snapshot that it offers, and the part of a snapshot that it has received. */
 class MemoryFiles implements SnapshotFiles {
   gives: Buffer | null = null;
   holds: Buffer = Buffer.alloc(0);
@@ -117,7 +117,7 @@ interface End {
   readonly files: MemoryFiles;
   readonly transfer: SnapshotTransfer;
   readonly sockets: Socket[];
-  /** Bytes received from this end's clients and sent to them. */
+  /** Returns the number of bytes that this end has sent to its clients. */
   sent(): number;
 }
 
@@ -134,7 +134,7 @@ function statusOf(id: number, changes: Partial<LocalStatus>): LocalStatus {
   return { ...base, ...changes } as LocalStatus;
 }
 
-/** Node 2, listening as behind the one port; gives its address. */
+/** Starts node 2 behind a minimal version of the shared listener and returns it with its address. */
 async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2) {
   const files = new MemoryFiles();
   files.gives = content();
@@ -193,7 +193,7 @@ describe("a transfer", () => {
     for (const page of [0, 300, 301, 895]) files.holds[page * PAGE + 7] = 0xee;
     expect(await fetch()).toBe("ready 70/3");
     expect(files.holds.equals(content())).toBe(true);
-    // Four pages, and the hashes of three chunks.
+    // Only four pages and the hashes of three chunks should have been sent.
     expect(source.sent()).toBeLessThan(5 * PAGE + 3 * 2_048 + 1_000);
   });
 
@@ -209,13 +209,13 @@ describe("a transfer", () => {
     expect(shorter.files.holds.equals(content())).toBe(true);
   });
 
-  it("an interrupted transfer resumes with the stored data", async () => {
+  it("an interrupted transfer resumes from the data it has already stored", async () => {
     const source = await listening();
     const { files, fetch } = receiver(source.address);
     files.onWrite = (writes) => {
       if (writes === 2) for (const socket of source.sockets) socket.destroy();
     };
-    expect(await fetch()).toMatch(/closed|cut|ECONNRESET/);
+    expect(await fetch()).toMatch(/closed|lost|ECONNRESET/);
     await expect.poll(() => source.files.released).toBe(1);
     const servedBefore = source.files.served;
     files.onWrite = () => {};
@@ -224,7 +224,7 @@ describe("a transfer", () => {
     expect(source.files.served - servedBefore).toBeLessThanOrEqual(2.5 * SNAPSHOT_CHUNK_BYTES);
   });
 
-  it("a chunk with a wrong checksum is requested again, and fails the transfer the second time", async () => {
+  it("a transfer fails if a chunk does not match its checksum", async () => {
     const source = await listening();
     const { files, fetch } = receiver(source.address);
     const bytes = content();
@@ -241,8 +241,8 @@ describe("a transfer", () => {
   });
 
   it.each([
-    ["of another cluster", { clusterId: "other" }, /cluster other/],
-    ["that does not serve", { unavailableReason: "its data differs" }, /does not serve/],
+    ["in another cluster", { clusterId: "other" }, /cluster other/],
+    ["that is not serving", { unavailableReason: "its data differs" }, /is not serving/],
     ["that is blank", { role: "blank" as const }, /it is blank/],
     ["with another id", { id: 3 }, /it is node 3/],
   ])("a transfer is refused by a node %s", async (_what, changes, reason) => {
@@ -250,30 +250,32 @@ describe("a transfer", () => {
     expect(await receiver(source.address).fetch()).toMatch(reason);
   });
 
-  it("a transfer waits for a source that lags behind, and fails after a timeout", async () => {
+  it("a transfer times out if the source does not catch up to the required index", async () => {
     const status = { appliedIndex: 40 };
     const source = await listening(status);
-    expect(await receiver(source.address).fetch(60)).toMatch(/has applied 40, not yet 60/);
+    expect(await receiver(source.address).fetch(60)).toMatch(
+      /applied index 40, but 60 is required/,
+    );
   });
 
-  it("a transfer is refused above the limit of concurrent ones", async () => {
+  it("a transfer is refused when the source is at its concurrency limit", async () => {
     const source = await listening({}, 1);
     const nodes = [receiver(source.address), receiver(source.address)];
     const answers = await Promise.all(nodes.map(({ fetch }) => fetch()));
     expect(answers.sort()).toEqual([
       "ready 70/3",
-      "refused: it sends as many snapshots as it may already",
+      "refused: it is already sending the maximum number of snapshots",
     ]);
   });
 
-  it("a transfer fails at once if the source does not listen", async () => {
+  it("a transfer fails immediately if the source is not listening", async () => {
     expect(await receiver("127.0.0.1:1").fetch()).toMatch(/ECONNREFUSED/);
-    expect(await receiver(null).fetch()).toMatch(/not known/);
+    expect(await receiver(null).fetch()).toMatch(/is unknown/);
   });
 });
 
 describe("frames", () => {
-  it("frames of every kind come back as they were sent", () => {
+  it("every kind of snapshot frame survives a round trip", () => {
     const request = { version: 1, clusterId: "c", from: 1, to: 2, atLeast: 7, begun: "x" };
     const manifest = manifestOf(content());
     const frames = [

@@ -1,4 +1,4 @@
-/** Limits of connections without credentials. */
+/** Tests the limits on unauthenticated connections. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { remoteOf, Strangers } from "../../src/rpc/access/strangers.ts";
@@ -27,7 +27,7 @@ test("a connection without credentials is closed after 64 KiB or ten seconds", (
   expect(closed()).toEqual([1, 1, 0]);
 });
 
-test("only connections without credentials make room for others, the oldest first", () => {
+test("only unauthenticated connections are evicted to make room, oldest first", () => {
   const [known, old, young] = [connect(1), connect(2), connect(3)];
   strangers.authenticated(remoteOf(known));
   expect(strangers.closeOldest()).toBe(true);
@@ -35,7 +35,7 @@ test("only connections without credentials make room for others, the oldest firs
   expect([strangers.closeOldest(), strangers.closeOldest()]).toEqual([true, false]);
 });
 
-test("of more than 512 connections without credentials, the oldest is closed", () => {
+test("the oldest unauthenticated connection is closed when there are more than 512", () => {
   const sockets = Array.from({ length: 513 }, (_, port) => connect(port));
   expect(sockets.filter(({ destroy }) => destroy.mock.calls.length > 0)).toEqual([sockets[0]]);
 });

@@ -1,4 +1,4 @@
-/** Interactive transactions on a stream, as clients in other languages send them. */
+/** Tests interactive transactions on a stream, as a client in another language would send them. */
 
 import type { ClientDuplexStream } from "@grpc/grpc-js";
 import { afterEach, expect, test } from "vitest";
@@ -33,7 +33,7 @@ async function open() {
   return { node, call, send, of };
 }
 
-test("a transaction's begin and steps reach the node, and are answered by their ids", async () => {
+test("a transaction's begin and steps reach the node, and each response carries its request's id", async () => {
   const { node, send, of } = await open();
   send({ id: 1, begin: BEGIN });
   await eventually(() => expect(of(1)[0]?.begin).toEqual({ node: 1, index: 10 }));
@@ -79,7 +79,7 @@ test("a transaction is rolled back by a Cancel, after which its steps fail", asy
   expect(node.transactions[0]).toMatchObject({ cancelled: true, steps: [] });
 });
 
-test("a transaction that the node ends is reported once, under its id", async () => {
+test("a transaction aborted by the node is reported once under its id", async () => {
   const { node, send, of } = await open();
   send({ id: 1, begin: {} });
   await eventually(() => expect(of(1)).toHaveLength(1));
@@ -90,13 +90,13 @@ test("a transaction that the node ends is reported once, under its id", async ()
   await eventually(() => expect(of(1)).toHaveLength(3));
 });
 
-test.each(["breaks off", "ends its side"])(
-  "a client that %s has rolled back what it had open",
+test.each(["cancels", "half-closes"])(
+  "open transactions are rolled back when the client %s its stream",
   async (how) => {
     const { node, call, send, of } = await open();
     send({ id: 1, begin: {} }, { id: 2, begin: {} });
     await eventually(() => expect(of(2)).toHaveLength(1));
-    if (how === "breaks off") call.cancel();
+    if (how === "cancels") call.cancel();
     else call.end();
     await eventually(() => {
       expect(node.transactions.map(({ cancelled }) => cancelled)).toEqual([true, true]);

@@ -1,4 +1,4 @@
-/** The unary methods, with clients generated from the .proto files. */
+/** Tests the unary methods with clients generated from the .proto files. */
 
 import { setImmediate as turn } from "node:timers/promises";
 import { status as Code, Metadata } from "@grpc/grpc-js";
@@ -30,7 +30,7 @@ async function one() {
 }
 
 describe("Execute", () => {
-  test("a unary write passes its batch on without decoding it, and returns the result", async () => {
+  test("a unary write passes its batch to the node undecoded and returns the result", async () => {
     const { node, client } = await one();
     const request = {
       batch: INSERT,
@@ -48,7 +48,7 @@ describe("Execute", () => {
     expect(decode("Batch", batchOf(seen))).toEqual(INSERT);
   });
 
-  test("a unary call's deadline is the earlier of the request's and gRPC's", async () => {
+  test("a unary call uses the earlier of the request's timeout and the gRPC deadline", async () => {
     const { node, client } = await one();
     const within = (deadlineMs: number, timeout: object) => {
       const options = { deadline: Date.now() + deadlineMs };
@@ -67,7 +67,7 @@ describe("Execute", () => {
     }
   });
 
-  test("a unary write is cancelled when its caller disconnects before the answer", async () => {
+  test("a unary write is cancelled if its caller disconnects before the response", async () => {
     const { node, client } = await one();
     await ask((answer) => client.Execute({ batch: INSERT }, answer));
     node.onExecute = () => {};
@@ -89,15 +89,18 @@ describe("Execute", () => {
     [failure("UNAVAILABLE", "lost", "unknown"), "ABORTED"],
     [failure("DEADLINE_EXCEEDED", "late", "unknown"), "DEADLINE_EXCEEDED"],
     [failure("SESSION_EXPIRED"), "FAILED_PRECONDITION"],
-  ] as const)("a failure %o has status %s and travels whole", async (failed, status) => {
-    const { node, client } = await one();
-    const whole = { ...failed, statementIndex: 3, facts: { why: "łódź" } };
-    node.onExecute = (_call, sink) => sink.failed(whole);
-    const error = await refusal(ask((answer) => client.Execute({ batch: INSERT }, answer)));
-    expect(Code[error.code]).toBe(status);
-    expect(error.details).toBe(`${failed.code}: ${failed.message}`);
-    expect(fromGrpc(error, "unknown")).toEqual(whole);
-  });
+  ] as const)(
+    "the failure %o maps to status %s and reaches the client intact",
+    async (failed, status) => {
+      const { node, client } = await one();
+      const whole = { ...failed, statementIndex: 3, facts: { why: "łódź" } };
+      node.onExecute = (_call, sink) => sink.failed(whole);
+      const error = await refusal(ask((answer) => client.Execute({ batch: INSERT }, answer)));
+      expect(Code[error.code]).toBe(status);
+      expect(error.details).toBe(`${failed.code}: ${failed.message}`);
+      expect(fromGrpc(error, "unknown")).toEqual(whole);
+    },
+  );
 
   test("an error message that is too long for a header is shortened", async () => {
     const { node, client } = await one();
@@ -123,7 +126,7 @@ describe("Execute", () => {
     expect(node.executes).toEqual([]);
   });
 
-  test("a request of 100 MB is refused, and the node continues", async () => {
+  test("a 100 MB request is refused and the node keeps serving", async () => {
     const { node, client, server } = await one();
     const blob = Buffer.alloc(100 * 1024 * 1024);
     const batch = { statements: [{ sql: "INSERT INTO t VALUES (?)", args: [{ blob }] }] };
@@ -163,7 +166,7 @@ describe("OpenSession", () => {
 describe("Query", () => {
   const SELECT = { statement: { sql: "SELECT 1" } };
 
-  test("a unary query streams its chunks in order, with the node that served them", async () => {
+  test("a unary query streams its chunks in order and reports which node served them", async () => {
     const { node, client } = await one();
     node.chunks = 20;
     const responses: Loose[] = [];
@@ -183,23 +186,23 @@ describe("Query", () => {
     expect(node.queries[0]).toMatchObject({ maxStalenessMs: 5, cancelled: false });
   });
 
-  test("a client that does not read pauses its query, and cancels it by disconnecting", async () => {
+  test("a query is paused when its client stops reading and cancelled when the client disconnects", async () => {
     const { node, client } = await one();
     node.chunks = 100_000;
     node.chunkBytes = 50_000;
     const stream = client.Query(SELECT);
     stream.on("error", () => {});
-    // One read first: until then grpc-js itself takes whatever comes.
+    // Read one message first, because until then grpc-js buffers everything that arrives.
     stream.once("data", () => stream.pause());
     await eventually(() => expect(node.queries[0]?.produced).toBeGreaterThan(4));
     const before = await settled(() => node.queries[0]?.produced ?? 0);
-    // Two windows of HTTP/2, what sockets hold, and four chunks: far below the requested 5 GB.
+    // Only two HTTP/2 windows, the socket buffers and four chunks are in flight, far less than the 5 GB requested.
     expect(before).toBeLessThan(500);
     stream.cancel();
     await eventually(() => expect(node.queries[0]?.cancelled).toBe(true));
   });
 
-  test("a failure after some rows ends the stream of a query", async () => {
+  test("a query's stream ends with the error if the query fails after returning some rows", async () => {
     const { node, client } = await one();
     node.chunks = 100;
     const stream = client.Query(SELECT);

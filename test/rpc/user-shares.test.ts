@@ -1,4 +1,4 @@
-/** What one user of a node with TLS can hold, over a real port with a fake node. */
+/** Tests the per-user resource limits of a node with TLS, using a fake node on a real port. */
 
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -67,7 +67,7 @@ function begin(session: ClientHttp2Session, method: string, more = {}): ClientHt
   return session.request({ ...headers, "content-type": "application/grpc" }).on("error", () => {});
 }
 
-/** A message with gRPC's prefix, which may announce more bytes than follow. */
+/** Adds the gRPC length prefix to a message. The prefix may announce more bytes than actually follow. */
 function framed(message: Buffer, announced = message.length): Buffer {
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(announced, 1);
@@ -92,29 +92,32 @@ const write = (bytes: number) => ({ batch: { statements: [{ sql: "x".repeat(byte
 
 test.each([
   { calls: "unfinished requests", method: "Sql/Execute", count: 12, bytes: 512 * KIB },
-  { calls: "unfinished messages of streams", method: "Sql/Connect", count: 12, bytes: 512 * KIB },
+  { calls: "unfinished stream messages", method: "Sql/Connect", count: 12, bytes: 512 * KIB },
   { calls: "idle streams", method: "Sql/Connect", count: 300, bytes: 0 },
-])("a user with too many $calls loses some, and others are served", async (given) => {
-  const ana = connectAs("ana");
-  const calls = Array.from({ length: given.count }, () => begin(ana, given.method));
-  const ends = calls.map(statusOf);
-  for (const call of calls) call.write(framed(Buffer.alloc(given.bytes), 8192 * KIB));
-  expect([OVERLOADED, "reset"]).toContain(await Promise.race(ends));
-  expect(await askStatus(connectAs("eva"))).toBe(OK);
-  expect(await askStatus(connectAs("admin"))).toBe(OK);
+])(
+  "a user with too many $calls has some calls aborted, while other users are served",
+  async (given) => {
+    const ana = connectAs("ana");
+    const calls = Array.from({ length: given.count }, () => begin(ana, given.method));
+    const ends = calls.map(statusOf);
+    for (const call of calls) call.write(framed(Buffer.alloc(given.bytes), 8192 * KIB));
+    expect([OVERLOADED, "reset"]).toContain(await Promise.race(ends));
+    expect(await askStatus(connectAs("eva"))).toBe(OK);
+    expect(await askStatus(connectAs("admin"))).toBe(OK);
 
-  ana.destroy();
-  const large = framed(encode("ExecuteRequest", write(LIMIT_BYTES - 256 * KIB)));
-  await eventually(async () => {
-    // A refused attempt's bytes count until its connection has ended, and would get the next attempt refused.
-    const again = connectAs("ana");
-    const status = await statusOf(begin(again, "Sql/Execute").end(large));
-    again.destroy();
-    expect(status).toBe(OK);
-  });
-});
+    ana.destroy();
+    const large = framed(encode("ExecuteRequest", write(LIMIT_BYTES - 256 * KIB)));
+    await eventually(async () => {
+      // A refused attempt's bytes count until its connection closes, which would cause the next attempt to be refused too.
+      const again = connectAs("ana");
+      const status = await statusOf(begin(again, "Sql/Execute").end(large));
+      again.destroy();
+      expect(status).toBe(OK);
+    });
+  },
+);
 
-test("a user that does not read its answers loses the calls", async () => {
+test("a user's calls are aborted if the responses are not read", async () => {
   node.onExecute = (_call, sink) => sink.done(Buffer.alloc(1024 * KIB), 1);
   const ana = connectAs("ana");
   const request = framed(encode("ExecuteRequest", write(1)));
@@ -122,7 +125,7 @@ test("a user that does not read its answers loses the calls", async () => {
   await eventually(() => expect(calls.some(({ closed }) => closed)).toBe(true));
 });
 
-test("a user that does not read the rows of its queries loses the calls", async () => {
+test("a user's queries are aborted if the rows are not read", async () => {
   node.chunks = 4;
   node.chunkBytes = 700 * KIB;
   const ana = connectAs("ana");
@@ -141,43 +144,46 @@ test("a connection without credentials can have only a few open calls", async ()
 
 test.each([
   ["without credentials", () => ({ ca: credentials("node-1").ca })],
-  ["of a user", () => credentials("client-ana")],
-])("a connection %s that pipelines many HTTP requests is closed at once", async (_, tls) => {
-  const socket = connectTls({ ...address, ...tls() }).on("error", () => {});
-  await new Promise((resolve) => socket.once("secureConnect", resolve));
-  let answers = "";
-  socket.on("data", (data) => {
-    answers += data;
-  });
-  socket.write("GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n".repeat(40));
-  await new Promise((resolve) => socket.once("close", resolve));
-  expect(answers).toBe("");
-});
+  ["with credentials", () => credentials("client-ana")],
+])(
+  "a connection %s that pipelines too many HTTP requests is closed immediately",
+  async (_, tls) => {
+    const socket = connectTls({ ...address, ...tls() }).on("error", () => {});
+    await new Promise((resolve) => socket.once("secureConnect", resolve));
+    let answers = "";
+    socket.on("data", (data) => {
+      answers += data;
+    });
+    socket.write("GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n".repeat(40));
+    await new Promise((resolve) => socket.once("close", resolve));
+    expect(answers).toBe("");
+  },
+);
 
-test("the connection of a removed user is closed, and that of another user stays", async () => {
+test("a removed user's connection is closed, while other users stay connected", async () => {
   const [ana, eva] = [connectAs("ana"), connectAs("eva")];
   expect([await askStatus(ana), await askStatus(eva)]).toEqual([OK, OK]);
   node.knownUsers = { roles: { eva: "write" }, tokens: {} };
   node.become({});
-  // More than a connection without credentials may send.
+  // Send more than an unauthenticated connection is allowed to.
   for (const session of [ana, eva])
     begin(session, "Sql/Execute").write(framed(Buffer.alloc(128 * KIB)));
   await eventually(() => expect(ana.destroyed).toBe(true));
   expect(await askStatus(eva)).toBe(OK);
 });
 
-test("the connection of an administrator that is demoted is closed", async () => {
+test("an administrator's connection is closed when the administrator is demoted", async () => {
   node.knownUsers = { roles: { ana: "admin" }, tokens: {} };
   const ana = connectAs("ana");
   expect(await askStatus(ana)).toBe(OK);
   node.knownUsers = { roles: { ana: "read" }, tokens: {} };
   node.become({});
-  // Calls that show no credentials, and exceed what a stranger may open.
+  // Open more calls without credentials than a stranger is allowed to.
   for (let count = 0; count < 200; count += 1) begin(ana, "/grpc.health.v1.Health/Watch");
   await eventually(() => expect(ana.destroyed).toBe(true));
 });
 
-test("a stream may send many times the limit, one message after the other", async () => {
+test("a stream can send many times the memory limit if it sends one message at a time", async () => {
   const stream = begin(connectAs("ana"), "Sql/Connect");
   const ended = statusOf(stream);
   for (let id = 1; id <= 12; id += 1) {
@@ -188,7 +194,7 @@ test("a stream may send many times the limit, one message after the other", asyn
   expect(await ended).toBe(OK);
 });
 
-test("a small request does not keep the large frame that it came in", async () => {
+test("a small request does not retain the large frame that it arrived in", async () => {
   const requests = [
     { id: 1, query: { statement: { sql: "SELECT 1" } } },
     { id: 2, execute: write(1) },
@@ -207,7 +213,7 @@ test("a compressed request is refused", async () => {
   expect(await statusOf(call.end(framed(Buffer.alloc(0))))).toBe("12");
 });
 
-test("only the certificate of a member gets a snapshot", async () => {
+test("a snapshot can only be fetched with the certificate of a cluster member", async () => {
   for (const name of ["node-2", "node-1"]) {
     const socket = connectTls({ ...address, ...credentials(name) }).on("error", () => {});
     socket.resume().write(SNAPSHOT_MAGIC);
@@ -216,7 +222,7 @@ test("only the certificate of a member gets a snapshot", async () => {
   }
 });
 
-test("the gRPC connection of a removed node stays open for its answers, but gets no new call", async () => {
+test("a removed node's gRPC connection stays open for responses, but new calls on it are refused", async () => {
   const session = connect(`https://127.0.0.1:${address.port}`, credentials("node-2"));
   closeLater(async () => session.destroy());
   const ask = async () => {

@@ -1,4 +1,4 @@
-/** The proxy between processes: forwarding, cuts, delays and resets. */
+/** Tests the proxy between processes, including forwarding, partitions, delays and resets. */
 
 import { once } from "node:events";
 import { createServer, type Server, Socket } from "node:net";
@@ -7,7 +7,7 @@ import { LinkProxy } from "../../src/testing/link-proxy.ts";
 
 let link: LinkProxy;
 let server: Server;
-/** What the server's side of each connection got. */
+/** The data that the server has received on each connection. */
 let received: string[];
 let accepted: Socket[];
 let dialed: Socket[];
@@ -72,12 +72,12 @@ async function anotherRoundTrip(): Promise<void> {
 }
 
 describe("a link", () => {
-  it("a link closes a socket that it resets while the socket shuts down", async () => {
+  it("resetting a link closes a socket that is already shutting down", async () => {
     const { socket, got } = dial();
     socket.write("a");
     await eventually(() => expect(got()).toBe("<a>"));
     socket.end();
-    // The next socket to end is the link's own, which passes the end on.
+    // The next socket to end belongs to the link, which is propagating the shutdown.
     const end = vi.spyOn(Socket.prototype, "end");
     const far = await new Promise<Socket>((resolve) => {
       end.mockImplementation(function (this: Socket) {
@@ -92,7 +92,7 @@ describe("a link", () => {
     await expect(closed).resolves.toEqual([false]);
   });
 
-  it("a link forwards bytes in both directions, and the end and reset of a connection", async () => {
+  it("a link forwards data in both directions and propagates closes and resets", async () => {
     const one = dial();
     one.socket.write("hello");
     await eventually(() => expect(one.got()).toBe("<hello>"));
@@ -105,7 +105,7 @@ describe("a link", () => {
     await eventually(() => expect(two.events).toEqual(["ECONNRESET"]));
   });
 
-  it("a link that is cut holds all bytes, and delivers them in order when it is healed", async () => {
+  it("a cut link holds all data and delivers it in order once it is healed", async () => {
     const one = dial();
     one.socket.write("a");
     await eventually(() => expect(one.got()).toBe("<a>"));
@@ -124,7 +124,7 @@ describe("a link", () => {
     expect([one.events, two.events]).toEqual([[], []]);
   });
 
-  it("a slow link delivers its late bytes at once when it is healed", async () => {
+  it("a slow link delivers its delayed data immediately when it is healed", async () => {
     const one = dial();
     one.socket.write("a");
     await eventually(() => expect(one.got()).toBe("<a>"));
@@ -136,7 +136,7 @@ describe("a link", () => {
     await eventually(() => expect(one.got()).toBe("<a><b>"));
   });
 
-  it("a link that is cut reports the end of a connection only when it is healed", async () => {
+  it("a cut link reports a closed connection only once it is healed", async () => {
     const one = dial();
     one.socket.write("a");
     await eventually(() => expect(one.got()).toBe("<a>"));
@@ -148,7 +148,7 @@ describe("a link", () => {
     await eventually(() => expect(one.events).toEqual(["ECONNRESET"]));
   });
 
-  it("a reset of a link breaks its connections, also while it is cut", async () => {
+  it("resetting a link breaks its connections even while it is cut", async () => {
     const one = dial();
     one.socket.write("a");
     await eventually(() => expect(one.got()).toBe("<a>"));
@@ -164,7 +164,7 @@ describe("a link", () => {
     expect(received[0]).toBe("a");
   });
 
-  it("a link delays bytes, and keeps their order when the delay changes", async () => {
+  it("a link delays data and preserves its order when the delay changes", async () => {
     const one = dial();
     one.socket.write("a");
     await eventually(() => expect(one.got()).toBe("<a>"));
@@ -190,7 +190,7 @@ describe("a link", () => {
     await eventually(() => expect(two.got()).toBe("<back>"));
   });
 
-  it("a link breaks a connection whose target does not listen", async () => {
+  it("a link breaks a connection if its target is not listening", async () => {
     server.close();
     const one = dial();
     await eventually(() => expect(one.events).toHaveLength(1));

@@ -1,4 +1,4 @@
-/** What a recorded database shows of its operations in reports. */
+/** Tests how a recorded database describes its operations in reports. */
 
 import { sql } from "drizzle-orm";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -23,7 +23,7 @@ afterEach(async () => {
 
 const texts = () => recordingOf(db)?.operations.map(({ text }) => text);
 
-test("a recorded transaction shows its statements with their parameters, also nested ones", async () => {
+test("a recorded transaction lists its statements and parameters, including nested ones", async () => {
   await db.transaction(async function placeOrder(tx) {
     await tx.prepare("INSERT INTO t\n  VALUES (?, ?)").run(1, "a");
     await tx.transaction((inner) => inner.prepare("SELECT a FROM t").raw().all());
@@ -36,7 +36,7 @@ test("a recorded transaction shows its statements with their parameters, also ne
   ]);
 });
 
-test("a recorded transaction of Drizzle shows its statements, without empty parameters", async () => {
+test("a recorded Drizzle transaction lists its statements and omits empty parameter lists", async () => {
   const orm = drizzle(db);
   await orm.transaction(async (tx) => {
     await tx.run(sql`DELETE FROM t`);
@@ -49,7 +49,7 @@ test("a recorded transaction of Drizzle shows its statements, without empty para
   ]);
 });
 
-test("a recorded transaction shows only its last run, and counts what is too much to show", async () => {
+test("a recorded transaction lists only its last attempt and truncates long statement lists", async () => {
   let runs = 0;
   const insertMany = async (tx: Transaction) => {
     runs += 1;

@@ -19,7 +19,7 @@ afterEach(async () => {
 
 const ends = () => cluster.replays.map(({ end }) => end);
 
-test("with repeatTransactions a function with retries runs twice, and only its second run commits", async () => {
+test("with repeatTransactions, a function with retries runs twice and only the second run commits", async () => {
   let runs = 0;
   const count = async (tx: Parameters<typeof insert>[0]) => {
     await insert(tx);
@@ -28,12 +28,12 @@ test("with repeatTransactions a function with retries runs twice, and only its s
   };
   expect(await db.transaction(count, { locking: "optimistic", retries: 1 })).toBe(2);
   expect(ends()).toEqual(["open", "rollback", "open", "commit"]);
-  // Options of `with` apply too.
+  // Options set through `with` also apply.
   expect(await db.with(RETRIES).transaction(count)).toBe(4);
   expect(await db.transaction(count)).toBe(5);
 });
 
-test("with repeatTransactions an error of the function is thrown after its second run", async () => {
+test("with repeatTransactions, the function's error is thrown only after its second run", async () => {
   let runs = 0;
   const failing = db.transaction(async (tx) => {
     await insert(tx);

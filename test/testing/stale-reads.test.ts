@@ -1,4 +1,4 @@
-/** The check of recorded operations, on histories made by hand. */
+/** Tests the stale read checker on hand-written histories. */
 
 import { expect, test } from "vitest";
 import { connect } from "../../src/client/index.ts";
@@ -14,26 +14,26 @@ const operation = (kind: Kind, index: number, invokedAt: number, returnedAt: num
 const found = (operations: readonly Operation[]) =>
   findViolations(operations).map(({ late, missed }) => [late.text, missed.text]);
 
-test("a read that missed a write is a violation only if the write had finished before it began", () => {
+test("a read that misses a write is a violation only if the write finished before the read began", () => {
   const write = operation("write", 5, 10, 20);
   expect(found([write, operation("read", 4, 21, 22)])).toEqual([["read 4", "write 5"]]);
   expect(found([write, operation("read", 4, 19, 30)])).toEqual([]);
   expect(found([write, operation("read", 5, 21, 22)])).toEqual([]);
 });
 
-test("a read must not see an older state than one that had finished before", () => {
+test("a read that sees older state than a previously finished read is a violation", () => {
   const reads = [operation("read", 5, 10, 20), operation("read", 4, 21, 22)];
   expect(found(reads)).toEqual([["read 4", "read 5"]]);
-  // A missed write explains more than a read that had seen it.
+  // The missed write is reported because it is more informative than the read that saw it.
   expect(found([operation("write", 5, 1, 2), ...reads])).toEqual([["read 4", "write 5"]]);
 });
 
-test("a write that got an earlier log entry than a finished one is a violation", () => {
+test("a write that gets an earlier log index than a previously finished write is a violation", () => {
   const writes = [operation("write", 5, 10, 20), operation("write", 4, 21, 22)];
   expect(found(writes)).toEqual([["write 4", "write 5"]]);
 });
 
-test("a history of 500,000 operations is checked, and the message shows a few of its violations", async () => {
+test("the checker handles 500,000 operations and reports only the first few violations", async () => {
   const db = record(connect({ endpoints: ["127.0.0.1:1"] }));
   const recording = recordingOf(db);
   const add = (kind: Kind, index: number) => {
@@ -49,7 +49,7 @@ test("a history of 500,000 operations is checked, and the message shows a few of
   await db.close();
 });
 
-test("a database that is not recorded is refused", async () => {
+test("checking a database that is not being recorded is an error", async () => {
   const db = connect({ endpoints: ["127.0.0.1:1"] });
   expect(() => assertNoStaleReads(db)).toThrow("databases returned by record()");
   await db.close();

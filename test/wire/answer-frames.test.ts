@@ -1,4 +1,4 @@
-/** Gathering responses into frames. */
+/** Tests how responses are batched into frames. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -24,7 +24,7 @@ const body: fc.Arbitrary<ServerResponse["body"]> = fc.oneof(
 );
 const response = fc.record({ id: fc.nat(0xffff_ffff), body });
 
-test("a gathered frame has the same bytes as one of encodeServerFrame()", () => {
+test("a batched frame has the same bytes as the output of encodeServerFrame()", () => {
   fc.assert(
     fc.property(fc.array(fc.array(response, { maxLength: 8 }), { maxLength: 5 }), (turns) => {
       const frames = new AnswerFrames();
@@ -41,7 +41,7 @@ test("a gathered frame has the same bytes as one of encodeServerFrame()", () => 
   );
 });
 
-test("a frame has at most 900,000 bytes, unless it contains a single larger answer", () => {
+test("a frame is at most 900,000 bytes unless it contains a single larger response", () => {
   const frames = new AnswerFrames();
   const sizes = [400_000, 400_000, 200_000, 2_000_000, 10, 10];
   sizes.forEach((size, id) => {
@@ -51,7 +51,7 @@ test("a frame has at most 900,000 bytes, unless it contains a single larger answ
   expect(ids).toEqual([[0, 1], [2], [3], [4, 5]]);
 });
 
-test("a frame does not change after it was taken", () => {
+test("a frame is not modified after it has been taken", () => {
   const frames = new AnswerFrames();
   const add = (id: number) =>
     frames.add(id, { kind: "query", chunk: bytes(20), done: true, node: 1, index: 1, lagMs: 0 });

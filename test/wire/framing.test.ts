@@ -1,4 +1,4 @@
-/** Frames with a length of four bytes, as between nodes. */
+/** Tests the frames with a four-byte length prefix that are used between nodes. */
 
 import { expect, test } from "vitest";
 import { parseFrames } from "../../src/wire/framing.ts";
@@ -16,7 +16,7 @@ test("length-prefixed frames are parsed from chunks of any size", () => {
   }
 });
 
-test("a length-prefixed frame that is too long is rejected at its header", () => {
+test("an oversized frame is rejected as soon as its header arrives", () => {
   const parser = parseFrames(
     () => 10,
     () => expect.unreachable(),

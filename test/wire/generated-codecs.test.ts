@@ -1,4 +1,4 @@
-/** The properties that proto/generator/ adds to the codecs of protobufjs. */
+/** Tests the behavior that proto/generator/ adds to the protobufjs codecs. */
 
 import { expect, test } from "vitest";
 import { decodeFailure } from "../../src/wire/failure-codec.ts";
@@ -11,25 +11,25 @@ test("a decoded message is a plain object that has every field", () => {
   expect(decoded).toStrictEqual({ version: "", majority: false, timeoutMs: 0 });
 });
 
-test("default values are left out, except in optional fields", () => {
+test("default values are omitted except in optional fields", () => {
   const request = { steps: [], timeoutMs: 0 };
   expect(codecs.ChangeMembersRequestCodec.encode(request)).toEqual(hex(""));
   expect(codecs.ChangeMembersRequestCodec.encode({ ...request, expected: 0 })).toEqual(hex("1000"));
 });
 
-test("a lazy field is a view of the input, and is not decoded", () => {
+test("a lazy field is returned as an undecoded view of the input", () => {
   const bytes = hex("0a02ffff");
   const { batch } = codecs.ExecuteRequestCodec.decode(bytes);
   expect(batch.buffer).toBe(bytes.buffer);
   expect([batch.byteOffset, batch.length]).toEqual([bytes.byteOffset + 2, 2]);
 });
 
-test("a known field with another wire type is skipped", () => {
-  // The field `index` as bytes, whose content would be read as `timeout_ms`.
+test("a known field with the wrong wire type is skipped", () => {
+  // This encodes `index` as bytes, whose contents would be misread as `timeout_ms` if they were not skipped.
   expect(codecs.ArchiveRequestCodec.decode(hex("0a021007"))).toEqual({ index: 0, timeoutMs: 0 });
 });
 
-test("a list of numbers is decoded in packed and unpacked form", () => {
+test("a repeated number is decoded from both packed and unpacked form", () => {
   expect(codecs.GetPagesCodec.decode(hex("120201021003")).pages).toEqual([1, 2, 3]);
 });
 
@@ -38,7 +38,7 @@ test("an int64 beyond 2^53 is decoded as a bigint", () => {
   expect(codecs.RowidsCodec.decode(codecs.RowidsCodec.encode(message))).toEqual(message);
 });
 
-test("a failure with an unknown outcome is decoded with the outcome unknown", () => {
+test("a failure with an unrecognized outcome value is decoded as having an unknown outcome", () => {
   expect(decodeFailure(hex("1809")).outcome).toBe("unknown");
 });
 
@@ -56,6 +56,6 @@ test.each([
   ["a nested message that is longer than its parent", codecs.RequestCodec, "2a0508"],
   ["a nested length beyond 32 bits", codecs.RequestCodec, "2a8080808010"],
   ["a value that extends beyond its nested message", codecs.RequestCodec, "2a010801"],
-])("%s is a PROTOCOL error", (_name, codec, bytes) => {
+])("decoding %s fails with PROTOCOL", (_name, codec, bytes) => {
   expect(() => codec.decode(hex(bytes))).toThrow(expect.objectContaining({ code: "PROTOCOL" }));
 });

@@ -1,4 +1,4 @@
-/** The generator of src/wire/generated/, with fields that proto/ does not have yet. */
+/** Tests the generator of src/wire/generated/ with kinds of fields that proto/ does not use yet. */
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -34,7 +34,7 @@ const VALUES = {
 };
 
 test.each(Object.entries(VALUES))(
-  "a nested field of type %s is encoded as by protobufjs, whether it is set or not",
+  "a nested %s field is encoded the same way as by protobufjs, whether or not it is set",
   async (type, value) => {
     const schema = `
       message Inner { ${type} plain = 1; optional ${type} maybe = 2; repeated ${type} list = 3; }
@@ -52,7 +52,7 @@ test.each(Object.entries(VALUES))(
   },
 );
 
-test("a field named kind is refused where the kind of a oneof would overwrite it", async () => {
+test("a field named kind is rejected if a oneof's discriminant would overwrite it", async () => {
   const schema =
     "message ARequest { string kind = 1; } message B { oneof body { ARequest a = 1; } }";
   await expect(generate(schema)).rejects.toThrow("ARequest.kind would be overwritten");

@@ -1,4 +1,4 @@
-/** Writing protobuf messages and texts into a shared buffer. */
+/** Tests writing protobuf messages and strings into a shared buffer. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -6,7 +6,7 @@ import { MessageReader } from "../../src/wire/message-reader.ts";
 import { MessageWriter } from "../../src/wire/message-writer.ts";
 import { cases } from "../support/cases.ts";
 
-test("texts of any length and any characters are decoded as they were written", () => {
+test("strings of any length and character set survive a round trip", () => {
   const writer = new MessageWriter();
   for (const unit of ["a", "é", "漢", "💡"]) {
     for (const length of [
@@ -24,10 +24,10 @@ test("texts of any length and any characters are decoded as they were written", 
   }
 });
 
-/** Bytes inside a message inside a message: lengths of one byte and of more, and a buffer that grows meanwhile. */
+/** Writes bytes inside two nested messages, which exercises multi-byte length prefixes and buffer growth. */
 function write(writer: MessageWriter, content: Uint8Array): Buffer {
   writer.start();
-  // A failed message leaves nothing behind.
+  // An abandoned message must not leave anything behind.
   writer.uint32(74).string("forgotten");
   writer.start();
   const outer = writer.beginMessage(10);

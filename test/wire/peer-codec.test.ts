@@ -1,4 +1,4 @@
-/** Frames between nodes: compared with the .proto schema, and damaged. */
+/** Tests peer frames against the .proto schema and with corrupted input. */
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -42,7 +42,7 @@ function body(frame: Buffer): Buffer {
   return frame.subarray(FRAME_HEADER_BYTES);
 }
 
-/** Through our decoder, and through the schema and back. */
+/** Decodes a frame twice: directly, and after a round trip through protobufjs. */
 function bothWays(frame: Buffer): readonly [PeerMessage, PeerMessage] {
   const bytes = body(frame);
   const again = schema.encode(schema.decode(bytes)).finish();
@@ -50,7 +50,7 @@ function bothWays(frame: Buffer): readonly [PeerMessage, PeerMessage] {
 }
 
 describe("frames between nodes", () => {
-  test("a hello comes back as it was sent", () => {
+  test("a hello survives a round trip", () => {
     fc.assert(
       fc.property(hello, (sent) => {
         for (const got of bothWays(encodePeerFrame("hello", sent)))
@@ -59,7 +59,7 @@ describe("frames between nodes", () => {
     );
   });
 
-  test("the frames of formation come back as they were sent", () => {
+  test("cluster formation frames survive a round trip", () => {
     fc.assert(
       fc.property(fc.string(), members, phase, (clusterId, ids, at) => {
         const admission = ids.length > 1 ? { incarnation: "i", votesFrom: ids.length } : undefined;
@@ -73,7 +73,7 @@ describe("frames between nodes", () => {
     );
   });
 
-  test("a goodbye, a ping and Raft's messages come back as they were sent", () => {
+  test("goodbye, ping and Raft frames survive a round trip", () => {
     const goodbye = { kind: "goodbye", goodbye: {} };
     expect(bothWays(encodePeerFrame("goodbye", {}))).toEqual([goodbye, goodbye]);
     expect(bothWays(encodePeerFrame("ping", { answer: false }))[0]).toEqual({
@@ -96,19 +96,19 @@ describe("frames between nodes", () => {
     expect(bothWays(encoded.frame)).toEqual([raft, raft]);
   });
 
-  test("the first bytes of a connection and of a frame never change", () => {
+  test("the magic number and the encoding of basic frames never change", () => {
     expect(PEER_MAGIC.toString("hex")).toBe("0062616c73610d0a");
     expect(encodePeerFrame("ping", { answer: true }).toString("hex")).toBe("0000000432020801");
     expect(encodePeerFrame("goodbye", {}).toString("hex")).toBe("000000021a00");
   });
 
-  test("a frame of a later version is skipped", () => {
-    // Field 15, length 1.
+  test("a frame from a newer protocol version is skipped", () => {
+    // This is the unknown field 15 with a length of 1.
     expect(decodePeerFrame(Buffer.from([0x7a, 1, 0]))).toEqual({});
     expect(decodePeerFrame(Buffer.alloc(0))).toEqual({});
   });
 
-  test("a damaged frame is refused with PROTOCOL or decoded as another frame", () => {
+  test("a corrupted frame either fails with PROTOCOL or decodes as another frame", () => {
     fc.assert(
       fc.property(hello, fc.nat(), fc.nat(255), (sent, at, byte) => {
         const bytes = body(encodePeerFrame("hello", sent));

@@ -1,4 +1,4 @@
-/** The fast reader of plain batches, compared with decodeBatch(). */
+/** Tests the fast reader for plain batches against decodeBatch(). */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -33,7 +33,7 @@ const BATCH = fc.oneof(
   },
 );
 
-/** Compares its result with that of decodeBatch(). */
+/** Checks the reader's result against decodeBatch(). Returns false if the reader declined the batch. */
 function compare(reader: PlainBatchReader, bytes: Buffer): boolean {
   if (!reader.read(bytes)) return false;
   const { sql, values } = reader;
@@ -45,7 +45,7 @@ function compare(reader: PlainBatchReader, bytes: Buffer): boolean {
   return true;
 }
 
-test("the fast reader of plain batches agrees with decodeBatch", () => {
+test("the fast reader for plain batches agrees with decodeBatch", () => {
   const reader = new PlainBatchReader();
   fc.assert(
     fc.property(fc.array(BATCH, { maxLength: 5 }), (batches) => {
@@ -55,7 +55,7 @@ test("the fast reader of plain batches agrees with decodeBatch", () => {
   );
 });
 
-test("the fast reader takes one statement with positional values", () => {
+test("the fast reader accepts a single statement with positional values", () => {
   const reader = new PlainBatchReader();
   const args = [
     1,
@@ -81,7 +81,7 @@ test("the fast reader takes one statement with positional values", () => {
   expect(reader.values).toStrictEqual([]);
 });
 
-test("the fast reader leaves damaged batches to decodeBatch, or agrees with it", () => {
+test("the fast reader either declines a corrupted batch or agrees with decodeBatch", () => {
   const reader = new PlainBatchReader();
   const damage = fc.array(fc.tuple(fc.nat(40), fc.nat(255)), { maxLength: 3 });
   fc.assert(

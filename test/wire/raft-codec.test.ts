@@ -1,4 +1,4 @@
-/** Encoding of Raft messages: compared with the .proto schema, and damaged. */
+/** Tests the encoding of Raft messages against the .proto schema and with corrupted input. */
 
 import { join } from "node:path";
 import fc from "fast-check";
@@ -28,7 +28,7 @@ const entry: fc.Arbitrary<Entry> = fc.record({
 });
 const envelope = { from: uint, to: uint, term: uint };
 
-/** One generator for each kind of message, which the type enforces. */
+/** A generator for each kind of message. The type ensures that none is missing. */
 const MESSAGES: { readonly [K in Message["kind"]]: fc.Arbitrary<Extract<Message, { kind: K }>> } = {
   AppendEntries: fc.record({
     ...envelope,
@@ -107,7 +107,7 @@ function decodeRaftBatch(bytes: Uint8Array): RaftBatch {
 
 describe("Raft messages on the wire", () => {
   for (const kind of Object.keys(MESSAGES) as Message["kind"][]) {
-    test(`${kind} comes back as it was sent`, () => {
+    test(`${kind} survives a round trip`, () => {
       fc.assert(
         fc.property(MESSAGES[kind], uint, fc.boolean(), (message, clockMs, lowSpace) => {
           const decoded = decodeRaftBatch(encodeRaftBatch([message], clockMs, lowSpace));
@@ -118,7 +118,7 @@ describe("Raft messages on the wire", () => {
     });
   }
 
-  test("Raft messages are encoded and decoded as in the .proto schema", () => {
+  test("Raft messages are encoded and decoded according to the .proto schema", () => {
     fc.assert(
       fc.property(fc.array(anyMessage, { minLength: 1, maxLength: 4 }), (messages) => {
         const bytes = encodeRaftBatch(messages, 1_700_000_000_000);
@@ -157,7 +157,7 @@ describe("Raft messages on the wire", () => {
     const frames = encodeRaftFrames(messages, { clockMs: 5, lowSpace: true }, 100);
     expect(frames.length).toBeGreaterThan(4);
     const decoded = frames.flatMap(({ frame, count }) => {
-      // With the headers of the frame.
+      // The extra six bytes are the frame headers.
       expect(frame.length).toBeLessThanOrEqual(100 + 6);
       const decodedFrame = decodePeerFrame(frame.subarray(4));
       if (decodedFrame.kind !== "raft") throw new Error("a frame of Raft expected");
@@ -167,7 +167,7 @@ describe("Raft messages on the wire", () => {
     expect(decoded).toEqual(messages);
   });
 
-  test("any bytes are either decoded as Raft messages or refused with PROTOCOL", () => {
+  test("corrupted Raft messages either decode or fail with PROTOCOL", () => {
     const mutated = fc.tuple(fc.array(anyMessage, { maxLength: 3 }), fc.nat(), fc.nat(255), bool);
     fc.assert(
       fc.property(mutated, ([messages, at, byte, cut]) => {

@@ -1,4 +1,4 @@
-/** Encoding of optimistic transactions, compared with the .proto schema. */
+/** Tests the encoding of optimistic transactions against the .proto schema. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -38,7 +38,7 @@ const REPLAY = fc.record({
   end: fc.constantFrom("open", "commit", "rollback"),
 });
 
-test("a replay is decoded as it was encoded, and so is its result", () => {
+test("a replay and its result survive a round trip", () => {
   const answer = fc.record({ result: BYTES, checksum: BYTES, failure: fc.constant(null) });
   const result = fc.record({
     ...CONTEXT,
@@ -77,7 +77,7 @@ test("protobufjs decodes a replay as the .proto schema describes it", () => {
   });
 });
 
-test("the content of a result does not depend on its rowids, but on whose changes they are", () => {
+test("a result's content ignores rowids but depends on which statement made the changes", () => {
   const resultOf = (...statements: [changes: number, rowid: number][]) => {
     const writer = new BatchResultWriter();
     writer.start();

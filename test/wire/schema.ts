@@ -1,4 +1,4 @@
-/** The schema as protobufjs reflects it at run time: an independent reference for Balsa's codecs. */
+/** Loads the schema through protobufjs reflection, as an independent reference for Balsa's codecs. */
 
 import { readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -22,7 +22,7 @@ function protoFiles(): string[] {
 
 let loaded: protobuf.Root | null = null;
 
-/** All of balsa.v1; read once. */
+/** Loads and caches the entire balsa.v1 package. */
 export function loadProto(): protobuf.Root {
   if (loaded !== null) return loaded;
   const root = new protobuf.Root();
@@ -34,7 +34,7 @@ export function loadProto(): protobuf.Root {
   return root;
 }
 
-/** A message's type by its short name, for example `StatusResponse`. */
+/** Looks up a message type by its short name, for example `StatusResponse`. */
 export function messageType(name: string): protobuf.Type {
   return loadProto().lookupType(`${PACKAGE}.${name}`);
 }

@@ -1,4 +1,4 @@
-/** The codecs of statements, results, frames and log entries, compared with protobufjs's reflection. */
+/** Tests the codecs for statements, results, frames and log entries against protobufjs reflection. */
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -44,7 +44,7 @@ const INTEGERS = fc.oneof(
   fc.constantFrom(0n, -1n, 2n ** 53n, -(2n ** 53n), 2n ** 63n - 1n, -(2n ** 63n), 2n ** 32n),
 );
 const BYTES = fc.uint8Array({ maxLength: 300 });
-// No lone surrogates: they cannot be UTF-8.
+// Lone surrogates are excluded because UTF-8 cannot represent them.
 const TEXT = fc.oneof(
   fc.string({ unit: "grapheme", maxLength: 80 }),
   fc.string({ maxLength: 300 }),
@@ -60,7 +60,7 @@ const SQLITE_VALUE: fc.Arbitrary<SqliteValue> = fc.oneof(
 const UINT = fc.maxSafeNat();
 const UINT32 = fc.nat(0xffff_ffff);
 
-/** What protobufjs makes of a Value, as SQLite's. */
+/** Converts a Value decoded by protobufjs to a SQLite value. */
 function fromProto(value: Record<string, unknown>): SqliteValue {
   if ("integer" in value) return BigInt(String(value["integer"]));
   if ("real" in value) return value["real"] as number;
@@ -79,7 +79,7 @@ function plain(value: SqliteValue): SqliteValue {
 }
 
 describe("statements", () => {
-  test("protobufjs and the engine decode a client's statements equally", () => {
+  test("protobufjs and the engine decode a client's statements identically", () => {
     fc.assert(
       fc.property(TEXT, fc.array(SQLITE_VALUE, { maxLength: 8 }), (sql, args) => {
         const bytes = encodeStatement({ sql, args: args.map((a) => (a === null ? null : a)) });
@@ -133,7 +133,7 @@ describe("statements", () => {
     [new Real(Number.NaN), null],
     [new Uint16Array([0x0101, 0x0202, 0x0303]).subarray(1, 2), Uint8Array.of(2, 2)],
     [new DataView(Uint8Array.of(1, 2, 3).buffer, 1), Uint8Array.of(2, 3)],
-  ])("a parameter keeps its kind: %o binds as %o", (given, expected) => {
+  ])("the parameter %o is bound as %o", (given, expected) => {
     const { args } = decodeStatement(encodeStatement({ sql: "?", args: [given] }));
     expect(plain((args.values as SqliteValue[])[0] ?? null)).toStrictEqual(expected);
   });
@@ -152,12 +152,12 @@ describe("statements", () => {
     expect(encode).toThrow(expect.objectContaining({ code: "INVALID_ARGUMENT" }));
   });
 
-  test("the error of a named parameter contains its name", () => {
+  test("the error for an invalid named parameter includes its name", () => {
     const encode = () => encodeStatement({ sql: ":id", args: { id: undefined as never } });
     expect(encode).toThrow(/parameter id is undefined/);
   });
 
-  test("errors of exceeded limits say what to do instead", () => {
+  test("errors for exceeded limits suggest an alternative", () => {
     const long = "x".repeat(10 * 1024 * 1024);
     expect(() => encodeStatement({ sql: long })).toThrow(/pass values as parameters/);
     const blob = new Uint8Array(100 * 1024 * 1024);
@@ -173,11 +173,11 @@ describe("statements", () => {
     ).toThrow(expect.objectContaining({ code: "LIMIT_EXCEEDED" }));
     const many = Array.from({ length: 10_001 }, () => ({ sql: "SELECT 1" }));
     expect(() => encodeBatch(many)).toThrow(/10001 statements/);
-    // A failed encoding leaves nothing behind for the next.
+    // A failed encoding must not affect the next one.
     expect(decodeStatement(encodeStatement({ sql: "SELECT 1" })).sql).toBe("SELECT 1");
   });
 
-  test("batches and scripts come back as they were encoded", () => {
+  test("batches and scripts survive a round trip", () => {
     const batch = encodeBatch([
       { sql: "a", args: [1] },
       { sql: "b", args: { x: "y" } },
@@ -208,7 +208,7 @@ function toProto(value: SqliteValue): object {
 describe("results", () => {
   const ROWS = fc.array(fc.array(SQLITE_VALUE, { minLength: 2, maxLength: 2 }), { maxLength: 20 });
 
-  test("rows are decoded as they were encoded", () => {
+  test("rows survive a round trip", () => {
     const writer = new BatchResultWriter();
     fc.assert(
       fc.property(ROWS, INTEGERS, (rows, rowid) => {
@@ -312,7 +312,7 @@ describe("envelopes", () => {
   );
   const response: fc.Arbitrary<ServerResponse> = fc.record({ id: UINT32, body: responseBody });
 
-  /** Views into a frame compare as plain bytes. */
+  /** Converts buffer views to plain arrays so that they can be compared. */
   const unwrap = (value: unknown): unknown =>
     JSON.parse(
       JSON.stringify(value, (_key, inner) =>
@@ -320,7 +320,7 @@ describe("envelopes", () => {
       ),
     );
 
-  test("frames are decoded as they were encoded", () => {
+  test("client and server frames survive a round trip", () => {
     fc.assert(
       fc.property(fc.array(request, { maxLength: 5 }), (requests) => {
         expect(unwrap(decodeClientFrame(encodeClientFrame(requests)))).toStrictEqual(
@@ -371,7 +371,7 @@ describe("envelopes", () => {
     });
   });
 
-  test("protobufjs encodes and decodes the same failures", () => {
+  test("failures survive a round trip and can be decoded by protobufjs", () => {
     fc.assert(
       fc.property(failure, (given) => {
         expect(decodeFailure(encodeFailure(given))).toEqual(given);
@@ -387,7 +387,7 @@ describe("envelopes", () => {
     expect(decodeFailure(bytes)).toMatchObject({ code: "INTERNAL", facts: { code: "NOVELTY" } });
   });
 
-  test("any malformed bytes are PROTOCOL errors", () => {
+  test("decoding arbitrary bytes fails only with PROTOCOL or INVALID_ARGUMENT", () => {
     fc.assert(
       fc.property(BYTES, (bytes) => {
         for (const decode of [decodeClientFrame, decodeServerFrame, decodeBatch, decodeCommand]) {
@@ -404,7 +404,7 @@ describe("envelopes", () => {
   });
 });
 
-test("a command is decoded as it was encoded, also by protobufjs", () => {
+test("a command survives a round trip and can be decoded by protobufjs", () => {
   const commands: fc.Arbitrary<Command> = fc.record({
     timeMs: UINT,
     seed: UINT32.map(writeSeed),
@@ -450,7 +450,7 @@ test("a command is decoded as it was encoded, also by protobufjs", () => {
   });
 });
 
-test("a command has its documented bytes", () => {
+test("a command is encoded as the documented bytes", () => {
   const bytes = encodeCommand({
     timeMs: 1_700_000_000_000,
     seed: writeSeed(1),
@@ -474,18 +474,18 @@ test("a command has its documented bytes", () => {
   );
 });
 
-test("a command of another version is refused", () => {
+test("a command with an unsupported format version is rejected", () => {
   expect(() => decodeCommand(Buffer.from([0x08, 0x04]))).toThrow(/version 4.*upgrade Balsa/);
   expect(() => decodeCommand(Buffer.from([0x08, 0x01]))).toThrow(/format version 1/);
 });
 
 test("a command with an unknown action is refused", () => {
-  // Version 2, and the empty field 30.
+  // This encodes version 2 followed by an empty field 30.
   const bytes = Buffer.from("0802f20100", "hex");
   expect(() => decodeCommand(bytes)).toThrow(/Command.action is missing.*upgrade Balsa/);
 });
 
-test("a status is decoded as it was encoded", () => {
+test("a status response survives a round trip", () => {
   const status: StatusResponse = {
     id: 1,
     role: "leader",
@@ -528,7 +528,7 @@ test("a status is decoded as it was encoded", () => {
   expect(() => StatusResponseCodec.decode(Buffer.from([0xff]))).toThrow(BalsaError);
 });
 
-test("a step of a content check is distinguished from other commands", () => {
+test("a content check step is distinguished from other commands", () => {
   const content = { index: 7, digest: "5a11" };
   const bytes = encodeNodeAction({ kind: "content", content });
   expect(decodeNodeAction(bytes)).toMatchObject({ content });

@@ -1,12 +1,12 @@
-/** The cache of decoded texts. */
+/** Tests the cache of decoded strings. */
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { TextCache } from "../../src/wire/text-cache.ts";
 import { cases } from "../support/cases.ts";
 
-test("a cached text equals its bytes, also if others share its slot", () => {
-  // Few letters and short texts, so that hashes collide and texts repeat.
+test("a cached string matches its bytes even if other strings share its slot", () => {
+  // Use short strings from a small alphabet, so that hashes collide and strings repeat.
   const text = fc.oneof(
     fc.string({ unit: fc.constantFrom("a", "b", "é", "💡"), maxLength: 4 }),
     fc.integer({ min: 0, max: 2_000 }).map((n) => `SELECT ${n}`),

@@ -1,6 +1,6 @@
 /**
- * Access control: who makes a call, and whether the role of that user allows it. It applies to each method of gRPC and to HTTP.
- * A node without TLS cannot tell callers apart, and serves them all.
+ * Access control for gRPC and HTTP: authenticates the caller and checks that the user's role permits the call. A node without
+ * TLS cannot identify callers, so it serves all of them.
  */
 
 import type { IncomingMessage } from "node:http";
@@ -32,8 +32,8 @@ import { type Credentials, credentialsOf, delegationOf } from "./credentials.ts"
 import { remoteOf, Strangers } from "./strangers.ts";
 import { type UserConnection, UserConnections } from "./user-connections.ts";
 
-/** What each method needs; null: no credentials. A method that is not listed needs an administrator. */
-const NEEDED: { readonly [path: string]: Role | null } = {
+/** The role that each method requires, or null if it needs no credentials. Unlisted methods require an administrator. */
+const REQUIRED_ROLES: { readonly [path: string]: Role | null } = {
   [SQL_METHODS.connect.path]: "read",
   [SQL_METHODS.query.path]: "read",
   [SQL_METHODS.execute.path]: "write",
@@ -51,8 +51,11 @@ const NEEDED: { readonly [path: string]: Role | null } = {
   "/grpc.health.v1.Health/List": null,
 };
 
-/** Methods that would answer from the files of a removed node, which learns of no later revocation. The others need Raft. */
-const OF_MEMBERS: ReadonlySet<string> = new Set([
+/**
+ * Methods that a removed node must refuse, because it would answer them from local files and no longer learns of revoked
+ * credentials. The other methods depend on Raft and fail anyway.
+ */
+const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.export.path,
   CLUSTER_METHODS.digest.path,
   CLUSTER_METHODS.users.path,
@@ -63,34 +66,34 @@ const OF_MEMBERS: ReadonlySet<string> = new Set([
 
 export interface Caller extends Sender {
   readonly role: Role;
-  /** The token with which this node calls others for it; null: it needs none. */
+  /** The token that this node uses to call other nodes on the caller's behalf, or null if no token is needed. */
   readonly delegation: string | null;
-  /** It may name the client for which it sends a request: it is a node, or needed no credentials. */
+  /** Whether the caller may send requests on behalf of another client. True for nodes and if no credentials are required. */
   readonly isRelay?: boolean;
 }
 
-/** Characters of an IPv6 address with its zone and port. */
+/** Maximum length of an IPv6 address, including its zone and port. */
 export const ADDRESS_MAX = 80;
 
 const ANYONE: Caller = { user: "", role: "admin", delegation: null };
 const NO_CHARGE: Charge = () => {};
 
-/** Refused calls that all clients together get answered each second. The others wait, so that guessing is slow. */
+/** Maximum rate at which authentication failures are answered across all clients, to slow down brute-force attacks. */
 const REFUSALS_PER_SECOND = 20;
 const REFUSAL_MS_MAX = 5_000;
-/** Shortest time until a refusal. */
+/** Minimum delay before an authentication failure is answered. */
 const REFUSAL_MS_MIN = 250;
-/** Limit for catching up with the leader before a refusal, because a token may be newer than this node's data. */
+/** Timeout for catching up with the leader before refusing a call, since a token may be newer than this node's data. */
 const CATCH_UP_MS = 1_000;
-/** Refused calls that wait for their answer. Beyond that they are answered at once, and nothing is checked again. */
+/** Maximum number of delayed refusals. Further calls are refused immediately, without rechecking their credentials. */
 const WAITING_MAX = 1_000;
-/** How often open calls are checked, because tokens expire. A change of the users is followed by a check at once. */
+/** How often open calls are checked for expired tokens. Any change to the users also triggers an immediate check. */
 const SWEEP_MS = 500;
 
 interface OpenCall {
   readonly credentials: Credentials;
   readonly caller: Caller;
-  /** Stops the method, and answers the client with the reason. */
+  /** Aborts the call and sends the reason to the client. */
   end(why: Failure): void;
 }
 
@@ -101,7 +104,7 @@ export interface AccessParts {
   >;
   readonly tls: NodeTls | null;
   readonly logger: Logger;
-  /** Memory of gRPC calls that the users share. Default 256 MiB. */
+  /** Memory limit for gRPC calls, shared among all users. Defaults to 256 MiB. */
   readonly callMemoryBytes?: number | undefined;
 }
 
@@ -115,7 +118,7 @@ export class Access {
     restMs: REFUSAL_MS_MAX,
   });
   #waiting = 0;
-  /** By the metadata of the call, which is the same object in all layers of gRPC. */
+  /** Keyed by the call's metadata, which is the same object in every layer of gRPC. */
   readonly #callers = new WeakMap<Metadata, Caller>();
   readonly #charges = new WeakMap<Metadata, Charge>();
   readonly #memory: CallMemory;
@@ -136,23 +139,26 @@ export class Access {
     this.#stopWatching();
   }
 
-  /** A client has connected. Where credentials are required, it is a stranger until it shows them. */
+  /** Registers a new connection. If credentials are required, it counts as a stranger until it authenticates. */
   connected(socket: Socket): void {
     if (this.#parts.tls?.allowsPlain !== false) return;
     const remote = remoteOf(socket);
-    // One port of a client can reach two addresses of this node. One of these connections would escape its limits.
+    // A client can connect to two addresses of this node from the same port, which would let one connection evade its limits.
     if (this.strangers.has(remote) || this.#connections.get(remote) !== undefined) socket.destroy();
     else this.strangers.add(socket);
   }
 
-  /** Closes a connection of a stranger, or else of the user with the most. @returns false if there is none */
+  /**
+   * Closes an unauthenticated connection or, failing that, a connection of the user with the most connections.
+   * @returns false if no connection could be closed
+   */
   makeRoom(): boolean {
     return this.strangers.closeOldest() || this.#connections.closeExcess();
   }
 
   /**
-   * Checks each call before gRPC reads its messages: callers without rights could fill the memory with them.
-   * It replaces a method of the call, because a call of the class that gRPC has for interceptors delays each message.
+   * Authorizes each call before gRPC reads its messages, so that unauthorized callers cannot exhaust memory. It patches a
+   * method of the call because gRPC's own interceptor class adds latency to every message.
    */
   readonly interceptor: ServerInterceptor = ({ path, responseStream }, call) => {
     const start = call.start.bind(call);
@@ -192,7 +198,7 @@ export class Access {
         },
         onReceiveMessage: (message) => listener.onReceiveMessage(message),
         onReceiveHalfClose: () => {
-          // A unary method starts now. It must not be ended from here, because its outcome would be unknown.
+          // A unary method starts at this point. Aborting it later would leave its outcome unknown, so stop tracking it.
           if (stream !== null && !responseStream) {
             this.#check(stream);
             this.#calls.delete(stream);
@@ -212,28 +218,28 @@ export class Access {
     return this.#memory.meter({ stream, user: () => this.#connections.get(remote)?.user, end });
   }
 
-  /** For a method that holds or releases memory on behalf of its call. */
+  /** Returns the function through which a method accounts for the memory that it holds for a call. */
   chargeOf({ metadata }: { readonly metadata: Metadata }): Charge {
     return this.#charges.get(metadata) ?? NO_CHARGE;
   }
 
-  /** The caller of a request that a method has received. */
+  /** Returns the authenticated caller of a call. */
   callerOf({ metadata }: { readonly metadata: Metadata }): Caller {
     const caller = this.#callers.get(metadata);
-    invariant(caller !== undefined, "a call was not checked");
+    invariant(caller !== undefined, "a call bypassed access control");
     return caller;
   }
 
-  /** Why the caller may not write; null: it may. */
+  /** Returns the reason why the caller may not write, or null if writing is allowed. */
   writeDenial({ user, role }: Caller): Failure | null {
     return includesRole(role, "write") ? null : this.#denied(user, "write", "a write");
   }
 
-  /** Who sends a request by HTTP, or why it is refused. */
+  /** Authenticates an HTTP request. Resolves with the caller, or with the reason for refusing the request. */
   async http({ socket, headers, url = "" }: IncomingMessage): Promise<Caller | Failure> {
     const credentials = credentialsOf(identityOf(socket), headers.authorization);
     const found = this.#callerOf(credentials);
-    // The query may be long, or hold a secret.
+    // The query string is omitted because it may be long or contain a secret.
     const facts = () => ({ remote: socket.remoteAddress ?? "", method: url.split("?")[0] ?? "" });
     const caller =
       "role" in found
@@ -247,7 +253,7 @@ export class Access {
     return { ...caller, ...originOf(caller, credentials, remoteOf(socket), relayedFor) };
   }
 
-  /** @param isRelayed a node has opened the connection for the relayed calls of this user alone */
+  /** @param isRelayed whether a node opened this connection solely to relay this user's calls */
   #authenticated(
     remote: string,
     credentials: Credentials,
@@ -273,7 +279,7 @@ export class Access {
       refused(why: Failure): void;
     },
   ): void {
-    const needed = Object.hasOwn(NEEDED, path) ? NEEDED[path] : "admin";
+    const needed = Object.hasOwn(REQUIRED_ROLES, path) ? REQUIRED_ROLES[path] : "admin";
     if (needed == null) return answer.admitted({ kind: "none" }, ANYONE);
     const certificate = call.getAuthContext().sslPeerCertificate;
     const identity =
@@ -289,7 +295,7 @@ export class Access {
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
-      if (this.#parts.node.isRemoved && OF_MEMBERS.has(path))
+      if (this.#parts.node.isRemoved && MEMBER_ONLY_METHODS.has(path))
         return answer.refused(this.#removed());
       if (needed === "admin" && this.#parts.tls !== null) {
         this.audit.administered({ user: found.user, method: path });
@@ -301,7 +307,7 @@ export class Access {
     this.#refuse(credentials, found, { remote: call.getPeer(), method: path }, decide);
   }
 
-  /** Answers later, unless the credentials are valid by then. */
+  /** Refuses the call after a delay, unless the credentials have become valid by then. */
   #refuse(
     credentials: Credentials,
     why: Failure,
@@ -326,24 +332,24 @@ export class Access {
     );
   }
 
-  /** A refusal without the leader. It must not be final if this node may never have seen the credentials. */
+  /** Builds a refusal that the leader has not confirmed. It must be retryable if this node may not know the credentials yet. */
   #unconfirmed(credentials: Credentials, why: Failure): Failure {
     if (credentials.kind === "none") return why;
     if (this.#parts.node.isRemoved) return this.#removed();
     const own = this.#parts.node.status();
-    if (own.lagMs >= 0 && why !== NOT_YET) return why;
-    const message = `node ${own.id} cannot check the credentials: it has not joined a cluster or caught up with it yet`;
+    if (own.lagMs >= 0 && why !== NO_DATABASE_YET) return why;
+    const message = `node ${own.id} cannot check the credentials: it has not joined a cluster or has not caught up yet`;
     return notRelayed(own, message);
   }
 
   #removed(): Failure {
     const own = this.#parts.node.status();
-    const message = `node ${own.id} was removed from the cluster: use another one`;
+    const message = `node ${own.id} was removed from the cluster: use another node`;
     return notRelayed(own, message, "NOT_SERVING");
   }
 
   #denied(user: string, needed: Role, method: string): Failure {
-    this.audit.write("warn", { user, method }, `refused: it needs the role ${needed}`);
+    this.audit.write("warn", { user, method }, `refused a call that requires the ${needed} role`);
     return permissionDenied(user, needed);
   }
 
@@ -362,7 +368,7 @@ export class Access {
       return { user: FIRST_ADMIN, role: "admin", delegation };
     }
     const users = node.users();
-    if (users === null) return NOT_YET;
+    if (users === null) return NO_DATABASE_YET;
     const user =
       credentials.kind === "token"
         ? userOfToken(users, credentials.sha256, Date.now())
@@ -379,13 +385,13 @@ export class Access {
   #refuseNode(id: number | null): Failure | null {
     if (id === null || this.#parts.node.isMember(id)) return null;
     return unauthenticated(
-      `the certificate is that of node ${id}, which is not a member of the cluster`,
+      `the certificate belongs to node ${id}, which is not a member of the cluster`,
     );
   }
 
   #sweep(): void {
     for (const call of this.#calls) this.#check(call);
-    // As strangers these connections are closed soon, but can still deliver the reason.
+    // Revoked connections become strangers, so they stay open just long enough to deliver the reason.
     const isRevoked = ({ credentials, isAdmin }: UserConnection) => {
       const now = this.#callerOf(credentials);
       return "role" in now ? isAdmin && now.role !== "admin" : now.code === "UNAUTHENTICATED";
@@ -394,18 +400,18 @@ export class Access {
       this.strangers.add(socket, socket.bytesRead);
   }
 
-  /** Ends a call whose token has expired, or whose user or node was removed or has another role. */
+  /** Aborts a call if its token has expired, its user or node was removed, or the user's role has changed. */
   #check({ credentials, caller, end }: OpenCall): void {
     const now = this.#callerOf(credentials);
     if ("role" in now && now.role === caller.role && now.user === caller.user) return;
-    // A client whose role has changed connects again.
+    // A client reconnects after its role has changed.
     const why = "role" in now ? CHANGED : now;
     this.audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
     end(why);
   }
 }
 
-/** Where a call comes from. Only nodes, and callers that needed no credentials, may name another client. */
+/** Determines the client address of a call. Only nodes, and callers that needed no credentials, may specify another client. */
 function originOf(
   { user }: Caller,
   credentials: Credentials,
@@ -416,11 +422,11 @@ function originOf(
   if (!isTrusted || relayedFor === undefined) {
     return { clientAddress: clientAddressOf(remote), isRelay: isTrusted };
   }
-  // The messages of a relayed call are the client's own.
+  // The messages of a relayed call come straight from the client, so they cannot be trusted to specify an address.
   return { clientAddress: relayedFor.slice(0, ADDRESS_MAX), isRelay: user === "" };
 }
 
-/** Writes a socket's address as clients do: IPv6 in brackets, and IPv4 without the prefix of a dual-stack socket. */
+/** Formats a socket address as clients do: IPv6 in brackets, and IPv4 without the dual-stack prefix. */
 function clientAddressOf(remote: string): string {
   return remote.replace(/^::ffff:(?=\d+\.)/, "").replace(/^([^[]*:.*):(\d+)$/, "[$1]:$2");
 }
@@ -430,8 +436,11 @@ function unauthenticated(message: string): Failure {
 }
 
 const NO_CREDENTIALS = unauthenticated(
-  "credentials are missing: a token (option token, or BALSA_TOKEN) or a client certificate (tls.cert, or --tls-cert)",
+  "credentials are missing: provide a token (the token option or BALSA_TOKEN) or a client certificate (tls.cert or --tls-cert)",
 );
 const BAD_TOKEN = unauthenticated("the token is unknown, was removed or has expired");
-const NOT_YET = failure("UNAVAILABLE", "this node has no database yet, so it knows no users");
-const CHANGED = failure("UNAVAILABLE", "the role of the user has changed");
+const NO_DATABASE_YET = failure(
+  "UNAVAILABLE",
+  "this node cannot authenticate users because it has no database yet",
+);
+const CHANGED = failure("UNAVAILABLE", "the user's role has changed");

@@ -1,4 +1,4 @@
-/** Logs refused and administrative calls, in lines with `audit: true`. A flood of refusals cannot fill the disk. */
+/** Logs refused and administrative calls with `audit: true`. Refusals are rate-limited so that they cannot fill the disk. */
 
 import type { Logger } from "../../ports/environment.ts";
 
@@ -14,17 +14,17 @@ export class AuditLog {
     this.#logger = logger;
   }
 
-  /** Never omitted. */
+  /** Logs an administrative call. These lines are never rate-limited. */
   administered(facts: { readonly user: string; readonly method: string }): void {
-    this.#logger.info({ audit: true, ...facts }, "an administrator's call");
+    this.#logger.info({ audit: true, ...facts }, "received an administrative call");
   }
 
-  /** Never omitted. `owner`, `client`: of the request that `user` has cancelled. */
+  /** Logs that `user` cancelled a request made by `owner` from `client`. These lines are never rate-limited. */
   cancelled(facts: { readonly [name in "user" | "activity" | "owner" | "client"]: string }): void {
     this.#logger.info({ audit: true, ...facts }, "cancelled a request");
   }
 
-  /** Omitted, and counted in the next line, above 20 lines a second. */
+  /** Logs at most 20 lines per second. The number of omitted lines is reported in the next line that is logged. */
   write(level: "info" | "warn", facts: { readonly [name: string]: string }, message: string): void {
     const second = Math.floor(performance.now() / 1000);
     if (second !== this.#second) {

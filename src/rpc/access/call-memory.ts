@@ -1,6 +1,6 @@
 /**
- * Limits the memory that gRPC calls hold: the call itself, received bytes that are not processed yet, and answers that the
- * client has not read. grpc-js limits only single messages, so this counts on the HTTP/2 stream below the call.
+ * Limits the memory held by gRPC calls: the call itself, received bytes that are not yet processed, and responses that the
+ * client has not read. grpc-js only limits individual messages, so bytes are counted on the underlying HTTP/2 stream.
  */
 
 import type { ServerHttp2Stream } from "node:http2";
@@ -10,19 +10,19 @@ import { UserLimit } from "../../std/user-limit.ts";
 
 const MIB = 1024 * 1024;
 export const CALL_MEMORY_BYTES = 256 * MIB;
-/** Approximate size of the objects of an open call. */
+/** Approximate memory overhead of an open call. */
 const CALL_BYTES = 16 * 1024;
-/** Time for the reason to reach the client before its stream is reset. */
+/** Delay before the stream is reset, so that the error can reach the client. */
 const RESET_MS = 100;
 
-/** Adds to the bytes that a call holds, which may end it. A negative number releases. */
+/** Charges bytes to a call, which aborts it if the limit is exceeded. A negative number releases bytes. */
 export type Charge = (bytes: number) => void;
 
 export interface MeteredCall {
   readonly stream: ServerHttp2Stream;
-  /** The user whose share the call counts towards; undefined: none, or none yet. */
+  /** Returns the user that the call is charged to, or undefined if there is none yet. */
   user(): string | undefined;
-  /** Called once, if the user exceeds its share. */
+  /** Called once if the user's share is exceeded. */
   end(why: Failure): void;
 }
 
@@ -35,7 +35,7 @@ export class CallMemory {
     this.#exceeded = overloaded("callMemoryBytes", limitBytes, "unknown");
   }
 
-  /** Counts what the call receives and sends until it closes. The method releases received bytes that it has processed. */
+  /** Meters the bytes that a call receives and sends until it closes. The handler must release the bytes it has processed. */
   meter(call: MeteredCall): Charge {
     const { stream } = call;
     let user: string | undefined;
@@ -51,7 +51,7 @@ export class CallMemory {
       this.#limit.add(user, more);
       if (more <= 0 || !this.#limit.isExceeded(user)) return;
       isOver = true;
-      // Not inside the code that has caused the charge.
+      // Defer the abort to avoid re-entering the code that caused the charge.
       queueMicrotask(() => call.end(this.#exceeded));
       setTimeout(() => stream.destroy(), RESET_MS).unref();
     };
@@ -60,7 +60,7 @@ export class CallMemory {
       if (user !== undefined) this.#limit.add(user, -charged);
     });
 
-    // Unlike the event `data`, this also sees what a paused stream buffers.
+    // Unlike the `data` event, this also sees the bytes that a paused stream buffers.
     const push = stream.push.bind(stream);
     stream.push = (chunk: Buffer | null) => {
       if (chunk !== null) charge(chunk.length);

@@ -1,15 +1,15 @@
-/** Reads the credentials of a call: a client certificate, or an API token in the header `authorization`. */
+/** Extracts the credentials of a call from its client certificate or from the API token in its `authorization` header. */
 
 import type { CallerIdentity } from "../../tls/identity.ts";
 import { hashToken } from "../../tls/token.ts";
 
 export type Credentials =
   | { readonly kind: "none" }
-  /** A node's certificate. `id` null: one that all nodes share. */
+  /** A node certificate. `id` is null if all nodes share the certificate. */
   | { readonly kind: "node"; readonly id: number | null }
   | { readonly kind: "certificate"; readonly user: string }
   | { readonly kind: "token"; readonly sha256: string }
-  /** A node calls for one of its clients, to forward a write or to serve libSQL. Both must be valid. */
+  /** A node acting on behalf of a client, e.g. to forward a write or serve libSQL. Both credentials must be valid. */
   | { readonly kind: "delegated"; readonly node: number | null; readonly client: Credentials };
 
 const BEARER = /^Bearer +(\S+) *$/i;
@@ -23,17 +23,17 @@ export function credentialsOf(
   const token = BEARER.exec(authorization ?? "")?.[1];
   if (token !== undefined) {
     const client = delegatedBy(token);
-    // From anyone but a node, a delegation is just an unknown token.
+    // Unless it comes from a node, a delegation is treated as an unknown token.
     if (identity.kind === "node" && client) return { kind: "delegated", node: identity.id, client };
     return { kind: "token", sha256: hashToken(token) };
   }
   if (identity.kind === "node") return { kind: "node", id: identity.id };
-  // Certificates from elsewhere name no user.
+  // Certificates that were not issued by Balsa may not identify a user.
   if (identity.kind !== "client" || identity.name === null) return { kind: "none" };
   return { kind: "certificate", user: identity.name };
 }
 
-/** The bearer token with which a node calls another one for a client; null: the client needed no credentials. */
+/** Returns the bearer token for calling another node on a client's behalf, or null if the client needed no credentials. */
 export function delegationOf(credentials: Credentials): string | null {
   switch (credentials.kind) {
     case "none":

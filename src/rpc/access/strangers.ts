@@ -1,18 +1,18 @@
-/** Connections that have no valid credentials. They get a few kilobytes and seconds, and give way to clients. */
+/** Tracks unauthenticated connections ("strangers"). They are limited in size and lifetime, and are evicted first. */
 
 import type { Socket } from "node:net";
 
-/** Enough for many health checks, or for the first calls of a client. */
+/** Maximum bytes a stranger may send, which is enough for many health checks or for a client's first calls. */
 const BYTES_MAX = 64 * 1024;
-/** A call takes a few bytes to open, and kilobytes to keep. */
+/** Maximum open calls per stranger. Opening a call costs the client a few bytes but costs the node kilobytes. */
 const CALLS_MAX = 32;
-/** Refusing a call takes time too, so a connection that continues to open more is closed. */
+/** A connection is closed after this many refused calls, because refusing them also takes time. */
 const REFUSED_MAX = 128;
-/** Beyond it the oldest connection is closed. A client is a stranger only for a moment. */
+/** Above this limit, the oldest connection is closed. Legitimate clients authenticate almost immediately. */
 const CONNECTIONS_MAX = 512;
-/** Above the longest delay of a refusal, so that the client receives the reason. */
+/** This exceeds the maximum delay of a refusal, so that the client still receives the reason. */
 const LIFETIME_MS = 10_000;
-/** HTTP/2 reads from its socket without an event, so the bytes are polled. */
+/** Byte counts are polled at this interval because HTTP/2 reads from its socket without emitting events. */
 const SWEEP_MS = 50;
 
 export type StrangerSocket = Pick<
@@ -25,15 +25,15 @@ export type StrangerSocket = Pick<
 interface Stranger {
   readonly socket: StrangerSocket;
   readonly sinceMs: number;
-  /** What it had sent before it lost its credentials. */
+  /** Bytes received before the connection's credentials became invalid. */
   readonly bytesBefore: number;
-  /** Open gRPC calls. */
+  /** Number of open gRPC calls. */
   calls: number;
   refused: number;
 }
 
 export class Strangers {
-  /** By `HOST:PORT`, which is all that gRPC knows of a connection. The oldest is first. */
+  /** Keyed by `HOST:PORT`, which is all that gRPC exposes about a connection. Entries are ordered oldest first. */
   readonly #open = new Map<string, Stranger>();
   #sweeper: NodeJS.Timeout | undefined;
 
@@ -57,7 +57,7 @@ export class Strangers {
     return this.#open.has(remote);
   }
 
-  /** Counts a call until it closes. @returns false if its connection is a stranger with too many */
+  /** Counts a call until it closes. @returns false if the connection is a stranger and has too many open calls */
   admitsCall(remote: string, call: Pick<StrangerSocket, "once">): boolean {
     const stranger = this.#open.get(remote);
     if (stranger === undefined) return true;
@@ -73,14 +73,14 @@ export class Strangers {
     return true;
   }
 
-  /** A call from this `HOST:PORT` had valid credentials. @returns its socket, if it was a stranger until now */
+  /** Marks the connection from this `HOST:PORT` as authenticated. @returns its socket, if it was a stranger until now */
   authenticated(remote: string): StrangerSocket | undefined {
     const socket = this.#open.get(remote)?.socket;
     this.#open.delete(remote);
     return socket;
   }
 
-  /** Closes the oldest one, to make room for another connection. @returns false if there is none */
+  /** Closes the oldest stranger to make room for another connection. @returns false if there are no strangers */
   closeOldest(): boolean {
     const [oldest] = this.#open.keys();
     if (oldest !== undefined) this.#close(oldest);

@@ -1,20 +1,20 @@
-/** Connections that have shown valid credentials, and the users towards whose shares they count. */
+/** Tracks authenticated connections and the user that each one is charged to. */
 
 import type { Credentials } from "./credentials.ts";
 import type { StrangerSocket } from "./strangers.ts";
 
 export interface UserConnection {
   readonly socket: StrangerSocket;
-  /** Of its latest call. */
+  /** The credentials of the connection's most recent call. */
   credentials: Credentials;
-  /** Whether that call was an administrator's. */
+  /** Whether the most recent call was made by an administrator. */
   isAdmin: boolean;
-  /** The first user other than an administrator that it has served; undefined: none, or it is a node's. */
+  /** The first non-administrator to use the connection. Undefined if there has been none or the connection belongs to a node. */
   user: string | undefined;
 }
 
 export class UserConnections {
-  /** By `HOST:PORT`, in the order of arrival. */
+  /** Keyed by `HOST:PORT`, in order of arrival. */
   readonly #open = new Map<string, UserConnection>();
 
   add(remote: string, socket: StrangerSocket, credentials: Credentials): void {
@@ -28,14 +28,17 @@ export class UserConnections {
     return this.#open.get(remote);
   }
 
-  /** Forgets the connections that match. @returns their sockets */
+  /** Stops tracking the matching connections and returns their sockets. */
   take(matches: (connection: UserConnection) => boolean): StrangerSocket[] {
     const found = [...this.#open].filter(([, connection]) => matches(connection));
     for (const [remote] of found) this.#open.delete(remote);
     return found.map(([, { socket }]) => socket);
   }
 
-  /** Closes the newest connection of the user with the most, but never a user's last. @returns false if there is none */
+  /**
+   * Closes the newest connection of the user with the most connections, but never a user's only connection.
+   * @returns false if no connection was closed
+   */
   closeExcess(): boolean {
     const counts = new Map<string, number>();
     let most: { readonly remote: string; readonly count: number } | null = null;

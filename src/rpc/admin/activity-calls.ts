@@ -1,6 +1,6 @@
 /**
- * Activity and CancelActivity of balsa.v1.Cluster. An administrator sees and cancels every request. Other users cancel their
- * own, and see those of others without user, client and SQL.
+ * Implements Activity and CancelActivity of balsa.v1.Cluster. Administrators can see and cancel every request. Other users can
+ * cancel only their own requests, and see the rest with the user, client and SQL redacted.
  */
 
 import { BalsaError, failure } from "../../model/errors.ts";
@@ -15,12 +15,12 @@ import type {
 import { textOf } from "../../wire/statement-text.ts";
 import type { Access, Caller } from "../access/access.ts";
 
-/** Requests in one response: each costs the node's thread the time to tokenize its SQL. */
+/** Maximum requests per response, because the SQL of each one is tokenized on the node's main thread. */
 const LISTED_MAX = 200;
 
 type Node = Pick<NodeService, "activity" | "status">;
 
-/** The oldest requests; those that run or are idle come before those that only wait. */
+/** Lists the oldest requests, with running and idle requests ahead of those that are only waiting. */
 export function listActivity(node: Node, caller: Caller): ActivityResponse {
   const rank = ({ state }: ActiveRequest) => Number(state === "waiting" || state === "committing");
   const all = node.activity.list();
@@ -44,20 +44,20 @@ export function cancelActivity(
   }
   const { user } = caller;
   if (!maySee(caller, request)) {
-    audit.write("warn", { user, activity: id }, "refused: it needs the role admin");
+    audit.write("warn", { user, activity: id }, "refused a call that requires the admin role");
     const { message } = permissionDenied(user, "admin");
     throw new BalsaError("PERMISSION_DENIED", `${id} belongs to another user: ${message}`);
   }
   if (request.cancel === null) {
     const why =
       request.sql === null || request.client === ""
-        ? "only statements and transactions of clients can"
+        ? "only client statements and transactions can be cancelled"
         : "it is being committed";
     throw new BalsaError("REFUSED", `${id} cannot be cancelled: ${why}`);
   }
   const what = request.kind === "read" || request.kind === "write" ? request.kind : "transaction";
   const by = user === "" ? "" : ` by user ${user}`;
-  const effect = request.kind.startsWith("read") ? "" : "; nothing of it took effect";
+  const effect = request.kind.startsWith("read") ? "" : "; none of its changes were applied";
   const message = `the ${what} was cancelled${by} with balsa cancel${effect}`;
   request.cancel(failure("CANCELLED", message, "not-applied", { activity: id }));
   audit.cancelled({ user, activity: id, owner: request.user, client: request.client });

@@ -1,4 +1,4 @@
-/** balsa.v1.Cluster for gRPC: requests of operators to one node. */
+/** The balsa.v1.Cluster gRPC service, which handles operator requests to a single node. */
 
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
@@ -30,16 +30,16 @@ import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type DigestCall, serveDigest } from "./digest-stream.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
 
-/** Time limit of a call without one. */
+/** Timeout for calls that do not specify one. */
 const DEFAULT_TIMEOUT_MS = 10_000;
-/** No cluster has so many members; a longer list is a mistake. */
+/** No cluster has this many members, so a longer list of steps must be a mistake. */
 const STEPS_MAX = 64;
 const NO_ARCHIVE = "the node has no archive: start all nodes of the cluster with --archive URL";
 
-/** A node's archiver, as clients need it. */
+/** The part of a node's archiver that is exposed to clients. */
 export interface ServedArchiver {
   readonly state: ArchiveProgress;
-  /** Uploads the log at once. Resolves when the archive contains all entries up to `index`. */
+  /** Uploads the log immediately. Resolves when the archive contains all entries up to `index`. */
   archived(index: number, timeoutMs: number): Promise<void>;
 }
 
@@ -47,9 +47,9 @@ export interface ClusterServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "slowStatements">;
   readonly access: Pick<Access, "callerOf" | "audit">;
-  /** The node's copies of its database, once it has them. */
+  /** Returns the node's snapshot files, or null if they are not available yet. */
   readonly files: () => SnapshotFiles | null;
-  /** Null: the node has no archive. */
+  /** Null if the node has no archive. */
   readonly archiver: ServedArchiver | null;
 }
 
@@ -156,10 +156,11 @@ function withTimeout<R extends { readonly timeoutMs: number }>(request: R, call:
 
 /** @throws BalsaError INVALID_ARGUMENT */
 function checkChange(request: ChangeMembersRequest): ChangeMembersRequest {
-  if (request.steps.length > STEPS_MAX) throw invalid(`a change of more than ${STEPS_MAX} steps`);
+  if (request.steps.length > STEPS_MAX)
+    throw invalid(`a change cannot have more than ${STEPS_MAX} steps`);
   const steps = request.steps.map((step) => {
     const { kind, id, address } = step;
-    if (id < 1 || id > 2 ** 32) throw invalid(`${id} is no node's id`);
+    if (id < 1 || id > 2 ** 32) throw invalid(`${id} is not a valid node id`);
     return { ...step, address: kind === "add" ? formatAddress(parseAddress(address)) : "" };
   });
   return { ...request, steps };

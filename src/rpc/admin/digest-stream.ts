@@ -1,6 +1,6 @@
 /**
- * Streams a digest of the node's whole content, table by table, as of a snapshot that the client triggers. A child
- * process reads the database; it stops when the client disconnects.
+ * Streams a digest of the node's entire database, table by table, as of a snapshot that the client triggers. The database is
+ * read by a child process, which stops when the client disconnects.
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
@@ -47,7 +47,7 @@ export function serveDigest(
   };
   const start = (deep: boolean) => {
     if (files === null)
-      return end(new BalsaError("UNAVAILABLE", "the node is not ready, or stopping"));
+      return end(new BalsaError("UNAVAILABLE", "the node is not ready or is stopping"));
     running = files.digest(deep, {
       ready: () => send("ready", {}),
       opened: ({ index, term }) => send("opened", { index, term }),
@@ -67,7 +67,7 @@ export function serveDigest(
       if (running === null) start(deep);
       if (!open || isOpening) return;
       isOpening = true;
-      // What was acknowledged before is in it.
+      // Wait until the database contains every write acknowledged so far.
       currentIndex(node).then(() => running?.open(), end);
     } catch (error) {
       end(error);
@@ -81,6 +81,12 @@ export function serveDigest(
   call.on("error", gone);
   call.on("close", gone);
   call.on("end", () => {
-    if (!isOpening) end(new BalsaError("INVALID_ARGUMENT", "the stream ended before it said open"));
+    if (!isOpening)
+      end(
+        new BalsaError(
+          "INVALID_ARGUMENT",
+          "the stream ended before the client sent an open request",
+        ),
+      );
   });
 }

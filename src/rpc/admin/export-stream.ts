@@ -1,4 +1,4 @@
-/** Streams a copy of the node's database file as of one log entry. Writes continue meanwhile. */
+/** Streams a copy of the node's database file as of a single log entry, without blocking writes. */
 
 import type { ServerWritableStream } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
@@ -15,10 +15,10 @@ export type ExportCall = ServerWritableStream<Buffer, Buffer>;
 const PIECE_BYTES = 256 * 1024;
 /** Timeout for the node to confirm that it is up to date. */
 const READ_MS_MAX = 10_000;
-/** A client that takes nothing for so long would hold the copy for nothing. */
+/** The export is aborted if the client reads nothing for this long, so that the copy can be released. */
 const STALL_MS_MAX = 60_000;
 
-/** Resolves when the call has ended, however it did. Never rejects. */
+/** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
 export async function serveExport(
   call: ExportCall,
   node: NodeService,
@@ -26,7 +26,7 @@ export async function serveExport(
 ): Promise<void> {
   let copy: OutgoingSnapshot | null = null;
   try {
-    if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready, or stopping");
+    if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
     const { stale } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const atLeast = stale ? appliedIndex : await currentIndex(node);
@@ -42,7 +42,7 @@ export async function serveExport(
   }
 }
 
-/** An index that the database file has reached, and that no write acknowledged before now is behind. */
+/** Returns a log index that the database file has reached and that covers every write acknowledged so far. */
 export function currentIndex(
   node: Pick<NodeService, "query">,
   timeoutMs = READ_MS_MAX,
@@ -70,30 +70,31 @@ async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Pro
   for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {
     const length = Math.min(PIECE_BYTES, bytes - offset);
     const data = await completed<Uint8Array>((done) => copy.read(offset, length, done));
-    if (data.length !== length) throw new BalsaError("UNAVAILABLE", "the copy was cut short");
+    if (data.length !== length)
+      throw new BalsaError("UNAVAILABLE", "the database copy is truncated");
     await write(call, ExportResponseCodec.encode({ ...none, data }));
   }
 }
 
-/** Resolves when there is room for more. @throws BalsaError when the client has disconnected or stopped reading */
+/** Resolves when the stream can accept more data. @throws BalsaError if the client has disconnected or stopped reading */
 function write(call: ExportCall, message: Uint8Array): Promise<void> {
   return new Promise((resolve, reject) => {
     const fail = (code: "CANCELLED" | "DEADLINE_EXCEEDED", why: string) => {
       reject(new BalsaError(code, why));
     };
-    if (call.cancelled) return fail("CANCELLED", "the client has left");
+    if (call.cancelled) return fail("CANCELLED", "the client has disconnected");
     if (call.write(Buffer.from(message))) return resolve();
-    const settle = (run: () => void) => {
+    const complete = (run: () => void) => {
       clearTimeout(timer);
       call.off("drain", taken);
       call.off("cancelled", gone);
       run();
     };
-    const taken = () => settle(resolve);
-    const gone = () => settle(() => fail("CANCELLED", "the client has left"));
+    const taken = () => complete(resolve);
+    const gone = () => complete(() => fail("CANCELLED", "the client has disconnected"));
     const timer = setTimeout(() => {
-      const why = `the client has taken nothing for ${STALL_MS_MAX} ms`;
-      settle(() => fail("DEADLINE_EXCEEDED", why));
+      const why = `the client has not read any data for ${STALL_MS_MAX} ms`;
+      complete(() => fail("DEADLINE_EXCEEDED", why));
     }, STALL_MS_MAX);
     call.once("drain", taken);
     call.once("cancelled", gone);

@@ -1,16 +1,19 @@
 /**
- * Checks the Host header of requests without TLS.
+ * Validates the Host header of requests that do not use TLS.
  *
- * A web page can point its own name at a node's address (DNS rebinding), and the browser then lets it read the answers.
- * Such a request still carries the page's name. With TLS, the node's certificate would not match that name.
+ * A web page can point its own domain at a node's address (DNS rebinding), and the browser then lets it read the responses.
+ * Such a request still carries the page's domain. With TLS, the node's certificate would not match that domain.
  */
 
 import { isIP } from "node:net";
 import { hostname } from "node:os";
 
-/** `names`: besides IP addresses, `localhost` and this machine's name. `.example.com` allows its subdomains, `*` any name. */
+/**
+ * @param names host names to allow in addition to IP addresses, `localhost` and this machine's name. `.example.com` allows all
+ * subdomains, and `*` allows any name.
+ */
 export function isAllowedHost(header: string | undefined, names: readonly string[]): boolean {
-  // Browsers always send it; health checks with HTTP/1.0 may not.
+  // Browsers always send the header, but HTTP/1.0 health checks may not.
   if (header === undefined) return true;
   const [, bracketed, plain] = /^(?:\[(.+)\]|([^:]+?)\.?)(?::\d*)?$/.exec(header) ?? [];
   const host = (bracketed ?? plain ?? "").toLowerCase();

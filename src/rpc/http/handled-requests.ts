@@ -1,4 +1,4 @@
-/** Requests that are passed to an `HttpHandler`: who may send them, their limits, and the deadlines of their connections. */
+/** Enforces authentication, limits and connection deadlines for requests that are passed to an `HttpHandler`. */
 
 import { isUtf8 } from "node:buffer";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
@@ -14,16 +14,16 @@ import type { NodeTls } from "../node-tls.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 import { HttpRelay } from "./http-relay.ts";
 
-/** Above the largest request of a client (7 MiB), because JSON needs more room, and blobs in base64 a third more. */
+/** This exceeds the maximum client request (7 MiB) because JSON is more verbose and base64 makes blobs a third larger. */
 const BODY_BYTES_MAX = 12 * 1024 * 1024;
-/** Of all requests that are not answered yet. Users share both limits. The first one counts as `parsedBytes` does. */
+/** Limits on all pending requests, shared among the users. Bytes are estimated by `parsedBytes`. */
 const PENDING_BYTES_MAX = 192 * 1024 * 1024;
 const PENDING_MAX = 4_096;
-/** Of all answers that their clients have not taken. Above the largest answer. */
+/** Maximum total size of the responses that clients have not read yet. It exceeds the largest possible response. */
 const UNSENT_BYTES_MAX = 128 * 1024 * 1024;
-/** For sending a body. */
+/** Timeout for receiving a request body. */
 const BODY_MS_MAX = 30_000;
-/** For taking an answer and sending the head of the next request. Above the server's `keepAliveTimeout`. */
+/** Time a client has to read a response and send the next request's headers. It exceeds the server's `keepAliveTimeout`. */
 const IDLE_MS_MAX = 90_000;
 
 const TOO_MANY = overloaded("httpRequests", PENDING_MAX);
@@ -32,7 +32,7 @@ const TOO_MANY_BYTES = overloaded("httpBytes", PENDING_BYTES_MAX);
 interface Connection {
   deadline: NodeJS.Timeout | undefined;
   unsentBytes: number;
-  /** Of its latest request. */
+  /** The user that sent the connection's most recent request. */
   user: string;
 }
 
@@ -71,7 +71,7 @@ export class HandledRequests {
       const { status, body } = await this.#answerTo(request, path);
       const length = Buffer.byteLength(body);
       this.#endWithin(socket, IDLE_MS_MAX);
-      // The rest of a refused body is discarded: closing the connection now could lose the answer.
+      // Discard the rest of a refused body, because closing the connection now could lose the response.
       request.resume();
       response.writeHead(status, {
         "Content-Type": "application/json",
@@ -95,7 +95,7 @@ export class HandledRequests {
     });
   }
 
-  /** Ends the relayed requests. */
+  /** Aborts all relayed requests. */
   close(): void {
     this.#relay.close();
   }
@@ -115,7 +115,7 @@ export class HandledRequests {
       return handler.refusal(
         503,
         "NOT_SERVING",
-        "this node was removed from the cluster: use another one",
+        "this node was removed from the cluster: use another node",
       );
     }
     const { user } = caller;
@@ -178,7 +178,7 @@ export class HandledRequests {
       });
       request.on("end", () => {
         const body = Buffer.concat(parts);
-        // Other bytes would become U+FFFD, and be stored.
+        // Invalid bytes would otherwise be stored silently as U+FFFD.
         if (isUtf8(body)) resolve(body.toString());
         else refuse(400, "INVALID_ARGUMENT", "the body is not UTF-8");
       });
@@ -186,7 +186,7 @@ export class HandledRequests {
     });
   }
 
-  /** Counts an answer until its client has taken it. */
+  /** Counts a response against the limit until the client has read it. */
   #countUnsent(response: ServerResponse, socket: Socket, length: number): void {
     const connection = this.#connections.get(socket);
     if (connection === undefined) return;
@@ -199,7 +199,7 @@ export class HandledRequests {
     if (this.#unsentBytes > UNSENT_BYTES_MAX) this.#closeSlowest();
   }
 
-  /** Closes connections until the rest is within the limit: first those of the user that is furthest behind, largest first. */
+  /** Closes connections until the unsent bytes are within the limit, starting with the largest backlog of the slowest user. */
   #closeSlowest(): void {
     const totals = new Map<string, number>();
     for (const { user, unsentBytes } of this.#connections.values()) {
@@ -215,7 +215,7 @@ export class HandledRequests {
     }
   }
 
-  /** Each call replaces the former deadline. */
+  /** Sets the connection's deadline, replacing any previous one. */
   #endWithin(socket: Socket, ms: number): void {
     let connection = this.#connections.get(socket);
     if (connection === undefined) {
@@ -238,8 +238,9 @@ export class HandledRequests {
 }
 
 /**
- * A page must not reach a node on the machine of its visitor. Browsers add headers that a page cannot remove. Very old ones
- * do not, but ask for permission before they send JSON. Other clients send any type: none, text/plain, or that of a form.
+ * Detects requests from web pages, which must not be able to reach a node on the visitor's machine. Browsers add headers that a
+ * page cannot remove. Very old browsers do not, but they send a preflight request before posting JSON. Other clients may send
+ * any content type, or none.
  */
 function isFromWebPage(headers: IncomingHttpHeaders): boolean {
   const { origin, "content-type": type = "", "user-agent": agent = "" } = headers;
@@ -247,7 +248,7 @@ function isFromWebPage(headers: IncomingHttpHeaders): boolean {
   return /^(?:Mozilla|Opera)/i.test(agent) && !/^application\/json\b/i.test(type);
 }
 
-/** Estimates the memory that a piece of JSON takes once it is parsed: three bytes of `{},` become nearly a hundred. */
+/** Estimates how much memory a piece of JSON occupies once parsed. For example, the three bytes `{},` grow to nearly 100. */
 function parsedBytes(json: Buffer): number {
   let bytes = 3 * json.length;
   for (let at = 0; at < json.length; at += 1) {

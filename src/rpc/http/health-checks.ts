@@ -1,6 +1,6 @@
 /**
- * Health checks of a node, for load balancers, Kubernetes and deploy scripts.
- * They reveal no more than each state, because they need no credentials.
+ * Health checks for load balancers, Kubernetes and deploy scripts. They require no credentials, so they reveal only the state
+ * of each check.
  */
 
 import type { ProblemCode } from "../../model/problems.ts";
@@ -9,13 +9,13 @@ import { currentIndex } from "../admin/export-stream.ts";
 
 export interface HealthCheck {
   readonly name: string;
-  /** Why it failed; null if it passed. */
+  /** The reason why the check failed, or null if it passed. */
   readonly problem: string | null;
 }
 
-/** Deadline of the read that looks for a leader. */
+/** Timeout for the read that checks whether there is a leader. */
 const READ_MS = 2_000;
-/** Roles of a node that belongs to no running cluster. */
+/** The roles of a node that is not part of a running cluster. */
 const OUTSIDE: readonly LocalStatus["role"][] = ["blank", "forming", "halted"];
 const PREVENTS_READS: readonly string[] = [
   "NOT_SERVING",
@@ -32,7 +32,7 @@ export class HealthChecks {
   readonly #node: Pick<NodeService, "status" | "problems" | "query">;
   readonly #unsubscribe: () => void;
   #hasCaughtUp = false;
-  /** The read that runs now. Its result answers all who ask meanwhile. */
+  /** The read in progress, whose result is shared by all concurrent checks. */
   #read: Promise<HealthCheck> | null = null;
 
   constructor(node: Pick<NodeService, "status" | "problems" | "query" | "watch">) {
@@ -44,7 +44,7 @@ export class HealthChecks {
     this.#unsubscribe();
   }
 
-  /** Fails only for a node that has halted, unless its directory must be brought back first. */
+  /** Fails only if the node has halted and a restart could help, which is not the case while its directory is missing. */
   live(): HealthCheck[] {
     const needsOperator = () =>
       this.#node.problems().some(({ code }) => code === "DIRECTORY_MISSING");
@@ -53,18 +53,21 @@ export class HealthChecks {
   }
 
   /**
-   * Whether clients should use this node. It needs no leader: without a majority the node still serves stale reads.
-   * Nor must the node be up to date now: under load it never quite is.
+   * Checks whether clients should use this node. A leader is not required, because the node can serve stale reads without a
+   * majority. The node also need not be fully up to date, since under load it rarely is.
    */
   ready(): HealthCheck[] {
     this.#observe(this.#node.status());
     return [
-      check("serving", isServing(this.#node) ? null : "this node does not serve; see balsa status"),
-      check("caught_up", this.#hasCaughtUp ? null : "not yet since the start of this node"),
+      check(
+        "serving",
+        isServing(this.#node) ? null : "this node is not serving requests; see balsa status",
+      ),
+      check("caught_up", this.#hasCaughtUp ? null : "this node has not caught up since it started"),
     ];
   }
 
-  /** Whether a linearizable read succeeds, so that the cluster has a leader and a majority. */
+  /** Checks that a linearizable read succeeds, which proves that the cluster has a leader and a majority. */
   leader(): Promise<HealthCheck> {
     this.#read ??= currentIndex(this.#node, READ_MS)
       .then(() => check("leader", null))
@@ -75,7 +78,7 @@ export class HealthChecks {
     return this.#read;
   }
 
-  /** The lag alone is not enough: it is unknown for a moment after this node has led. */
+  /** Remembers that the node has caught up, because the lag is briefly unknown after the node steps down as leader. */
   #observe({ lagMs }: LocalStatus): void {
     if (lagMs >= 0) this.#hasCaughtUp = true;
   }

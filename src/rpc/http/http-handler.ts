@@ -1,4 +1,4 @@
-/** Another protocol on the node's port: answers POST requests to paths of its own. */
+/** Interface for serving an additional protocol on the node's port, through POST requests to its own paths. */
 
 import type { Caller } from "../access/access.ts";
 
@@ -13,15 +13,15 @@ export interface HttpAnswer {
   readonly status: number;
   /** JSON text. */
   readonly body: string;
-  /** Id of another node that must answer instead. This answer is for the case that it cannot be reached. */
+  /** The id of another node that should handle the request. This response is used only if that node is unreachable. */
   readonly node?: number | undefined;
 }
 
 export interface HttpHandler {
-  /** Whether it answers requests to this path. */
+  /** Whether the handler serves this path. */
   has(path: string): boolean;
   answer(request: HttpRequest): Promise<HttpAnswer>;
-  /** An answer in its own format to a request that was refused before it got here. */
+  /** Formats an error response for a request that was refused before it reached the handler. */
   refusal(status: number, code: string, message: string): HttpAnswer;
   close(): Promise<void>;
 }

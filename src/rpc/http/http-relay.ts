@@ -1,4 +1,4 @@
-/** Relays an HTTP request to the node that has its stream, with the caller's credentials. `../relay.ts` does that for gRPC. */
+/** Relays an HTTP request, with the caller's credentials, to the node that owns its stream. See `../relay.ts` for gRPC. */
 
 import { Agent, type IncomingMessage, request } from "node:http";
 import https from "node:https";
@@ -10,7 +10,7 @@ import { parseAddress } from "../addresses.ts";
 import type { NodeTls } from "../node-tls.ts";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "./http-handler.ts";
 
-/** Time limit for the other node's answer. A transaction lasts no longer. */
+/** Timeout for the other node's response. No transaction lasts longer than this. */
 const ANSWER_MS_MAX = 60_000;
 /** Idle connections are closed before the other node closes them. */
 const AGENT_OPTIONS = { keepAlive: true, timeout: 5_000 };
@@ -30,7 +30,7 @@ export class HttpRelay {
     this.#parts = parts;
   }
 
-  /** Resolves with that node's answer; null if the request has not reached it. Never rejects. */
+  /** Resolves with the other node's response, or with null if the request never reached that node. Never rejects. */
   async answer(id: number, { path, body, caller }: HttpRequest): Promise<HttpAnswer | null> {
     const { handler, node, tls } = this.#parts;
     const member = node.status().members.find((one) => one.id === id);
@@ -56,7 +56,7 @@ export class HttpRelay {
       return { status: response.statusCode ?? 500, body: await text(response) };
     } catch (error) {
       if ((error as NodeJS.ErrnoException).syscall === "connect") return null;
-      const message = `node ${id}, which has the stream, did not answer: ${messageOf(error)}; a write may have taken effect`;
+      const message = `node ${id}, which owns the stream, did not respond: ${messageOf(error)}; a write may have taken effect`;
       return handler.refusal(503, "UNAVAILABLE", message);
     }
   }

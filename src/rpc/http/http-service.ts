@@ -1,7 +1,4 @@
-/**
- * HTTP/1.1 on the port of a node: health checks and metrics, for which each connection serves one request, and other protocols
- * such as libSQL's.
- */
+/** Serves HTTP/1.1 on the node's port: health checks and metrics (one request per connection), and protocols such as libSQL's. */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
@@ -19,12 +16,12 @@ import type { HttpHandler } from "./http-handler.ts";
 
 /** Above this number the oldest connection is closed, so that slow clients cannot block monitoring. */
 const CONNECTIONS_MAX = 64;
-/** From the first bytes of a request to the last of its answer. */
+/** Maximum time from the first byte of a request to the last byte of its response. */
 const CONNECTION_MS_MAX = 10_000;
-/** Unanswered requests of one connection. Clients rarely pipeline, and Node would accept any number. */
+/** Maximum pending requests per connection. Clients rarely pipeline, and Node imposes no limit of its own. */
 const PIPELINED_MAX = 32;
 const HEAD_BYTES_MAX = 8 * 1024;
-/** How long a connection of another protocol may be idle. Clients such as `fetch` use it again until then. */
+/** Idle timeout for the connections of other protocols. Clients such as `fetch` reuse a connection until it expires. */
 const KEEP_ALIVE_MS = 60_000;
 
 interface Answer {
@@ -32,20 +29,20 @@ interface Answer {
   readonly body: string;
 }
 
-const PATHS = `This is a Balsa node. It answers GET and HEAD of:
-/               its role, and the leader
-/livez          the process runs
+const PATHS = `This is a Balsa node. It serves GET and HEAD requests for:
+/               its role and the current leader
+/livez          the process is running
 /readyz         clients can use this node
 /readyz?leader  the cluster has a leader: a linearizable read succeeds
 /metrics        metrics for Prometheus
 
-It answers clients of libSQL, too: createClient({ url: "http://HOST:PORT" })
+It also serves libSQL clients: createClient({ url: "http://HOST:PORT" })
 Or POST SQL as JSON to /v1/execute: {"stmt": {"sql": "SELECT 1"}}
 `;
 
 const UNKNOWN_HOST: Answer = {
   status: 403,
-  body: "This node does not know the name in the Host header: use its IP address, or add the name to --allowed-hosts.\n",
+  body: "The name in the Host header is not allowed: use the node's IP address, or add the name to --allowed-hosts.\n",
 };
 
 export interface HttpServiceParts {
@@ -53,11 +50,11 @@ export interface HttpServiceParts {
   readonly monitor: Pick<Monitor, "metrics" | "sent">;
   readonly access: Pick<Access, "http">;
   readonly logger: Logger;
-  /** Null: no other protocol. */
+  /** The handler for an additional protocol, or null if there is none. */
   readonly handler: HttpHandler | null;
   /** See `isAllowedHost`. */
   readonly allowedHosts: readonly string[];
-  /** For requests that are relayed to another node. */
+  /** Used to relay requests to other nodes. */
   readonly tls: NodeTls | null;
 }
 
@@ -66,7 +63,7 @@ export class HttpService {
   readonly #parts: HttpServiceParts;
   readonly #health: HealthChecks;
   readonly #handled: HandledRequests | null;
-  /** Those that have not sent a request for another protocol, in the order of their arrival. */
+  /** Connections that have not sent a request to the protocol handler, in order of arrival. */
   readonly #connections = new Map<Socket, { readonly timer: NodeJS.Timeout; admit(): boolean }>();
   readonly #openRequests = new WeakMap<Socket, number>();
 
@@ -80,22 +77,22 @@ export class HttpService {
       this.#answer(request, response).catch((error: unknown) => {
         // The client has disconnected.
         if (error === request.errored) return;
-        logger.error({ url: request.url, error: messageOf(error) }, "a request by HTTP failed");
+        logger.error({ url: request.url, error: messageOf(error) }, "an HTTP request failed");
         response.destroy();
       });
     });
   }
 
   /**
-   * Takes over a paused socket whose first bytes are unread.
-   * @param admit counts it as a client; false: there are too many, and it was cut off
+   * Takes over a paused socket whose first bytes have not been consumed.
+   * @param admit counts the socket as a client, or closes it and returns false if there are too many clients
    */
   accept(socket: Socket, admit: () => boolean): void {
     if (this.#connections.size >= CONNECTIONS_MAX) {
       const [oldest] = this.#connections.keys();
       oldest?.destroy();
     }
-    // The server's own deadlines work only for ports on which it listens itself.
+    // Node's own HTTP timeouts only apply when the server itself listens on the port.
     const timer = setTimeout(() => socket.destroy(), CONNECTION_MS_MAX);
     this.#connections.set(socket, { timer, admit });
     socket.once("close", () => {
@@ -106,7 +103,7 @@ export class HttpService {
     socket.resume();
   }
 
-  /** Waits for pending requests of other protocols, at most for `graceMs`. */
+  /** Waits up to `graceMs` for the protocol handler's pending requests to finish. */
   async close(graceMs: number): Promise<void> {
     this.#health.close();
     if (this.#handled === null) return;
@@ -146,7 +143,7 @@ export class HttpService {
     return count;
   }
 
-  /** Counts it as a client at its first request. False: it was cut off, because there are too many. */
+  /** Counts the socket as a client on its first request. Returns false if it was closed because there are too many clients. */
   #isClient(socket: Socket): boolean {
     const connection = this.#connections.get(socket);
     if (connection === undefined) return true;
@@ -177,7 +174,7 @@ export class HttpService {
         return { status: 200, body: await this.#parts.monitor.metrics() };
       }
       default:
-        // Clients ask in this way which versions of their protocol there are.
+        // Clients use these requests to discover which protocol versions are supported.
         if (this.#handled?.has(path) === true) return { status: 200, body: "" };
         return { status: 404, body: PATHS };
     }
@@ -186,7 +183,7 @@ export class HttpService {
 
 function respond(response: ServerResponse, { status, body }: Answer): void {
   response.writeHead(status, {
-    // The version is that of the metrics' format; it means nothing to others.
+    // The version identifies the Prometheus text format, and other clients ignore it.
     "Content-Type": "text/plain; version=0.0.4; charset=utf-8",
     "Content-Length": Buffer.byteLength(body),
     "Cache-Control": "no-store",
@@ -201,7 +198,7 @@ function roleText(node: NodeService): string {
   return `node    ${id}\nrole    ${role}\nleader  ${known}\n`;
 }
 
-/** One line for each check, as Kubernetes and etcd write them. */
+/** Formats one line per check, in the style of Kubernetes and etcd. */
 function healthAnswer(checks: readonly HealthCheck[]): Answer {
   const lines = checks.map(({ name, problem }) =>
     problem === null ? `[+]${name} ok\n` : `[-]${name} failed: ${problem}\n`,

@@ -26,56 +26,56 @@ import { type Platform, platformConflict } from "./platform.ts";
 
 export type PeerConnection = FrameConnection<PeerMessage>;
 
-/** Largest frame before a peer has identified itself. */
+/** Maximum frame size until a peer has identified itself. */
 const HELLO_BYTES_MAX = 64 * 1024;
 
-/** Times in milliseconds. */
+/** Timing parameters, all in milliseconds. */
 export interface PeerTiming {
-  /** First wait before dialing again; doubles from failure to failure, with jitter. Default 20. */
+  /** Initial delay before reconnecting. It doubles after each failure, with jitter. Defaults to 20. */
   readonly redialMinMs: number;
-  /** Longest wait while nothing listens there: failover depends on it. Default 100. */
+  /** Maximum delay after a refused connection, kept short because failover depends on it. Defaults to 100. */
   readonly refusedMaxMs: number;
-  /** Longest wait after any other failure. Default 500. */
+  /** Maximum delay after any other failure. Defaults to 500. */
   readonly redialMaxMs: number;
-  /** Time limit for connecting and the exchange of hellos together. Default 3,000. */
+  /** Timeout for connecting and exchanging hellos. Defaults to 3,000. */
   readonly helloMs: number;
-  /** Time between two pings; after three without an answer the peer counts as disconnected. Default 1,000. */
+  /** Interval between pings. A peer that misses three pings is considered disconnected. Defaults to 1,000. */
   readonly pingMs: number;
-  /** How long a goodbye may take. Default 500. */
+  /** Timeout for closing a connection gracefully. Defaults to 500. */
   readonly goodbyeMs: number;
 }
 
 export interface PeerLinkEvents {
-  /** Whether the process that answers may speak for the peer's id. */
+  /** Whether the process that answered is allowed to use the peer's id. */
   accepts(hello: Hello): boolean;
-  /** Connected at this address, and the peer's identity is confirmed. */
+  /** Called when the link has connected through `route` and verified the peer's identity. */
   established(hello: Hello, route: string): void;
-  /** The peer knows another process by this node's id. */
+  /** Called when the peer reports that another process is using this node's id. */
   taken(holder: Taken): void;
-  /** The peer refuses this node, which is not a member since this entry. */
+  /** Called when the peer refuses this node because it was removed from the cluster at log entry `index`. */
   removed(index: LogIndex): void;
-  /** An established connection ended. */
+  /** Called when an established connection ends. */
   lost(how: "crashed" | "goodbye"): void;
   failed(how: "refused" | "other"): void;
 }
 
 export interface PeerLinkParts {
   readonly peer: NodeId;
-  /** At least one; tried in turn. */
+  /** The peer's addresses, which are tried in turn. There is at least one. */
   readonly addresses: readonly Address[];
   readonly timing: PeerTiming;
   readonly tls: NodeTls | null;
-  /** Bytes waiting for the kernel; a frame that would exceed it is dropped. */
+  /** Maximum bytes queued for the socket. A frame that would exceed this limit is dropped. */
   readonly maxQueueBytes: number;
   readonly logger: Logger;
   readonly random: () => number;
   readonly platform: Platform;
-  /** This node's hello, encoded, to that peer. */
+  /** Returns this node's encoded hello message for the peer. */
   readonly hello: () => Buffer;
   readonly events: PeerLinkEvents;
 }
 
-/** Messages dropped since the start, by reason. */
+/** Counts of the messages sent and dropped since the link was created. */
 export interface PeerLinkCounts {
   readonly sentMessages: number;
   readonly sentBytes: number;
@@ -86,7 +86,7 @@ export interface PeerLinkCounts {
 type State =
   | { readonly kind: "stopped" }
   | { readonly kind: "waiting"; readonly timer: NodeJS.Timeout }
-  /** `held`: frames that were sent before the connection was established. */
+  /** `held` contains the frames queued while the connection is being established. */
   | {
       readonly kind: "dialing";
       readonly dialing: Dialing;
@@ -102,12 +102,12 @@ type State =
       readonly sinceMs: number;
     };
 
-/** Largest batch of messages in a frame, so that no message waits long for another. */
+/** Maximum size of a batch of messages in one frame, so that no message is delayed for long by others. */
 const BATCH_BYTES = 900_000;
-/** Bytes kept for a peer that is being dialed: enough for votes and formation, not for a backlog. */
+/** Maximum bytes queued while connecting to a peer. This is enough for votes and cluster formation, but not for a backlog. */
 const HELD_BYTES_MAX = 64 * 1024;
 const PINGS_UNANSWERED_MAX = 3;
-/** Grace period before an unreachable peer is logged: nodes of a cluster start at different times. */
+/** Grace period before an unreachable peer is logged, because the nodes of a cluster start at different times. */
 const STARTING_MS = 10_000;
 /** A connection that lasted this long resets the backoff. */
 const GOOD_AFTER_MS = 1000;
@@ -115,15 +115,15 @@ const GOOD_AFTER_MS = 1000;
 export class PeerLink {
   readonly #parts: PeerLinkParts;
   #addresses: readonly Address[];
-  /** Place of the address that is dialed. */
+  /** Index of the address currently being dialed. */
   #at = 0;
   #state: State = { kind: "stopped" };
-  /** The directory that answered last; null before the first connection. */
+  /** The incarnation of the peer's data directory on the last connection, or null before the first connection. */
   #incarnation: string | null = null;
   #failures = 0;
-  /** Since when no connection was established; null while there is one. */
+  /** The time of the first in a series of failed connection attempts, or null while connected. */
   #failingSinceMs: number | null = null;
-  /** Answer of the failure that was logged last: empty if there was none, null if nothing was logged. */
+  /** The `answer` of the last logged failure: empty if the peer did not answer, or null if nothing has been logged. */
   #reported: string | null = null;
   readonly #counts = { sentMessages: 0, sentBytes: 0, droppedDown: 0, droppedFull: 0 };
   #complained = false;
@@ -141,7 +141,7 @@ export class PeerLink {
     return this.#state.kind === "established";
   }
 
-  /** Hello of the connected process; null while there is no connection. */
+  /** The hello message of the connected process, or null while disconnected. */
   get hello(): Hello | null {
     return this.#state.kind === "established" ? this.#state.hello : null;
   }
@@ -158,7 +158,7 @@ export class PeerLink {
     if (this.#state.kind === "stopped") this.#dial();
   }
 
-  /** The peer showed that it runs: do not wait any longer. */
+  /** Reconnects immediately, skipping the backoff, because the peer is known to be running. */
   nudge(): void {
     if (this.#state.kind !== "waiting") return;
     clearTimeout(this.#state.timer);
@@ -166,10 +166,10 @@ export class PeerLink {
     this.#dial();
   }
 
-  /** The peer's current process is `run`: drops a connection to any other one and reconnects. */
+  /** Reconnects if the link is connected to a process other than `run`, the peer's current process. */
   expect(run: string | undefined): void {
     if (this.#state.kind !== "established" || this.#state.hello.run === run) return;
-    this.#lose("crashed", "another process has taken its place");
+    this.#lose("crashed", "another process has replaced the peer");
   }
 
   send(messages: readonly Message[], facts: SenderFacts): void {
@@ -177,12 +177,12 @@ export class PeerLink {
     for (const frame of frames) this.#write(frame);
   }
 
-  /** Sends a frame other than Raft's. */
+  /** Sends a non-Raft frame. */
   sendFrame(frame: Buffer): void {
     this.#write({ frame, count: 1 });
   }
 
-  /** The peer has other addresses. An established connection stays, because it leads to the peer. */
+  /** Updates the peer's addresses. An established connection is kept, because it already reaches the peer. */
   redirect(addresses: readonly Address[]): void {
     const isSame =
       addresses.length === this.#addresses.length &&
@@ -194,7 +194,7 @@ export class PeerLink {
     this.nudge();
   }
 
-  /** Stops reconnecting. Returns the open connection, if any, for a goodbye. */
+  /** Stops reconnecting. Returns the open connection, if any, so that the caller can send a goodbye. */
   stop(): PeerConnection | null {
     const state = this.#state;
     this.#state = { kind: "stopped" };
@@ -236,7 +236,7 @@ export class PeerLink {
     this.#complained = true;
     const { peer, logger } = this.#parts;
     const facts = { peer, queuedBytes, droppedFull: this.#counts.droppedFull };
-    logger.warn(facts, "the peer takes messages too slowly: dropping, until it has caught up");
+    logger.warn(facts, "the peer is reading too slowly: dropping messages until it catches up");
   }
 
   // --- dialing -------------------------------------------------------------------------------------------------
@@ -251,7 +251,7 @@ export class PeerLink {
     const giveUp = (): void => {
       if (this.#state === state) this.#fail("other", `no hello within ${timing.helloMs} ms`);
     };
-    // After a pause of this process, timers fire before data that has arrived is read: the hello may be there.
+    // After this process is paused, timers fire before pending data is read, so give the hello a chance to be read first.
     const timer = setTimeout(() => setImmediate(giveUp), timing.helloMs);
     const dialing = dialNode(peer, this.#addresses[this.#at] as Address, tls, {
       failed: (error) => {
@@ -272,7 +272,7 @@ export class PeerLink {
     this.#state = state;
   }
 
-  /** Sends the hello. */
+  /** Wraps the socket in a framed connection and sends the hello. */
   #introduce(socket: Socket): PeerConnection {
     const connection = peerConnection(socket, {
       frame: (frame) => this.#receive(frame),
@@ -291,14 +291,14 @@ export class PeerLink {
       else if (frame.kind === "taken") this.#refused(frame.taken);
       else if (frame.kind === "refused") {
         const { reason, removedAt = 0 } = frame.refused;
-        this.#reject(`the node refuses the connection: ${reason}`);
+        this.#reject(`the node refused the connection: ${reason}`);
         if (removedAt > 0) this.#parts.events.removed(removedAt);
-      } else this.#fail("other", `${frame.kind} where a hello was due`);
+      } else this.#fail("other", `expected a hello but received ${frame.kind}`);
       return;
     }
     if (state.kind !== "established") return;
     if (frame.kind === "ping" && frame.ping.answer) {
-      // With several pending pings it is unknown which one this answers.
+      // With several pings outstanding, the reply cannot be matched to its ping.
       if (this.#unanswered === 1) this.roundTrips.observe(performance.now() - this.#pingedAtMs);
       this.#unanswered = 0;
     } else if (frame.kind === "ping")
@@ -317,7 +317,9 @@ export class PeerLink {
     const { peer } = this.#parts;
     if (hello.version !== PEER_VERSION || hello.id !== peer) {
       const who = `node ${hello.id} with protocol version ${hello.version}`;
-      this.#reject(`${who} answers there, not node ${peer} with ${PEER_VERSION}`);
+      this.#reject(
+        `expected node ${peer} with protocol version ${PEER_VERSION}, but reached ${who}`,
+      );
       return;
     }
     const conflict = platformConflict(this.#parts.platform, hello);
@@ -342,7 +344,7 @@ export class PeerLink {
     this.#unanswered = 0;
     this.#takenBytes = 0;
     this.#complained = false;
-    // What was meant for another directory assumes that directory's log: a heartbeat could commit entries that this one lacks.
+    // Drop messages meant for a replaced data directory, since a heartbeat could commit entries that the new one lacks.
     const isReplaced = this.#incarnation !== null && this.#incarnation !== hello.incarnation;
     this.#incarnation = hello.incarnation;
     for (const one of held) {
@@ -352,7 +354,7 @@ export class PeerLink {
     this.#parts.events.established(hello, route);
   }
 
-  /** Counts turns of the timer, not time: a pause of this process must not count against its peers. */
+  /** Pings the peer. It counts timer ticks instead of elapsed time, so that a pause of this process is not blamed on the peer. */
   #ping(): void {
     if (this.#state.kind !== "established") return;
     const { connection } = this.#state;
@@ -360,7 +362,7 @@ export class PeerLink {
     const draining = connection.queuedBytes > 0 && takenBytes > this.#takenBytes;
     this.#takenBytes = takenBytes;
     if (this.#unanswered >= PINGS_UNANSWERED_MAX && !draining) {
-      this.#lose("crashed", `${this.#unanswered} pings without an answer`);
+      this.#lose("crashed", `${this.#unanswered} pings went unanswered`);
       return;
     }
     this.#unanswered += 1;
@@ -368,19 +370,19 @@ export class PeerLink {
     connection.write(encodePeerFrame("ping", { answer: false }));
   }
 
-  // --- endings -------------------------------------------------------------------------------------------------
+  // --- disconnecting -------------------------------------------------------------------------------------------
 
   #ended(reason: string): void {
     if (this.#state.kind === "dialing") this.#fail("other", reason);
     else if (this.#state.kind === "established") this.#lose("crashed", reason);
   }
 
-  /** The process that answers is not the peer, or does not accept this node. */
+  /** Fails the attempt because the remote process is not the expected peer or has refused this node. */
   #reject(reason: string): void {
     this.#fail("other", reason, reason);
   }
 
-  /** `answer`: why the process at this address is not the peer; empty if none answers. */
+  /** @param answer the reason why the remote process was rejected, or empty if nothing answered */
   #fail(how: "refused" | "other", reason: string, answer = ""): void {
     const state = this.#state;
     if (state.kind !== "dialing") return;
@@ -394,7 +396,7 @@ export class PeerLink {
     this.#parts.events.failed(how);
   }
 
-  /** One line for each reason, however often it is dialed; none for a peer that is only starting. */
+  /** Logs each distinct failure once, regardless of retries. A peer that may still be starting is only logged at debug level. */
   #report(failure: { readonly how: string; readonly error: string }, answer: string): void {
     const { peer, logger } = this.#parts;
     const nowMs = performance.now();

@@ -1,7 +1,7 @@
 /**
- * The transport between nodes (ports/transport.ts), over TCP. Each node opens a connection to every peer for its own
- * messages; both ends send a hello first. Best effort: messages that exceed a limit are dropped and counted. If
- * several processes use the same id, the first one that still responds keeps it.
+ * The TCP transport between nodes (see ports/transport.ts). Each node opens a connection to every peer for its outgoing
+ * messages, and both ends start by sending a hello. Delivery is best effort: messages that exceed a limit are dropped and
+ * counted. If several processes use the same id, the first one keeps it for as long as it responds.
  */
 
 import { randomBytes } from "node:crypto";
@@ -46,17 +46,17 @@ const DEFAULT_PEER_TIMING: PeerTiming = {
 
 export interface PeerTransportOptions {
   readonly id: NodeId;
-  /** HOST:PORT by id; this node's own is passed over. */
+  /** The HOST:PORT of each node. This node's own entry is ignored. */
   readonly peers: ReadonlyMap<NodeId, string>;
   readonly logger: Logger;
   readonly timing?: Partial<PeerTiming>;
-  /** Bytes that may wait for one peer; more is dropped. Default 16 MiB: Raft has at most 4 MiB in transit. */
+  /** Maximum bytes queued per peer before messages are dropped. Defaults to 16 MiB; Raft has at most 4 MiB in flight. */
   readonly maxQueueBytes?: number;
-  /** Random source of the jitter. Default Math.random. */
+  /** Source of randomness for jitter. Defaults to Math.random. */
   readonly random?: () => number;
-  /** Platform of this node. Default: that of this process. */
+  /** This node's platform. Defaults to the platform of the current process. */
   readonly platform?: Platform;
-  /** Absent: connections are not encrypted. */
+  /** If absent, connections are not encrypted. */
   readonly tls?: NodeTls | null;
 }
 
@@ -68,21 +68,21 @@ export interface PeerCounts extends PeerLinkCounts {
 /** A connection that a peer has opened. */
 interface Incoming {
   readonly connection: PeerConnection;
-  /** From the certificate of the peer. */
+  /** The identity in the peer's certificate. */
   readonly identity: CallerIdentity;
   /** Null until the peer has identified itself. */
   hello: Hello | null;
-  /** False while another process may have its id. */
-  isHeard: boolean;
-  /** The peer has sent something after its hello. */
+  /** False as long as another process may still hold the peer's id. */
+  isAdmitted: boolean;
+  /** Whether the peer has sent anything after its hello. */
   isUsed: boolean;
-  /** Closes it unless the hello, or the answer to a question, comes in time. */
+  /** Closes the connection unless the hello or the reply to a ping arrives in time. */
   timer: NodeJS.Timeout | null;
-  /** Unanswered pings, each with the connection for which it was sent. */
-  readonly questions: (Incoming | null)[];
+  /** For each unanswered ping, the competing connection that triggered it. */
+  readonly challenges: (Incoming | null)[];
 }
 
-/** Intervals without an answer after which a pinged peer counts as disconnected. */
+/** Number of ping intervals without a reply after which a peer is considered disconnected. */
 const ANSWER_PINGS = 3;
 
 export class PeerTransport implements Transport {
@@ -91,9 +91,9 @@ export class PeerTransport implements Transport {
   readonly #platform: Platform;
   readonly #links = new Map<NodeId, PeerLink>();
   readonly #incoming = new Set<Incoming>();
-  /** Random id of this process. */
+  /** A random id that identifies this process. */
   readonly #run = randomBytes(8).toString("hex");
-  /** By id, the last process that was refused: it dials again and again. */
+  /** The most recently refused process for each id, so that its repeated attempts are logged only once. */
   readonly #refused = new Map<NodeId, string>();
   #events: TransportEvents | null = null;
   #hello: (() => PeerHello) | null = null;
@@ -101,7 +101,7 @@ export class PeerTransport implements Transport {
   #strays = 0;
   #stopping = false;
 
-  /** Opens no connection yet. @throws BalsaError INVALID_ARGUMENT for an invalid address of a peer */
+  /** Creates the transport without connecting. @throws BalsaError INVALID_ARGUMENT if a peer's address is invalid */
   constructor(options: PeerTransportOptions) {
     this.#options = options;
     this.#platform = options.platform ?? ownPlatform();
@@ -133,7 +133,7 @@ export class PeerTransport implements Transport {
     }
   }
 
-  /** Skips invalid addresses, which were refused where they were set. */
+  /** Adds or updates a peer. Invalid addresses are only logged, because they are validated where they are set. */
   #setPeer(peer: NodeId, texts: readonly string[]): void {
     try {
       const known = this.#links.get(peer);
@@ -142,7 +142,10 @@ export class PeerTransport implements Transport {
       this.#links.set(peer, link);
       if (this.#events !== null) link.start();
     } catch (error) {
-      this.#options.logger.warn({ peer, error: (error as Error).message }, "no address of a peer");
+      this.#options.logger.warn(
+        { peer, error: (error as Error).message },
+        "ignored an invalid peer address",
+      );
     }
   }
 
@@ -199,7 +202,7 @@ export class PeerTransport implements Transport {
 
   // --- for the listener ----------------------------------------------------------------------------------------
 
-  /** Accepts a connection that began with PEER_MAGIC; the bytes after it are unread. */
+  /** Accepts a connection that began with PEER_MAGIC. The bytes after the magic number must not have been consumed. */
   accept(socket: Socket): void {
     if (this.#events === null) {
       socket.destroy();
@@ -211,16 +214,19 @@ export class PeerTransport implements Transport {
     });
     const timer = setTimeout(() => {
       this.#close(incoming);
-      this.#options.logger.debug({ remote: connection.remote }, "a peer said no hello in time");
+      this.#options.logger.debug(
+        { remote: connection.remote },
+        "a peer did not send its hello in time",
+      );
     }, this.#timing.helloMs);
     const incoming: Incoming = {
       connection,
       identity: identityOf(socket),
       hello: null,
-      isHeard: false,
+      isAdmitted: false,
       isUsed: false,
       timer,
-      questions: [],
+      challenges: [],
     };
     this.#incoming.add(incoming);
     connection.start();
@@ -287,14 +293,14 @@ export class PeerTransport implements Transport {
   // --- incoming ------------------------------------------------------------------------------------------------
 
   #receive(incoming: Incoming, frame: PeerMessage): void {
-    const { connection, hello, isHeard } = incoming;
+    const { connection, hello, isAdmitted } = incoming;
     if (hello === null) {
       if (frame.kind === "hello") this.#greet(incoming, frame.hello);
       else this.#close(incoming);
       return;
     }
-    // No peer sends more before it has received the hello.
-    if (!isHeard) return;
+    // A well-behaved peer sends nothing more until it has received this node's hello.
+    if (!isAdmitted) return;
     incoming.isUsed = true;
     const { id: peer, incarnation } = hello;
     switch (frame.kind) {
@@ -334,9 +340,9 @@ export class PeerTransport implements Transport {
     if (misled || conflict !== null) {
       const { version, to } = hello;
       const facts = { remote: connection.remote, version, from: hello.id, to, id };
-      const why = misled ? "wrong version or address, or the id is ours" : conflict;
+      const why = misled ? "it has the wrong version or address, or uses this node's id" : conflict;
       logger.warn(facts, `refused a peer's connection: ${why}`);
-      // The hello shows the other side which node it has reached.
+      // Reply with a hello so that the other side can see which node it has reached.
       this.#refuse(incoming, this.#encodedHello(hello.id));
       return;
     }
@@ -350,15 +356,15 @@ export class PeerTransport implements Transport {
     if (incoming.timer !== null) clearTimeout(incoming.timer);
     incoming.timer = null;
     incoming.hello = hello;
-    if (this.#mayClaim(hello, incoming)) this.#hear(incoming, hello);
+    if (this.#mayClaim(hello, incoming)) this.#admit(incoming, hello);
   }
 
-  /** @returns false if the certificate is not that of a removed node */
+  /** Refuses the connection if its certificate belongs to a removed node. @returns whether it was refused */
   #refuseRevoked(incoming: Incoming, hello: Hello): boolean {
     const { identity, connection } = incoming;
     const { id, run = "" } = hello;
     if (identity.kind !== "node" || identity.id !== id || !this.#revoked.includes(id)) return false;
-    const reason = `the certificate is that of node ${id}, which was removed from the cluster`;
+    const reason = `the certificate belongs to node ${id}, which was removed from the cluster`;
     if (this.#refused.get(id) !== run) {
       this.#refused.set(id, run);
       const facts = { remote: connection.remote };
@@ -377,9 +383,9 @@ export class PeerTransport implements Transport {
     connection.finish(this.#timing.goodbyeMs, () => {});
   }
 
-  #hear(incoming: Incoming, hello: Hello): void {
+  #admit(incoming: Incoming, hello: Hello): void {
     const { connection } = incoming;
-    incoming.isHeard = true;
+    incoming.isAdmitted = true;
     connection.write(this.#encodedHello(hello.id));
     connection.bytesMax = FRAME_BYTES_MAX;
     const link = this.#links.get(hello.id);
@@ -390,40 +396,44 @@ export class PeerTransport implements Transport {
 
   // --- several processes with one id ---------------------------------------------------------------------------
 
-  #heard(peer: NodeId): Incoming[] {
-    return [...this.#incoming].filter(({ isHeard, hello }) => isHeard && hello?.id === peer);
+  #admitted(peer: NodeId): Incoming[] {
+    return [...this.#incoming].filter(({ isAdmitted, hello }) => isAdmitted && hello?.id === peer);
   }
 
   /**
-   * Whether a process may use its id: no other process uses it, or only one of lower rank. Otherwise the other process
-   * is pinged: a response refuses `claimant`, the end of its connection admits it. The same holds for a peer that
-   * reconnects, because it has dropped its old connection. `claimant` is null for an outgoing connection.
+   * Decides whether a process may use its id, which is the case if no other process holds the id or the holder has a lower
+   * rank. Otherwise the holder is pinged: `claimant` is refused if the holder replies, and admitted if the holder's connection
+   * ends. This also covers a peer that reconnects after dropping its old connection. `claimant` is null for an outgoing
+   * connection.
    */
   #mayClaim(hello: Hello, claimant: Incoming | null): boolean {
     const isOther = (one: Hello | null | undefined) => one != null && one.run !== hello.run;
-    const rivals = this.#heard(hello.id).filter((one) => claimant !== null || isOther(one.hello));
+    const rivals = this.#admitted(hello.id).filter(
+      (one) => claimant !== null || isOther(one.hello),
+    );
     const called = this.#links.get(hello.id)?.hello;
     const holders = [...rivals.map((rival) => rival.hello), isOther(called) ? called : null];
     const peer = toPeerHello(hello);
     if (holders.every((one) => !one || this.#events?.outranks(peer, one.incarnation))) {
-      for (const rival of rivals) this.#drop(rival, "crashed", "another process has its place");
+      for (const rival of rivals)
+        this.#drop(rival, "crashed", "another process has replaced the peer");
       return true;
     }
-    for (const rival of rivals) this.#ask(rival, claimant);
+    for (const rival of rivals) this.#challenge(rival, claimant);
     return false;
   }
 
-  /** A connection of this peer ended: a waiting process may take its id. */
+  /** Lets a waiting process take over the peer's id after one of the peer's connections has ended. */
   #admitNext(peer: NodeId): void {
     for (const incoming of [...this.#incoming]) {
-      const { hello, isHeard } = incoming;
-      if (hello?.id !== peer || isHeard || !this.#mayClaim(hello, incoming)) continue;
-      this.#hear(incoming, hello);
+      const { hello, isAdmitted } = incoming;
+      if (hello?.id !== peer || isAdmitted || !this.#mayClaim(hello, incoming)) continue;
+      this.#admit(incoming, hello);
     }
   }
 
-  #ask(incoming: Incoming, claimant: Incoming | null): void {
-    incoming.questions.push(claimant);
+  #challenge(incoming: Incoming, claimant: Incoming | null): void {
+    incoming.challenges.push(claimant);
     incoming.connection.write(encodePeerFrame("ping", { answer: false }));
     if (incoming.timer === null) this.#awaitAnswer(incoming);
   }
@@ -435,15 +445,15 @@ export class PeerTransport implements Transport {
   }
 
   #answered(incoming: Incoming, { id, address, incarnation }: Hello): void {
-    const claimant = incoming.questions.shift();
+    const claimant = incoming.challenges.shift();
     if (incoming.timer !== null) clearTimeout(incoming.timer);
     incoming.timer = null;
-    if (incoming.questions.length > 0) this.#awaitAnswer(incoming);
-    if (!claimant || claimant.isHeard || !this.#incoming.has(claimant)) return;
+    if (incoming.challenges.length > 0) this.#awaitAnswer(incoming);
+    if (!claimant || claimant.isAdmitted || !this.#incoming.has(claimant)) return;
     const { run = "", address: from = "" } = claimant.hello ?? {};
     if (this.#refused.get(id) !== run) {
       this.#refused.set(id, run);
-      const what = `refused a second process with the id ${id}: node ${id} runs at ${address} and answers`;
+      const what = `refused a second process with the id ${id}: node ${id} is already running at ${address}`;
       const facts = { remote: claimant.connection.remote, address: from };
       this.#options.logger.warn(facts, `${what}. Stop the second one, or give it an id of its own`);
     }
@@ -469,7 +479,7 @@ export class PeerTransport implements Transport {
   #stray(peer: NodeId, count: number): void {
     this.#strays += count;
     const facts = { peer, strays: this.#strays };
-    this.#options.logger.debug(facts, "dropped messages that name another node or database");
+    this.#options.logger.debug(facts, "dropped messages addressed to another node or database");
   }
 
   #ended(incoming: Incoming, how: "crashed" | "goodbye", error = ""): void {
@@ -478,18 +488,18 @@ export class PeerTransport implements Transport {
   }
 
   #drop(incoming: Incoming, how: "crashed" | "goodbye", error: string): void {
-    const { connection, hello, isHeard, isUsed } = incoming;
+    const { connection, hello, isAdmitted, isUsed } = incoming;
     const { remote } = connection;
-    if (!this.#close(incoming) || hello === null || !isHeard) return;
+    if (!this.#close(incoming) || hello === null || !isAdmitted) return;
     const { id: peer } = hello;
     const { logger } = this.#options;
     if (isUsed) logger.info({ peer, how, remote, error }, "connection from the peer ended");
-    // While nodes start, one may answer too late: then the other connects again.
-    else logger.debug({ peer, remote, error }, "the peer has given up a connection");
+    // During startup a node may answer too late, in which case the peer simply reconnects.
+    else logger.debug({ peer, remote, error }, "the peer abandoned a connection");
     this.#events?.disconnected(peer, how);
   }
 
-  /** False if it was closed before. */
+  /** Closes an incoming connection. Returns false if it was already closed. */
   #close(incoming: Incoming): boolean {
     if (!this.#incoming.delete(incoming)) return false;
     if (incoming.timer !== null) clearTimeout(incoming.timer);

@@ -1,7 +1,6 @@
 /**
- * Checks that two nodes compute the same results: same processor architecture and C library, which differ in floating-
- * point rounding, and same SQLite extensions. The version of SQLite is part of the engine version, which the node
- * checks.
+ * Checks that two nodes will compute the same results. They must have the same SQLite extensions, and the same CPU architecture
+ * and C library, which affect floating-point rounding. The SQLite version is checked separately, as part of the engine version.
  */
 
 import { packageVersion } from "../../std/package-version.ts";
@@ -9,11 +8,11 @@ import { processorAndLibrary } from "../../std/processor.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
-  /** Architecture and C library, `x64 glibc`; empty: unknown. */
+  /** The architecture and C library, such as `x64 glibc`, or empty if unknown. */
   readonly host: string;
-  /** The SQLite binding with its version, which determines SQLite's; empty: unknown. */
+  /** The SQLite binding and its version, which determines the SQLite version, or empty if unknown. */
   readonly engine: string;
-  /** Extensions as text, from `describeExtensions`. */
+  /** The extensions, as formatted by `describeExtensions`. */
   readonly extensions: readonly string[];
 }
 
@@ -27,12 +26,12 @@ export function ownPlatform(extensions: readonly string[] = []): Platform {
   return { ...own, extensions };
 }
 
-/** Why a node on `other` cannot be a peer of one on `mine`; null if it can. */
+/** Returns the reason why nodes on these two platforms cannot be peers, or null if they are compatible. */
 export function platformConflict(mine: Platform, other: Platform): string | null {
   if (other.host !== "" && other.host !== mine.host) {
     return (
-      `it runs on ${other.host}, this node on ${mine.host}: their floating point differs, ` +
-      "and so would their data; run all nodes on one architecture and C library"
+      `it runs on ${other.host}, but this node runs on ${mine.host}: their floating-point results differ, ` +
+      "so their data would diverge; run all nodes on the same architecture and C library"
     );
   }
   return extensionConflict(mine.extensions, other.extensions);

@@ -1,6 +1,6 @@
 /**
- * Receives a snapshot from one node. Requests a few chunks at a time, and only pages that differ from the local file.
- * Checks each chunk; the caller checks the whole file.
+ * Receives a snapshot from another node. It requests a few chunks at a time, and only the pages that differ from the local
+ * file. Each chunk is verified here, and the caller verifies the complete file.
  */
 
 import { createHash } from "node:crypto";
@@ -25,40 +25,40 @@ import { FrameConnection } from "../frame-connection.ts";
 
 export interface SnapshotReceiverParts {
   readonly silenceMs: number;
-  /** Opens the file for it. */
+  /** Opens the file that the snapshot is written to. */
   receive(
     manifest: SnapshotManifest,
     done: (error: Error | null, incoming: IncomingSnapshot | null) => void,
   ): void;
-  /** Once. `counts`: what went over the wire. */
+  /** Called once if the transfer succeeds. `counts` describes how much data was transferred. */
   ready(manifest: SnapshotManifest, counts: SnapshotCounts): void;
-  /** Once, instead. */
+  /** Called once, instead of `ready`, if the transfer fails. */
   failed(reason: string): void;
 }
 
 export interface SnapshotCounts {
   chunks: number;
-  /** Chunks that were there already. */
+  /** Number of chunks that were already present locally. */
   kept: number;
-  /** Bytes of pages and of hashes received. */
+  /** Total bytes of pages and hashes received. */
   bytes: number;
 }
 
-/** Chunks under way: the memory that a transfer takes on this side. */
+/** Maximum number of chunks in flight, which bounds the receiver's memory use. */
 const WINDOW = 4;
 
 const KEEP_ALIVE_MS = 1_000;
-/** For the source to close the connection. */
+/** Time allowed for the source to close the connection. */
 const FINISH_MS = 2_000;
 
 interface Work {
   readonly chunk: number;
   readonly length: number;
-  /** What the file holds. */
+  /** The chunk's current contents in the local file. */
   local: Buffer;
-  /** Pages asked for. */
+  /** The pages that have been requested. */
   pages: readonly number[];
-  /** The local pages did not match the chunk's checksum: all pages are requested. */
+  /** Whether the entire chunk was requested because the local pages could not be reused. */
   whole: boolean;
 }
 
@@ -88,7 +88,7 @@ export class SnapshotReceiver {
     this.#send({ kind: "request", request: this.#request });
   }
 
-  /** No event follows. */
+  /** Cancels the transfer without emitting any further events. */
   cancel(): void {
     this.#over = true;
     clearInterval(this.#waiting);
@@ -113,17 +113,20 @@ export class SnapshotReceiver {
       case "pages":
         return this.#complete(frame.pages);
       default:
-        return this.#fail(`a frame of kind ${frame.kind} from a source`);
+        return this.#fail(`the source sent an unexpected ${frame.kind} frame`);
     }
   }
 
   #begin(manifest: SnapshotManifest): void {
-    if (this.#manifest !== null) return this.#fail("two manifests");
+    if (this.#manifest !== null) return this.#fail("the source sent a second manifest");
     const { atLeast } = this.#request;
-    if (manifest.index < atLeast) return this.#fail(`${manifest.index} offered, ${atLeast} asked`);
+    if (manifest.index < atLeast)
+      return this.#fail(
+        `the source offered index ${manifest.index}, but at least ${atLeast} is required`,
+      );
     this.#manifest = manifest;
     this.#counts.chunks = manifest.chunks.length;
-    // Looking at the own database first may take long; the source must not take that for silence.
+    // Preparing the local file may take a long time, so send keepalives to stop the source from timing out.
     this.#waiting = setInterval(
       () => this.#send({ kind: "keepAlive", keepAlive: {} }),
       KEEP_ALIVE_MS,
@@ -131,7 +134,8 @@ export class SnapshotReceiver {
     this.#parts.receive(manifest, (error, incoming) => {
       clearInterval(this.#waiting);
       if (this.#over) return incoming?.abandon();
-      if (incoming === null) return this.#fail(error?.message ?? "no file");
+      if (incoming === null)
+        return this.#fail(error?.message ?? "could not open the snapshot file");
       this.#incoming = incoming;
       this.#pump();
     });
@@ -177,7 +181,8 @@ export class SnapshotReceiver {
   #compare({ chunk, data: hashes }: ChunkData): void {
     const work = this.#work.get(chunk);
     const expected = Math.ceil((work?.length ?? 0) / SNAPSHOT_PAGE_BYTES) * PAGE_HASH_BYTES;
-    if (work === undefined || hashes.length !== expected) return this.#fail("hashes not asked for");
+    if (work === undefined || hashes.length !== expected)
+      return this.#fail("the source sent hashes that were not requested");
     this.#counts.bytes += hashes.length;
     const { local, length } = work;
     const pages: number[] = [];
@@ -201,11 +206,11 @@ export class SnapshotReceiver {
     const manifest = this.#manifest;
     const incoming = this.#incoming;
     if (work === undefined || manifest === null || incoming === null || work.pages.length === 0) {
-      return this.#fail("data not asked for");
+      return this.#fail("the source sent data that was not requested");
     }
     this.#counts.bytes += bytes.length;
     const content = overlay(work, bytes);
-    if (content === null) return this.#fail("data of another length than asked for");
+    if (content === null) return this.#fail("the source sent data of the wrong length");
     if (crc32(content) !== manifest.chunks[chunk]) {
       if (work.whole) return this.#fail(`chunk ${chunk} does not match its checksum`);
       return this.#askWhole(work);
@@ -230,7 +235,7 @@ export class SnapshotReceiver {
       if (this.#over) return;
       this.#over = true;
       if (error === null) this.#parts.ready(manifest, this.#counts);
-      else this.#parts.failed(`what was fetched is not the snapshot: ${error.message}`);
+      else this.#parts.failed(`the fetched file does not match the snapshot: ${error.message}`);
     });
   }
 
@@ -241,7 +246,7 @@ export class SnapshotReceiver {
   }
 }
 
-/** The chunk as it should be: what is here, with the pages that came in their places. Null: they do not fit. */
+/** Rebuilds a chunk by overlaying the received pages on the local contents. Returns null if the data has the wrong length. */
 function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer | null {
   if (whole) return bytes.length === length ? bytes : null;
   const content = Buffer.alloc(length);
@@ -257,7 +262,7 @@ function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer |
   return taken === bytes.length ? content : null;
 }
 
-/** The same hash as in engine/snapshot/snapshot-main.ts. */
+/** Computes the same page hash as engine/snapshot/snapshot-main.ts. */
 function hashOf(page: Uint8Array): Buffer {
   return createHash("sha1").update(page).digest().subarray(0, PAGE_HASH_BYTES);
 }

@@ -25,7 +25,7 @@ export interface SnapshotSourceParts {
   readonly logger: Logger;
   readonly silenceMs: number;
   status(): LocalStatus;
-  /** False: as many as may be are being sent. */
+  /** Returns false if the maximum number of snapshots is already being sent. */
   mayBegin(): boolean;
   ended(source: SnapshotSource): void;
 }
@@ -36,13 +36,13 @@ interface ChunkRequest {
   readonly pages?: readonly number[];
 }
 
-/** Requests that a receiver may have open; one with more violates the protocol. */
+/** Maximum outstanding requests per receiver. Exceeding it is a protocol violation. */
 const REQUESTS_MAX = 64;
-/** How long a receiver waits until this node has applied the entry that it needs. */
+/** Maximum time to wait for this node to apply the entry that the receiver needs. */
 const BEHIND_MS_MAX = 3_000;
 const KEEP_ALIVE_MS = 1_000;
 const RETRY_MS = 50;
-/** For the receiver to read a refusal. */
+/** Time allowed for the receiver to read a refusal. */
 const FINISH_MS = 2_000;
 
 export class SnapshotSource {
@@ -61,7 +61,7 @@ export class SnapshotSource {
     this.#parts = parts;
     const ended = (reason: string): void => {
       const facts = { reason, remote: this.#connection.remote };
-      parts.logger.debug(facts, "a snapshot's receiver disconnected");
+      parts.logger.debug(facts, "a snapshot receiver disconnected");
       this.#end();
     };
     this.#connection = new FrameConnection(socket, decodeSnapshotFrame, SNAPSHOT_FRAME_BYTES_MAX, {
@@ -70,7 +70,7 @@ export class SnapshotSource {
     });
   }
 
-  /** It was admitted. */
+  /** Whether the request was accepted and counts toward the limit on concurrent transfers. */
   get isSending(): boolean {
     return this.#sending;
   }
@@ -109,9 +109,11 @@ export class SnapshotSource {
         this.#retryTimer = setTimeout(() => this.#consider(want, untilMs), RETRY_MS);
         return;
       }
-      return this.#refuse(`it has applied ${now.appliedIndex}, not yet ${want.atLeast}`);
+      return this.#refuse(
+        `it has only applied index ${now.appliedIndex}, but ${want.atLeast} is required`,
+      );
     }
-    if (!mayBegin()) return this.#refuse("it sends as many snapshots as it may already");
+    if (!mayBegin()) return this.#refuse("it is already sending the maximum number of snapshots");
     this.#sending = true;
     this.#waiting = setInterval(
       () => this.#send({ kind: "keepAlive", keepAlive: {} }),
@@ -120,7 +122,7 @@ export class SnapshotSource {
     this.#parts.files.offer(want.atLeast, want.begun || null, (error, snapshot) => {
       if (this.#waiting !== null) clearInterval(this.#waiting);
       if (this.#over) return snapshot?.release();
-      if (snapshot === null) return this.#refuse(error?.message ?? "no copy could be made");
+      if (snapshot === null) return this.#refuse(error?.message ?? "could not copy the database");
       this.#snapshot = snapshot;
       const { index, bytes } = snapshot.manifest;
       const facts = { to: want.from, index, bytes, again: want.begun === snapshot.manifest.id };
@@ -148,14 +150,14 @@ export class SnapshotSource {
     if (chunk >= snapshot.manifest.chunks.length) return this.destroy();
     this.#answering = true;
     const answer = (frame: SnapshotMessage): void => {
-      // The next one is read when the kernel has accepted this one: no more than one is in memory.
+      // Read the next chunk only after the kernel has accepted this one, so that at most one is in memory.
       this.#send(frame, () => {
         this.#answering = false;
         this.#answerNext();
       });
     };
     const failed = (error: Error | null): void => {
-      this.#parts.logger.warn({ error: error?.message ?? "" }, "a snapshot cannot be read");
+      this.#parts.logger.warn({ error: error?.message ?? "" }, "cannot read a snapshot");
       this.destroy();
     };
     if (pages === undefined) {
@@ -183,10 +185,10 @@ export class SnapshotSource {
 
 /** Returns why this node cannot send a snapshot, or null if it can. */
 function refuse(want: GetSnapshot, status: LocalStatus): string | null {
-  if (want.version !== SNAPSHOT_VERSION) return `it speaks version ${SNAPSHOT_VERSION}`;
+  if (want.version !== SNAPSHOT_VERSION) return `it uses protocol version ${SNAPSHOT_VERSION}`;
   if (want.to !== status.id) return `it is node ${status.id}`;
   if (want.clusterId !== status.clusterId) return `it belongs to cluster ${status.clusterId}`;
-  if (status.unavailableReason !== "") return `it does not serve: ${status.unavailableReason}`;
+  if (status.unavailableReason !== "") return `it is not serving: ${status.unavailableReason}`;
   const { role } = status;
   const ready = role === "leader" || role === "follower" || role === "candidate";
   return ready ? null : `it is ${role}`;

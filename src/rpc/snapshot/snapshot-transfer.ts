@@ -1,6 +1,6 @@
 /**
- * Transfers snapshots between nodes on separate connections, so that no heartbeat waits behind them. Limits how many
- * are sent at a time.
+ * Transfers snapshots between nodes on dedicated connections, so that they do not delay heartbeats. It also limits the number
+ * of concurrent transfers.
  */
 
 import type { Socket } from "node:net";
@@ -25,11 +25,11 @@ export interface SnapshotTransferOptions {
   /** Returns a peer's HOST:PORT, or null if it is unknown. */
   addressOf(peer: NodeId): string | null;
   readonly logger: Logger;
-  /** Snapshots sent at a time. Default 2. */
+  /** Maximum number of snapshots sent concurrently. Defaults to 2. */
   readonly sendsMax?: number;
-  /** Timeout of a connection without data. Milliseconds, default 15,000. */
+  /** Idle timeout for a connection, in milliseconds. Defaults to 15,000. */
   readonly silenceMs?: number;
-  /** Absent: connections are not encrypted. */
+  /** If absent, connections are not encrypted. */
   readonly tls?: NodeTls | null;
 }
 
@@ -56,7 +56,7 @@ export class SnapshotTransfer implements SnapshotTransport {
     this.#started = { files, status };
   }
 
-  /** Null until the node runs, and when it has stopped. */
+  /** The node's snapshot files, or null while the node is not running. */
   get files(): SnapshotFiles | null {
     return this.#started?.files ?? null;
   }
@@ -71,7 +71,7 @@ export class SnapshotTransfer implements SnapshotTransport {
   /** Accepts a connection that began with SNAPSHOT_MAGIC. */
   accept(socket: Socket): void {
     const started = this.#started;
-    // Accepts twice as many as may be sent at a time, to refuse the others with a reason.
+    // Accept up to twice the limit, so that excess requests can be refused with a reason.
     if (started === null || this.#sources.size >= 2 * this.#sendsMax) {
       socket.destroy();
       return;
@@ -96,10 +96,10 @@ export class SnapshotTransfer implements SnapshotTransport {
     const started = this.#started;
     const address = this.#options.addressOf(from);
     if (started === null || address === null) {
-      setImmediate(() => fetch.fail(`where node ${from} is, is not known`));
+      setImmediate(() => fetch.fail(`the address of node ${from} is unknown`));
       return fetch;
     }
-    const timer = setTimeout(() => fetch.fail("no connection in time"), this.#silenceMs);
+    const timer = setTimeout(() => fetch.fail("the connection attempt timed out"), this.#silenceMs);
     fetch.dialing = dialNode(from, parseAddress(address), this.#options.tls ?? null, {
       failed: (error) => {
         clearTimeout(timer);
@@ -135,7 +135,7 @@ export class SnapshotTransfer implements SnapshotTransport {
   }
 }
 
-/** One attempt: exactly one event, or none if it was cancelled. */
+/** A single attempt to fetch a snapshot. It emits exactly one event unless it is cancelled. */
 class Fetch {
   readonly from: NodeId;
   readonly atLeast: LogIndex;

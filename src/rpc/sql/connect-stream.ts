@@ -1,7 +1,7 @@
 /**
- * The server end of a client's stream (Sql.Connect), with limits on everything that is pending. With too many pending
- * requests it stops reading; if the client reads too slowly, it requests no more rows from the node. Requests that
- * depend on the client (open reads) never stop the reading, because a Fetch or Cancel must always arrive.
+ * The server end of a client's stream (Sql.Connect), which bounds all pending work. It stops reading when too many requests are
+ * pending, and stops fetching rows from the node when the client reads too slowly. Open reads that are waiting for the client
+ * never pause the stream, because a Fetch or Cancel must always get through.
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
@@ -41,53 +41,53 @@ import type { StreamBounds } from "./stream-bounds.ts";
 import { StreamTransactions } from "./stream-transactions.ts";
 import { type GatedWrite, toOpenSession, toWrite, type WriteGate } from "./write-gate.ts";
 
-/** Refused requests after which a stream is read more slowly. A stream with fewer is not throttled. */
+/** Number of refused requests after which a stream is throttled. */
 const FLOOD = 64;
-/** Chunks that the node may have ready for one read, beyond the first. */
+/** Maximum number of chunks to prefetch for a read after its first chunk. */
 const CHUNKS_AHEAD = 4;
-/** Chunks that are requested at first: most reads end with the first one. */
+/** Number of chunks requested initially. Most reads fit in a single chunk. */
 const CHUNKS_FIRST = 1;
 
-type Settle = (write: StreamWrite, body: ResponseBody) => void;
+type Complete = (write: StreamWrite, body: ResponseBody) => void;
 
-/** A pending write of this stream. A class, because each request creates one: it would need four closures. */
+/** A pending write on this stream. Using a class avoids allocating four closures per request. */
 class StreamWrite implements ExecuteSink {
   readonly id: number;
   readonly bytes: number;
   running: RunningWrite | null = null;
   readonly #openSession: boolean;
-  readonly #settle: Settle;
+  readonly #complete: Complete;
 
-  constructor(id: number, bytes: number, openSession: boolean, settle: Settle) {
+  constructor(id: number, bytes: number, openSession: boolean, complete: Complete) {
     this.id = id;
     this.bytes = bytes;
     this.#openSession = openSession;
-    this.#settle = settle;
+    this.#complete = complete;
   }
 
   done(result: Uint8Array, index: number): void {
-    if (!this.#openSession) this.#settle(this, { kind: "execute", result, index });
-    else this.#settle(this, { kind: "openSession", ...OpenSessionResponseCodec.decode(result) });
+    if (!this.#openSession) this.#complete(this, { kind: "execute", result, index });
+    else this.#complete(this, { kind: "openSession", ...OpenSessionResponseCodec.decode(result) });
   }
 
   failed(failure: Failure): void {
-    this.#settle(this, { kind: "failure", failure });
+    this.#complete(this, { kind: "failure", failure });
   }
 }
 
-/** Events of a read. */
+/** Receives the events of a read. */
 interface QueryOwner {
   chunk(query: StreamQuery, rows: Uint8Array, done: boolean, served: ServedBy): void;
   refused(query: StreamQuery, failure: Failure): void;
 }
 
-/** A pending read of this stream. A class for the same reason. */
+/** A pending read on this stream. Using a class avoids allocating closures per request. */
 class StreamQuery implements QueryCallSink {
   readonly id: number;
   running: RunningQuery | null = null;
-  /** Chunks that the client will still take; Infinity if it set no window. */
+  /** Number of further chunks that the client will accept, or Infinity if it set no window. */
   credit: number;
-  /** Chunks that were requested from the node and have not arrived. */
+  /** Number of chunks requested from the node that have not arrived yet. */
   granted: number;
   readonly #owner: QueryOwner;
 
@@ -118,7 +118,7 @@ export interface ConnectStreamParts {
   readonly caller: Caller;
   readonly charge: Charge;
   readonly access: Pick<Access, "writeDenial">;
-  /** The stream has ended. */
+  /** Called when the stream has ended. */
   ended(): void;
 }
 
@@ -135,16 +135,16 @@ export class ConnectStream implements QueryOwner {
   #writeBytes = 0;
   #granted = 0;
   readonly #answers = new AnswerFrames();
-  /** Size of `#answers`, and of frames that the socket has not accepted yet. */
+  /** Total size of `#answers` and of the frames that the socket has not accepted yet. */
   #answerBytes = 0;
   #flushing = false;
-  /** The client reads too slowly: no more rows are requested, and no more requests are read. */
+  /** Set while the client is reading too slowly, during which no rows are fetched and no requests are read. */
   #congested = false;
   #paused = false;
-  /** Requests refused because of overload since reading was last paused for them. */
+  /** Number of requests refused since the stream was last throttled. */
   #refused = 0;
   #isThrottled = false;
-  /** The client sends nothing more. The stream is half-closed when all that it sent has begun. */
+  /** Whether the client has finished sending. The stream becomes half-closed once all of its requests have started. */
   #endSeen = false;
   #halfClosed = false;
   #draining = false;
@@ -167,7 +167,7 @@ export class ConnectStream implements QueryOwner {
     );
     this.#transactions = new StreamTransactions({
       node: parts.node,
-      most: parts.bounds.transactions,
+      maxOpen: parts.bounds.transactions,
       answer: (id, body) => this.#answer(id, body),
     });
   }
@@ -175,7 +175,7 @@ export class ConnectStream implements QueryOwner {
   start(): void {
     const call = this.#call;
     holdOneMessage(call);
-    // At once, so that a client knows that the stream is open before it sends a write.
+    // Send the headers immediately, so that the client can confirm that the stream is open before sending a write.
     const { id, address, clusterId } = this.#parts.node.status();
     const metadata = metadataFor(id);
     metadata.set(CLUSTER_ID_KEY, clusterId);
@@ -191,18 +191,18 @@ export class ConnectStream implements QueryOwner {
     call.on("close", () => this.#abandon());
   }
 
-  /** Refuses new requests, and ends when the pending ones are done. */
+  /** Refuses new requests, and ends the stream once the pending ones have finished. */
   drain(): void {
     this.#draining = true;
     this.#endIfIdle();
   }
 
-  /** Whether received requests may begin. Pending writes do not prevent it, because they may wait for a step among them. */
+  /** Whether received requests may start. Pending writes never block them, since a write may be waiting for a queued step. */
   #mayBegin(): boolean {
     return !this.#congested && this.#granted <= this.#parts.bounds.chunks;
   }
 
-  /** All received requests have begun. */
+  /** Called when all received requests have started. */
   #caughtUp(): void {
     this.#parts.charge(-this.#inboxBytes);
     this.#inboxBytes = 0;
@@ -211,7 +211,7 @@ export class ConnectStream implements QueryOwner {
     else this.#endIfIdle();
   }
 
-  /** The client can fetch nothing more, so it receives the rest of its reads as fast as it takes them. */
+  /** Handles the end of the client's input. No more Fetch messages can arrive, so open reads are given unlimited credit. */
   #halfClose(): void {
     this.#endSeen = true;
     if (this.#over || !this.#inbox.isEmpty) return;
@@ -263,7 +263,7 @@ export class ConnectStream implements QueryOwner {
     }
   }
 
-  /** False if it was refused. @throws BalsaError PROTOCOL if the id is in use */
+  /** Returns false if the request was refused. @throws BalsaError PROTOCOL if the id is in use */
   #admit(id: number): boolean {
     if (this.#writes.has(id) || this.#queries.has(id) || this.#transactions.has(id)) {
       throw new BalsaError("PROTOCOL", `request id ${id} is in use on this stream`);
@@ -273,7 +273,7 @@ export class ConnectStream implements QueryOwner {
     return false;
   }
 
-  /** Answers the request if there is a failure. @returns whether there is one */
+  /** Refuses the request with `failure` unless it is null. @returns whether the request was refused */
   #isRefused(id: number, failure: Failure | null): boolean {
     if (failure === null) return false;
     keepEncoded(failure);
@@ -289,7 +289,7 @@ export class ConnectStream implements QueryOwner {
     if (this.#isRefused(id, refusal ?? gate.overloaded(request))) return;
     const { action } = request;
     const opensSession = action.kind === "openSession";
-    const write = new StreamWrite(id, batchBytes(action), opensSession, this.#settle);
+    const write = new StreamWrite(id, batchBytes(action), opensSession, this.#complete);
     this.#track(write);
     write.running = gate.execute(request, write);
   }
@@ -310,7 +310,7 @@ export class ConnectStream implements QueryOwner {
 
   #step(id: number, request: StepRequest): void {
     if (!this.#admit(id)) return;
-    const write = new StreamWrite(id, request.batch.length, false, this.#settle);
+    const write = new StreamWrite(id, request.batch.length, false, this.#complete);
     this.#track(write);
     write.running = this.#transactions.step({ ...request, batch: detached(request.batch) }, write);
   }
@@ -320,7 +320,7 @@ export class ConnectStream implements QueryOwner {
     this.#writeBytes += write.bytes;
   }
 
-  #settle = (write: StreamWrite, body: ResponseBody): void => {
+  #complete = (write: StreamWrite, body: ResponseBody): void => {
     if (this.#writes.get(write.id) !== write) return;
     this.#forgetWrite(write.id, write);
     this.#answer(write.id, body);
@@ -338,7 +338,7 @@ export class ConnectStream implements QueryOwner {
     const query = new StreamQuery(id, asked - first, first, this);
     this.#granted += first;
     this.#queries.add(query);
-    // Without a spread: one that adds a field is slow in V8.
+    // Avoid a spread here, because adding a field to one is slow in V8.
     const call: QueryCall = {
       statement: detached(request.statement),
       consistency: request.consistency,
@@ -360,7 +360,7 @@ export class ConnectStream implements QueryOwner {
     if (this.#queries.get(id) !== query) return;
     query.granted -= 1;
     this.#granted -= 1;
-    if (this.#mayBegin()) this.#inbox.goOn();
+    if (this.#mayBegin()) this.#inbox.resume();
     const { node, index } = served;
     if (done) this.#forgetQuery(id, query);
     if (this.#over) return;
@@ -377,7 +377,7 @@ export class ConnectStream implements QueryOwner {
     this.#answer(id, { kind: "failure", failure });
   }
 
-  /** Requests as many chunks from the node as client and stream can take. */
+  /** Requests as many chunks from the node as the client and the stream can accept. */
   #grant(query: StreamQuery): void {
     if (this.#congested || query.running === null) return;
     const chunks = Math.min(CHUNKS_AHEAD - query.granted, query.credit);
@@ -412,7 +412,7 @@ export class ConnectStream implements QueryOwner {
     this.#queries.delete(id);
     this.#granted -= query.granted;
     query.granted = 0;
-    if (this.#mayBegin()) this.#inbox.goOn();
+    if (this.#mayBegin()) this.#inbox.resume();
   }
 
   // --- answers -------------------------------------------------------------------------------------------------
@@ -423,7 +423,7 @@ export class ConnectStream implements QueryOwner {
     this.#gathered(this.#answers.add(id, body));
   }
 
-  /** Sends all answers of one turn of the event loop together. */
+  /** Accounts for a queued response and schedules a flush, so that all responses from one event loop turn are sent together. */
   #gathered(bytes: number): void {
     this.#answerBytes += bytes;
     if (this.#answerBytes > this.#parts.bounds.answerBytes) this.#congest(true);
@@ -458,7 +458,7 @@ export class ConnectStream implements QueryOwner {
       for (const query of this.#queries.values()) this.#grant(query);
     }
     this.#regulate();
-    if (this.#mayBegin()) this.#inbox.goOn();
+    if (this.#mayBegin()) this.#inbox.resume();
   }
 
   #congest(isCongested: boolean): void {
@@ -467,31 +467,29 @@ export class ConnectStream implements QueryOwner {
     for (const { running } of this.#queries.values()) running?.hold?.(isCongested);
   }
 
-  // --- bounds and ends -----------------------------------------------------------------------------------------
+  // --- backpressure and end ------------------------------------------------------------------------------------
 
-  /**
-   * Resumes or pauses reading. Reads that wait for the client's Fetch do not count, because they cannot end otherwise.
-   */
+  /** Pauses or resumes reading. Reads that are waiting for a Fetch are not counted, since pausing would deadlock them. */
   #regulate(): void {
     if (this.#over) return;
     const { writes, writeBytes, chunks } = this.#parts.bounds;
-    const most = Math.max(
+    const utilization = Math.max(
       this.#writes.size / writes,
       this.#writeBytes / writeBytes,
       this.#granted / chunks,
     );
     if (this.#refused >= FLOOD && this.#inbox.isEmpty) this.#throttle();
     const mayRead = this.#inbox.isEmpty && !this.#congested && !this.#isThrottled;
-    if (!this.#paused && (!mayRead || most > 1)) {
+    if (!this.#paused && (!mayRead || utilization > 1)) {
       this.#paused = true;
       this.#call.pause();
-    } else if (this.#paused && mayRead && most <= 0.5) {
+    } else if (this.#paused && mayRead && utilization <= 0.5) {
       this.#paused = false;
       this.#call.resume();
     }
   }
 
-  /** Pauses reading after many refusals, but not with an open transaction: other writes wait for its next step. */
+  /** Pauses reading after many refusals, unless a transaction is open, because other writes are waiting for its next step. */
   #throttle(): void {
     const restMs = this.#parts.pace.rest(this.#refused);
     this.#refused = 0;
@@ -522,7 +520,7 @@ export class ConnectStream implements QueryOwner {
     this.#call.emit("error", toGrpc(failure));
   }
 
-  /** The client has disconnected. */
+  /** Cancels all pending work after the client has disconnected. */
   #abandon(): void {
     if (!this.#over) this.#withdrawAll();
   }

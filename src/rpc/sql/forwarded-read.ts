@@ -1,4 +1,4 @@
-/** A read that a follower has sent to the leader, whose chunks it passes on. */
+/** A read that a follower has forwarded to the leader. The leader's chunks are passed on to the client. */
 
 import {
   type Carried,
@@ -33,7 +33,7 @@ export class ForwardedRead implements Carried, RunningQuery {
           "UNAVAILABLE",
           `the read was forwarded to the leader, which cannot be reached: ${message}`,
         );
-        // Not inside the call that closed the connection.
+        // Defer the callback to avoid re-entering the code that closed the connection.
         setImmediate(() => sink.failed(why));
       },
     };

@@ -1,6 +1,6 @@
 /**
- * Forwards writes from a follower to the leader, and reads while the follower applies a long write.
- * It has one connection for each client's credentials, which the leader checks.
+ * Forwards writes from a follower to the leader. It also forwards reads while the follower is applying a long write. Each set
+ * of client credentials gets its own connection, so that the leader can check them.
  */
 
 import {
@@ -31,11 +31,11 @@ import { ForwardedRead } from "./forwarded-read.ts";
 const NO_BATCH = new Uint8Array(0);
 /** Time limit for the leader to confirm a new connection. */
 const CONNECT_MS = 5_000;
-/** Time for which a former leader may still respond: it may know the outcome of its writes. */
+/** Time a former leader is given to respond, since it may still know the outcome of its writes. */
 const DEPOSED_MS = 300;
-/** Added to a write's deadline, because the leader's own response has more detail. */
+/** Extra time added to a write's deadline, because the leader's own timeout error is more detailed. */
 const GRACE_MS = 500;
-/** How often deadlines are checked: thousands of timers would cost more than the precision is worth. */
+/** How often deadlines are checked. A periodic sweep is less precise but much cheaper than thousands of timers. */
 const SWEEP_MS = 100;
 
 export interface ForwardedCall extends ExecuteCall {
@@ -44,14 +44,14 @@ export interface ForwardedCall extends ExecuteCall {
 }
 
 export interface RunningWrite {
-  /** The caller gave up; the sink is not called again. */
+  /** Abandons the write. The sink is not called afterwards. */
   cancel(): void;
 }
 
 export interface ForwarderParts {
   readonly limits: Limits;
   readonly logger: Logger;
-  /** Absent: connections are not encrypted. */
+  /** If absent, connections are not encrypted. */
   readonly tls?: NodeTls | null;
 }
 
@@ -63,7 +63,7 @@ export class Forwarder {
   readonly #bytes: UserLimit;
   #closed = false;
   #sweeper: NodeJS.Timeout | null = null;
-  /** One object for all refusals by a limit, so that its encoding is reused. */
+  /** Each limit reuses a single failure object, so that it is encoded only once. */
   readonly #tooMany: Failure;
   readonly #tooManyBytes: Failure;
 
@@ -75,7 +75,10 @@ export class Forwarder {
     this.#tooManyBytes = overloaded("forwardedBytes", parts.limits.pendingBytes);
   }
 
-  /** The sink is called once, never inside this call. @param timeoutMs from now, above 0; instead of the call's own. */
+  /**
+   * Forwards a write. The sink is called once, and never synchronously.
+   * @param timeoutMs a positive timeout, measured from now, that overrides the call's own
+   */
   forward(leader: string, call: ForwardedCall, timeoutMs: number, sink: ExecuteSink): RunningWrite {
     const full = this.full(batchBytes(call.action), call.user);
     if (this.#closed || full !== null) {
@@ -91,7 +94,9 @@ export class Forwarder {
     return write;
   }
 
-  /** The node has admitted the read, so it counts towards no limit here. @returns null if the forwarder is closed */
+  /**
+   * Forwards a read. No limit applies here, because the node has already admitted it. @returns null if the forwarder is closed
+   */
   forwardRead(
     leader: string,
     call: QueryCall,
@@ -104,13 +109,13 @@ export class Forwarder {
     return read;
   }
 
-  /** Why one more write of so many bytes would be refused; null if it would not. */
+  /** Returns the reason why another write of this size would be refused, or null if it would be accepted. */
   full(bytes: number, user: string): Failure | null {
     if (this.#count.isExceeded(user, 1)) return this.#tooMany;
     return this.#bytes.isExceeded(user, bytes) ? this.#tooManyBytes : null;
   }
 
-  /** The known leader has changed; empty if there is none. Writes at a former leader that hangs fail soon. */
+  /** Records the leader's address, which is empty if unknown. Writes pending on an unresponsive former leader fail soon after. */
   leads(address: string): void {
     if (address === "" || address === this.#leader) return;
     this.#leader = address;
@@ -118,12 +123,12 @@ export class Forwarder {
       const leader = connection.address;
       if (leader === address) continue;
       setTimeout(() => {
-        if (this.#leader !== leader) connection.close(unavailable(`${address} leads now`));
+        if (this.#leader !== leader) connection.close(unavailable(`${address} is now the leader`));
       }, DEPOSED_MS).unref();
     }
   }
 
-  /** Ends all connections; pending writes fail. */
+  /** Closes all connections and fails the pending writes. */
   close(): void {
     this.#closed = true;
     if (this.#sweeper !== null) clearTimeout(this.#sweeper);
@@ -196,15 +201,15 @@ export class Forwarder {
     this.#release(write);
     const { leader, sink } = write;
     const isSent = sent === "sent";
-    const what = isSent ? "disconnected while it had the write" : "cannot be reached";
+    const what = isSent ? "disconnected while the write was in progress" : "cannot be reached";
     const message = `the leader at ${leader} ${what}: ${error.message}`;
     const outcome = isSent ? "unknown" : "not-applied";
-    // Not inside the call that closed the connection.
+    // Defer the callback to avoid re-entering the code that closed the connection.
     setImmediate(() => sink.failed(failure("UNAVAILABLE", message, outcome, { leader })));
   }
 }
 
-/** A write until its response. One object, because thousands wait in an overload. */
+/** A forwarded write that is awaiting its response. It is a single object because thousands may be pending under overload. */
 class ForwardedWrite implements Carried, RunningWrite {
   id = 0;
   connection: Carrier | null = null;
@@ -261,7 +266,7 @@ class ForwardedWrite implements Carried, RunningWrite {
   }
 }
 
-/** Field by field: a spread would take V8's slow path, for each write. */
+/** Builds the request field by field, because a spread would hit V8's slow path on every write. */
 function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
   const { action } = call;
   if (action.kind === "openSession") return { kind: "openSession", timeoutMs, noForward: true };

@@ -1,6 +1,6 @@
 /**
- * Received frames of one stream. Decodes and starts their requests in slices: in a flood all streams together use a
- * few milliseconds of each turn of the event loop, so that heartbeats are not delayed and the node keeps its
+ * Queues the frames received on one stream, and decodes and starts their requests in time slices. Under heavy load, all streams
+ * together use only a few milliseconds per event loop turn, so that heartbeats are not delayed and the node keeps its
  * leadership.
  */
 
@@ -8,10 +8,10 @@ import type { Request } from "../../wire/generated/messages.ts";
 import { ClientFrameReader } from "../../wire/sql-codec.ts";
 
 const TURN_MS = 5;
-/** Requests that each stream starts in each turn without checking the time, which has a cost too. */
+/** Number of requests that a stream starts between clock checks, since reading the clock also has a cost. */
 const REQUESTS_BETWEEN = 32;
 
-/** The time for requests in a turn of the event loop; shared by all streams of a node. */
+/** The time budget for starting requests in one event loop turn, shared by all of a node's streams. */
 export class TurnBudget {
   #untilMs = 0;
   #running = false;
@@ -31,11 +31,11 @@ export class TurnBudget {
 
 export interface InboxOwner {
   begin(request: Request): void;
-  /** Whether to continue; if not, it calls `goOn` later. */
+  /** Whether more requests may start. After returning false, the owner must call `resume` later. */
   mayBegin(): boolean;
-  /** All received requests have begun. */
+  /** Called when all received requests have started. */
   emptied(): void;
-  /** The frame is malformed: PROTOCOL. */
+  /** Called with a PROTOCOL error if a frame is malformed. */
   failed(error: unknown): void;
 }
 
@@ -43,7 +43,7 @@ export class RequestInbox {
   readonly #owner: InboxOwner;
   readonly #budget: TurnBudget;
   readonly #frames: ClientFrameReader[] = [];
-  /** Its next slice is due, or waits for `goOn`. */
+  /** `due` means that the next slice is scheduled, and `waiting` means that the inbox is paused until `resume` is called. */
   #state: "idle" | "due" | "waiting" = "idle";
 
   constructor(owner: InboxOwner, budget: TurnBudget) {
@@ -55,14 +55,14 @@ export class RequestInbox {
     return this.#frames.length === 0;
   }
 
-  /** Begins its requests, the first ones at once if none waited. */
+  /** Queues a frame. If the inbox was idle, the frame's first requests start immediately. */
   add(frame: Uint8Array): void {
     this.#frames.push(new ClientFrameReader(frame));
     if (this.#state === "idle") this.#slice();
   }
 
-  /** The owner may begin more. */
-  goOn(): void {
+  /** Resumes starting requests after `mayBegin` returned false. */
+  resume(): void {
     if (this.#state !== "waiting") return;
     this.#state = "due";
     setImmediate(() => this.#slice());
@@ -100,9 +100,11 @@ export class RequestInbox {
   }
 }
 
-/** Copies a small part of a frame. A request that waits would otherwise keep the whole frame, and count only its own bytes. */
+/**
+ * Copies a small part of a frame, so that a waiting request does not retain the whole frame while counting only its own bytes.
+ */
 export function detached(part: Uint8Array): Uint8Array {
-  // Up to 8 KiB a copy gains nothing, because it keeps a piece of Node's buffer pool.
+  // Copying gains nothing for frames up to 8 KiB, because the copy would retain a slab of Node's buffer pool.
   const isWasteful = part.buffer.byteLength > Math.max(2 * part.length, 8 * 1024);
   return isWasteful ? Buffer.from(part) : part;
 }

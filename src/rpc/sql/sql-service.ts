@@ -1,4 +1,4 @@
-/** balsa.v1.Sql for gRPC: the stream and the unary methods. */
+/** The balsa.v1.Sql gRPC service, with its streaming and unary methods. */
 
 import type {
   ServerDuplexStream,
@@ -27,7 +27,7 @@ import { TurnBudget } from "./request-inbox.ts";
 import type { StreamBounds } from "./stream-bounds.ts";
 import { type GatedWrite, toOpenSession, toWrite, type WriteGate } from "./write-gate.ts";
 
-/** Chunks of a unary query that the node may have ready before the client has taken them. */
+/** Maximum number of chunks that a unary query prefetches ahead of the client. */
 const CHUNKS_AHEAD = 4;
 
 export interface SqlServiceParts {
@@ -63,7 +63,7 @@ export class SqlService {
     };
   }
 
-  /** Streams end when their pending requests are done; new ones end at once. */
+  /** Ends each stream once its pending requests have finished. New streams are ended immediately. */
   drain(): void {
     this.#draining = true;
     for (const stream of this.#streams) stream.drain();
@@ -156,7 +156,7 @@ export class SqlService {
             if (call.cancelled) return;
             settled = done;
             charge(chunk.length);
-            // The next one is requested when this one was sent: a client that does not read stops the reader.
+            // Fetch the next chunk only after this one is sent, so that a slow client applies backpressure to the reader.
             call.write(
               QueryResponseCodec.encode({ chunk, done, ...served, lagMs: lagOnWire(served.lagMs) }),
               () => {
@@ -180,8 +180,8 @@ export class SqlService {
 }
 
 /**
- * What a malformed request throws is the caller's fault. Anything else is ours: gRPC would swallow it, so it is thrown
- * again where nothing does.
+ * Runs a handler and reports any error to the caller. A BalsaError means that the request was malformed. Any other error is a
+ * bug, so it is also rethrown asynchronously, where gRPC cannot swallow it.
  */
 function guarded(fail: (reason: unknown) => void, run: () => void): void {
   try {

@@ -1,21 +1,21 @@
-/** Limits of one client's stream. */
+/** The limits that apply to a single client stream. */
 
 export interface StreamBounds {
-  /** Pending writes of one stream; beyond it no more are read. Default 4,096. */
+  /** Maximum pending writes per stream before reading pauses. Defaults to 4,096. */
   readonly writes: number;
-  /** Bytes of these writes. Default 16 MiB. */
+  /** Maximum total size of the pending writes. Defaults to 16 MiB. */
   readonly writeBytes: number;
-  /** Chunks of rows that were requested from the node and not sent to the client yet. Default 512. */
+  /** Maximum chunks of rows requested from the node but not yet sent to the client. Defaults to 512. */
   readonly chunks: number;
-  /** Bytes of answers that the client has not read; above it no more rows are requested. Default 2 MiB. */
+  /** Maximum bytes of unread responses before the stream stops fetching rows. Defaults to 2 MiB. */
   readonly answerBytes: number;
-  /** Reads open on one stream, the ones waiting for a Fetch included; one more is OVERLOADED. Default 20,000. */
+  /** Maximum open reads per stream, including those awaiting a Fetch. More fail with OVERLOADED. Defaults to 20,000. */
   readonly openQueries: number;
-  /** Interactive transactions on one stream, open or waiting for their turn; one more is OVERLOADED. Default 1,000. */
+  /** Maximum open or queued interactive transactions per stream. More fail with OVERLOADED. Defaults to 1,000. */
   readonly transactions: number;
-  /** Refusals a second of all streams together, above which refused streams are throttled. Default 50,000. */
+  /** Refusals per second, across all streams, above which the refused streams are throttled. Defaults to 50,000. */
   readonly refusalsPerSecond: number;
-  /** Longest time for which a throttled stream is not read, in milliseconds: it may contain a Cancel. Default 500. */
+  /** Maximum pause of a throttled stream in milliseconds, kept short because it may contain a Cancel. Defaults to 500. */
   readonly restMs: number;
 }
 

@@ -1,4 +1,4 @@
-/** The interactive transactions of one client's stream, by id. They are rolled back when the stream ends. */
+/** Tracks the interactive transactions on one client stream. They are rolled back when the stream ends. */
 
 import { failure } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
@@ -15,8 +15,8 @@ import type { RunningWrite } from "./forwarder.ts";
 
 export interface StreamTransactionsParts {
   readonly node: NodeService;
-  /** Transactions on one stream, the waiting ones included; one more is OVERLOADED. */
-  readonly most: number;
+  /** Maximum open or queued transactions per stream. Further transactions fail with OVERLOADED. */
+  readonly maxOpen: number;
   answer(id: number, body: ResponseBody): void;
 }
 
@@ -37,9 +37,9 @@ export class StreamTransactions {
   }
 
   begin(id: number, request: BeginCall): void {
-    const { node, most, answer } = this.#parts;
-    if (this.#open.size >= most) {
-      return answer(id, { kind: "failure", failure: overloaded("streamTransactions", most) });
+    const { node, maxOpen, answer } = this.#parts;
+    if (this.#open.size >= maxOpen) {
+      return answer(id, { kind: "failure", failure: overloaded("streamTransactions", maxOpen) });
     }
     const running: RunningTransaction = node.begin(request, {
       opened: ({ node: servedBy, index, lagMs }, result) => {
@@ -55,7 +55,7 @@ export class StreamTransactions {
     this.#open.set(id, running);
   }
 
-  /** The sink is called once, never inside this call. */
+  /** Runs one step of a transaction. The sink is called once, and never synchronously. */
   step(request: StepRequest, sink: ExecuteSink): RunningWrite {
     const { transaction, step } = request;
     const running = this.#open.get(transaction);
@@ -68,7 +68,7 @@ export class StreamTransactions {
     return running.step(request, sink);
   }
 
-  /** Rolls it back, if it is one. */
+  /** Rolls back the transaction with this id, if there is one. */
   cancel(id: number): void {
     const running = this.#open.get(id);
     this.#open.delete(id);

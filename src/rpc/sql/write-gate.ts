@@ -1,6 +1,6 @@
 /**
- * Entry of all writes from the network: checks their size, and executes them or forwards them to the leader. A write
- * is forwarded at most once.
+ * The entry point for all writes from the network. It checks their size and then executes them or forwards them to the leader.
+ * A write is forwarded at most once.
  */
 
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
@@ -18,11 +18,11 @@ const ONLY_IN_TRANSACTIONS = failure(
 );
 
 export interface GatedWrite extends ForwardedCall {
-  /** Answer NOT_LEADER instead of forwarding it. */
+  /** If true, a follower responds with NOT_LEADER instead of forwarding the write. */
   readonly noForward: boolean;
 }
 
-/** Converts a request from the wire. Without spreads: they are slow in V8, and this runs for each write. */
+/** Converts a wire request to a write. It avoids spreads, which are slow in V8, because it runs for every write. */
 export function toWrite(
   request: ExecuteRequest,
   caller: Caller,
@@ -69,7 +69,7 @@ export interface WriteGateParts {
   readonly node: NodeService;
   readonly limits: Limits;
   readonly forwarder: Forwarder;
-  /** Time limit of a write without one. */
+  /** Timeout for writes that do not specify one. */
   readonly defaultTimeoutMs: number;
 }
 
@@ -80,12 +80,12 @@ export class WriteGate {
     this.#parts = parts;
   }
 
-  /** Why the write would be refused because too many wait for the leader; null if it would not. */
+  /** Returns a failure if too many forwarded writes are pending to accept this one, or null otherwise. */
   overloaded({ noForward, action, user }: GatedWrite): Failure | null {
     return noForward ? null : this.#parts.forwarder.full(batchBytes(action), user);
   }
 
-  /** The sink is called once, never inside this call. */
+  /** Executes or forwards a write. The sink is called once, and never synchronously. */
   execute(request: GatedWrite, sink: ExecuteSink): RunningWrite {
     const { node, limits, forwarder, defaultTimeoutMs } = this.#parts;
     const excess = checkRequestSize(batchBytes(request.action), limits);
@@ -95,7 +95,7 @@ export class WriteGate {
     const allowedMs = request.timeoutMs === 0 ? defaultTimeoutMs : request.timeoutMs;
     const elsewhere = node.leaderElsewhere();
     if (elsewhere !== null) return forwarder.forward(elsewhere, request, allowedMs, sink);
-    // This node leads, or has just lost the leadership.
+    // This node is the leader, or has only just lost leadership.
     const startedMs = performance.now();
     let cancelled = false;
     let running = node.execute(request, {
@@ -118,7 +118,7 @@ export class WriteGate {
     };
   }
 
-  /** Forwards this caller's reads when the node asks for that. */
+  /** Returns the function that the node uses to forward this caller's reads to the leader. */
   readForwarderOf({ delegation }: Caller): ForwardRead {
     const { node, forwarder } = this.#parts;
     return (call, sink) => {
@@ -127,7 +127,7 @@ export class WriteGate {
     };
   }
 
-  /** Address of the leader to forward to; null if unknown. */
+  /** Returns the address of the leader to forward a failed write to, or null if it cannot be forwarded. */
   #leaderFor(failure: Failure): string | null {
     if (failure.code !== "NOT_LEADER" || failure.outcome !== "not-applied") return null;
     const { leaderAddress, address } = this.#parts.node.status();
@@ -136,7 +136,7 @@ export class WriteGate {
   }
 }
 
-/** Checks the size; the decoder checks the statements. */
+/** Checks only the size of a request. Its statements are checked by the decoder. */
 function checkRequestSize(bytes: number, limits: Limits): Failure | null {
   if (bytes <= limits.requestBytes) return null;
   return toFailure(requestTooLarge(bytes, limits.requestBytes));

@@ -95,7 +95,7 @@ describe("a cluster with extensions", () => {
     const undeclared = new NodeProcess({ ...options, log, args: ["--extension", pure] });
     undeclared.start();
     try {
-      const differs = /pure is declared otherwise there \(here (\w+), there (\w+)\)/;
+      const differs = /pure is declared differently \(here (\w+), there (\w+)\)/;
       await until(
         () => differs.test(undeclared.logTail(50)) && differs.test(leader.logTail(50)),
         () => `${undeclared.logTail(50)}\n${leader.logTail(50)}`,

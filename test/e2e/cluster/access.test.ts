@@ -43,7 +43,7 @@ const EXPIRED = /not accepted: it has expired/;
 const NONE = /credentials are missing/;
 const REMOVED = /the token is unknown, was removed or has expired/;
 const NO_USER = /there is no user stranger/;
-const NO_MEMBER = /that of node 2, which is not a member/;
+const NO_MEMBER = /belongs to node 2, which is not a member/;
 const NO_CERTIFICATE = /no certificate was sent, and only nodes may connect here/;
 
 /** An endpoint for every user with at least this role. */
@@ -171,7 +171,7 @@ describe("a node with certificates", () => {
   test("the node's log has a line with the reason of each refusal", async () => {
     const refused = [PLAIN, UNKNOWN, EXPIRED, NO_CERTIFICATE, /belongs to client stranger/];
     for (const { source } of refused) await logged(`refused a connection: .*${source}`);
-    for (const { source } of [NONE, REMOVED, NO_USER, /needs the role write/]) {
+    for (const { source } of [NONE, REMOVED, NO_USER, /requires the write role/]) {
       await logged(`"audit":true.*${source}`);
     }
   });
