@@ -1,4 +1,4 @@
-/** The documents agree with the code: links are valid, and the API reference is complete. */
+/** Checks the documentation against the code: links must be valid, and the API reference must be complete. */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -33,7 +33,7 @@ const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 function filesIn(folder: string, kind: RegExp): string[] {
   const names = readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" });
-  // The example has packages of its own, if someone has run it here.
+  // The example has its own node_modules if it has been run here.
   const own = names.filter((name) => kind.test(name) && !name.includes("node_modules"));
   return own.map((name) => join(folder, name));
 }
@@ -44,7 +44,7 @@ const documents = [
   ...["cluster", "docs", "src", "test"].flatMap((folder) => filesIn(folder, /\.md$/)),
 ];
 
-/** GitHub's anchors of a page's headings. */
+/** Returns the anchors that GitHub generates for a page's headings. */
 function anchorsOf(page: string): string[] {
   return [...page.matchAll(/^#+ (.*)$/gm)].map(([, heading = ""]) => {
     const text = heading.toLowerCase().replaceAll(/[^\p{L}\p{N}\s_-]/gu, "");
@@ -58,7 +58,7 @@ function isBroken(path: string, anchor: string): boolean {
 }
 
 describe("links", () => {
-  test("every link in a document leads to a file and a heading that exist", () => {
+  test("every link in the documentation points to an existing file and heading", () => {
     const broken = documents.flatMap((document) => {
       const links = read(document).matchAll(/\]\((?!\w+:)([^)#\s]*)#?([^)\s]*)\)/g);
       return [...links].flatMap(([link, to = "", anchor = ""]) => {
@@ -69,7 +69,7 @@ describe("links", () => {
     expect(broken).toEqual([]);
   });
 
-  test("every document that a comment or message names exists, with its heading", () => {
+  test("every document and heading that a comment or message refers to exists", () => {
     const folders = ["src", "test", "cluster", "proto"];
     const files = folders.flatMap((folder) => filesIn(folder, /\.(ts|proto)$/));
     const broken = files.flatMap((path) => {
@@ -81,7 +81,7 @@ describe("links", () => {
     expect(broken).toEqual([]);
   });
 
-  test("every problem of the catalogue has a runbook that names its code", () => {
+  test("every problem in the catalogue has a runbook that mentions its code", () => {
     const sections = read("docs/operating/runbooks.md").split(/^## /m);
     const missing = Object.entries(PROBLEMS).filter(([code, { title }]) => {
       return !sections.some(
@@ -91,7 +91,7 @@ describe("links", () => {
     expect(missing).toEqual([]);
   });
 
-  test("every source file that a document names exists", () => {
+  test("every source file that the documentation mentions exists", () => {
     const broken = documents.flatMap((document) => {
       const names = read(document).matchAll(/`(?:src\/)?([a-z][\w-]*(?:\/[\w-]+)+\.ts)`/g);
       const isThere = (name: string) => ["src", "."].some((at) => existsSync(join(ROOT, at, name)));
@@ -104,7 +104,7 @@ describe("links", () => {
 });
 
 describe("code blocks", () => {
-  test.for(GUIDES)("every code block of %s is run by a test, or says why not", (path) => {
+  test.for(GUIDES)("every code block in %s is either run by a test or marked with the reason why it is not", (path) => {
     expect(untestedBlocks(blocksOf(path))).toEqual([]);
   });
 
@@ -121,7 +121,7 @@ describe("code blocks", () => {
     expect(untestedBlocks(blocksOf("a.md", page))).toEqual([expect.stringMatching(advice)]);
   });
 
-  test("a marker that is unknown or belongs to no block is refused", () => {
+  test("a marker is rejected if it is unknown or not attached to a code block", () => {
     expect(() => blocksOf("a.md", "<!-- test: skip -->\n```\n```")).toThrow("is not one of");
     expect(() => blocksOf("a.md", "<!-- test: needs systemd -->\n\nText")).toThrow(
       "directly above",
@@ -129,7 +129,7 @@ describe("code blocks", () => {
   });
 });
 
-/** The number at the beginning of "64 MiB" or "10,000". */
+/** Parses the amount at the start of a string such as "64 MiB" or "10,000". */
 function amountOf(text: string): number {
   const [, digits = "", unit = ""] = /^([\d,]+)(?: ([KMGT])iB)?/.exec(text) ?? [];
   return Number(digits.replaceAll(",", "")) * 1024 ** " KMGT".indexOf(unit || " ");
@@ -137,7 +137,7 @@ function amountOf(text: string): number {
 
 describe("docs/API.md", () => {
   const page = read("docs/API.md");
-  /** Words in backticks, also within `a(b)` and `{ a }`. */
+  /** All words in backticks, including those within `a(b)` and `{ a }`. */
   const named = new Set([...page.matchAll(/`[^`\n]+`/g)].flatMap(([code]) => code.match(/\w+/g)));
 
   const exported = ENTRIES.flatMap((entry) => {
@@ -148,16 +148,16 @@ describe("docs/API.md", () => {
       .map((name) => ({ inside: name.split(" as ")[0], name: name.split(" as ").at(-1) ?? "" }));
   });
 
-  test("docs/API.md names everything that the package exports", () => {
+  test("docs/API.md mentions everything that the package exports", () => {
     expect(exported.length).toBeGreaterThan(40);
     expect(exported.map(({ name }) => name).filter((name) => !named.has(name))).toEqual([]);
   });
 
-  test("docs/API.md names every error code", () => {
+  test("docs/API.md mentions every error code", () => {
     expect(Object.keys(BALSA_CODES).filter((code) => !named.has(code))).toEqual([]);
   });
 
-  test("docs/API.md names every method of the exported classes", () => {
+  test("docs/API.md mentions every method of the exported classes", () => {
     const classes = Object.values({ ...client, ...node, ...testing }).filter((value) => {
       return typeof value === "function" && Object.hasOwn(value, "prototype");
     });
@@ -165,12 +165,12 @@ describe("docs/API.md", () => {
       const names = Object.getOwnPropertyNames((one as { prototype: object }).prototype);
       return names.filter((name) => name !== "constructor").map((name) => `${one.name}.${name}`);
     });
-    // Transaction.enter is for the client itself.
+    // Transaction.enter is internal to the client.
     const missing = methods.filter((name) => !named.has(name.split(".")[1] ?? ""));
     expect(missing).toEqual(["Transaction.enter"]);
   });
 
-  test("docs/API.md names every option of the client", () => {
+  test("docs/API.md mentions every client option", () => {
     const names = exported.map(({ inside }) => inside);
     const options: string[] = [];
     const collect = (found: SyntaxNode): void => {
@@ -190,18 +190,18 @@ describe("docs/API.md", () => {
     expect(options.filter((name) => !named.has(name))).toEqual([]);
   });
 
-  test("docs/API.md has every option of openNode", async () => {
+  test("docs/API.md lists every option of openNode", async () => {
     const section = page.split(/^## /m).find((part) => part.startsWith("A node inside your app"));
     const rows = [...(section ?? "").matchAll(/^\| `(\w+)` \|/gm)].map(([, name]) => name);
     const unknown = { anything: 1 } as unknown as node.EmbeddedNodeOptions;
     const { message } = (await node.openNode(unknown).catch((error: Error) => error)) as Error;
     const options = /the options are (.*)/.exec(message)?.[1]?.split(", ") ?? [];
     expect(options).toContain("heartbeatMs");
-    // engineVersion is for tests of upgrades.
+    // engineVersion exists only for upgrade tests.
     expect(options.filter((name) => !rows.includes(name))).toEqual(["engineVersion"]);
   });
 
-  test("the defaults and ranges of a node's options in docs/API.md are those of the program", () => {
+  test("the defaults and ranges of the node options in docs/API.md match the code", () => {
     const base = { id: 1, dir: "data", advertise: "n1:1", peers: new Map([[1, "n1:1"]]) };
     const check = (name: string, value: number) => {
       return checkOptions({ ...base, [name]: value } as NodeOptions, "test");

@@ -1,4 +1,4 @@
-/** `make install`, on which all other targets depend. */
+/** Tests `make install`, on which all other targets depend. */
 
 import { execFileSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 const MAKEFILE = join(import.meta.dirname, "../Makefile");
 const LOCK = "package-lock.json";
-/** npm writes it when it has installed everything. */
+/** npm writes this file after it has installed everything. */
 const INSTALLED = "node_modules/.package-lock.json";
 
 let dir: string;
@@ -40,7 +40,7 @@ test("make installs nothing after npm ci, which leaves out packages for other pl
   expect(install()).toBe("");
 });
 
-test("make installs the dependencies if there are none, or one has another version", () => {
+test("make installs the dependencies if they are missing or if one has the wrong version", () => {
   write(LOCK, sqlite);
   expect(install()).toMatch(/^npm ci$/m);
   write(INSTALLED, { "node_modules/better-sqlite3": { version: "11.0.0" } });

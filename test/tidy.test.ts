@@ -27,7 +27,7 @@ import { readSourceFiles, sourceFile } from "./support/source-file.ts";
 
 const ROOT = new URL("..", import.meta.url).pathname;
 
-/** A rule, a file that it must refuse, and the words it must find for it. */
+/** A rule, together with files that violate it and the message expected for each. */
 interface Case {
   readonly rule: Rule;
   readonly folders: readonly string[];
@@ -38,7 +38,7 @@ const SRC = ["src"];
 const ALL = ["src", "test", "cluster", "proto"];
 
 const RULES: { readonly [name: string]: Case } = {
-  "a module imports only what the matrix allows": {
+  "a module imports only what the import matrix allows": {
     rule: importMatrix,
     folders: SRC,
     broken: [
@@ -78,12 +78,12 @@ const RULES: { readonly [name: string]: Case } = {
       ["src/model/a.ts", `// ${"x".repeat(128)}`, /131 columns/],
     ],
   },
-  "a file opens with a comment": {
+  "every file begins with a comment": {
     rule: opensWithComment,
     folders: ["src", "cluster"],
     broken: [["src/model/a.ts", "export const a = 1;", /open the file with a comment/]],
   },
-  "a file is named after what it holds": {
+  "every file is named after its contents": {
     rule: namedFiles,
     folders: ALL,
     broken: [
@@ -92,12 +92,12 @@ const RULES: { readonly [name: string]: Case } = {
       ["src/model/common.ts", "", /too vague/],
     ],
   },
-  "nothing is left for later": {
+  "no file contains a note about unfinished work": {
     rule: noLeftovers,
     folders: ALL.filter((folder) => folder !== "test"),
     broken: [["src/model/a.ts", `// ${"TO"}DO: the rest`, /left behind; do it/]],
   },
-  "no path of one machine": {
+  "no file contains a machine-specific path": {
     rule: noMachinePaths,
     folders: ALL,
     broken: [["src/model/a.ts", `const dir = "/${"home"}/me/data";`, /relative to the repository/]],
@@ -111,7 +111,7 @@ function inWords(findings: readonly Finding[]): string[] {
 describe("house rules", () => {
   const files = readSourceFiles(ROOT, ALL);
 
-  test("the house rules read the files of src and test", () => {
+  test("the house rules are checked against the files in src and test", () => {
     expect(files.some((file) => file.path === "src/model/errors.ts")).toBe(true);
     expect(files.some((file) => file.path === "test/tidy.test.ts")).toBe(true);
   });
@@ -120,7 +120,7 @@ describe("house rules", () => {
     const checked = files.filter(({ path }) => folders.some((each) => path.startsWith(`${each}/`)));
     test(name, () => expect(inWords(checked.flatMap(rule))).toEqual([]));
 
-    test.each(broken)(`${name}: refused in %s: %s`, (path, text, message) => {
+    test.each(broken)(`${name}, so a violation in %s is reported: %s`, (path, text, message) => {
       const findings = rule(sourceFile(path, text));
       expect(findings).toHaveLength(1);
       expect(findings[0]?.message).toMatch(message);
@@ -138,7 +138,7 @@ describe("house rules", () => {
     ]);
   });
 
-  test("code that the house rules allow has no findings", () => {
+  test("code that follows the house rules produces no findings", () => {
     const root = sourceFile("src/server/open-node.ts", 'import { log } from "../log/log.ts";');
     const types = sourceFile("src/log/a.ts", 'import type { Entry } from "../raft/entry.ts";');
     const named = sourceFile("src/log/a.ts", 'import { type Entry } from "../raft/entry.ts";');
@@ -169,7 +169,7 @@ describe("docs/SPEC.md", () => {
     return path === undefined ? null : readFileSync(path, "utf8");
   };
 
-  test("every known mistake of Raft that can occur has a row, a test and a mutant", () => {
+  test("every known Raft pitfall that can occur has a row, a test and a mutant", () => {
     const names = readdirSync(join(ROOT, "test"), { recursive: true, encoding: "utf8" });
     const paths = names.filter((name) => name.endsWith(".test.ts") && name !== "tidy.test.ts");
     const tests = paths.map((name) => readFileSync(join(ROOT, "test", name), "utf8"));
@@ -182,7 +182,7 @@ describe("docs/SPEC.md", () => {
     expect(testFindings(page, readTest)).toEqual([]);
   });
 
-  test("a row of docs/SPEC.md without a test, or with a missing one, is reported", () => {
+  test("a row of docs/SPEC.md is reported if it names no test or a nonexistent one", () => {
     const rows = [
       "| what could differ | what Balsa does | tests |",
       "|---|---|---|",
@@ -200,7 +200,7 @@ describe("docs/SPEC.md", () => {
     ]);
   });
 
-  test("a known mistake of Raft without a row, a test or a mutant is reported", () => {
+  test("a known Raft pitfall that lacks a row, a test or a mutant is reported", () => {
     const mutants = ["A1", "A3", "Z9"].map((id) => mutantOf(id, "f", { begin: "" }));
     const others = trapIds().filter((id) => !["A1", "A2", "A3", "A4"].includes(id));
     const rows = [
@@ -222,7 +222,7 @@ function mutantOf(guard: string, place: string, change: Mutant["change"]): Mutan
 }
 
 describe("mutants", () => {
-  test("mutants change functions and calls that exist, and name test files that exist", () => {
+  test("mutants refer only to functions, calls and test files that exist", () => {
     const files = readSourceFiles(ROOT, SRC);
     const findings = MUTANTS.flatMap((mutant) => {
       const tests = mutant.killedBy.map((killer) => `test/${killer.split(": ")[0]}.test.ts`);

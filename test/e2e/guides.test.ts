@@ -1,4 +1,4 @@
-/** The code blocks of the README and the guides work as printed. */
+/** Tests that the code blocks in the README and the guides work as written. */
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { GuideRunner } from "../support/guide.ts";
@@ -13,7 +13,7 @@ beforeAll(async () => {
 afterAll(() => runner.remove());
 
 for (const path of GUIDES) {
-  test(`a new project can follow ${path}`, { timeout: 400_000 }, async ({ signal }) => {
+  test(`the steps in ${path} work in a new project`, { timeout: 400_000 }, async ({ signal }) => {
     const blocks = blocksOf(path).filter(({ markers }) => markers.compat === undefined);
     await runner.follow(blocks, signal);
   });

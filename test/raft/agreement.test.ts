@@ -1,4 +1,4 @@
-/** How a leader finds the last common entry with a follower, for all pairs of small logs. */
+/** Tests how a leader finds the last entry it has in common with a follower, for all pairs of small logs. */
 
 import { expect, test } from "vitest";
 import {
@@ -13,7 +13,7 @@ import {
 } from "./raft-harness.ts";
 import { SmallNetwork } from "./small-network.ts";
 
-/** All logs of up to `length` entries with ascending terms. */
+/** Yields all logs of up to `length` entries with non-decreasing terms. */
 function* logs(length: number, terms: number, from: readonly number[] = []): Generator<number[]> {
   yield [...from];
   if (from.length === length) return;
@@ -21,7 +21,7 @@ function* logs(length: number, terms: number, from: readonly number[] = []): Gen
     yield* logs(length, terms, [...from, term]);
 }
 
-/** Two logs are of one cluster if they agree before each entry that they share (§5.3). */
+/** Two logs can belong to the same cluster only if they are identical up to every entry that they share (§5.3). */
 function canMeet(left: readonly number[], right: readonly number[]): boolean {
   let hasDiffered = false;
   for (let at = 0; at < Math.min(left.length, right.length); at += 1) {
@@ -57,8 +57,8 @@ test("a leader finds the common entry with at most one probe for each differing 
   expect(pairs).toBeGreaterThan(300);
 });
 
-test("a probe after a hint starts at the last entry that the logs may share", () => {
-  // Entries 1 to 3 agree. The follower has more of term 1; the leader has term 4 there.
+test("after a rejection hint, the leader probes at the last entry that the logs could share", () => {
+  // Entries 1 to 3 match. After that, the follower has more entries from term 1, while the leader's are from term 4.
   const leader = aCandidate({ term: 6, log: [1, 1, 1, 4, 4, 4, 5] });
   const follower = new Subject({ id: 2, term: 6, log: logOf(1, 1, 1, 1, 1, 1, 1, 1) });
   leader.receive(voted({ term: 7, from: 3 }));
@@ -70,7 +70,7 @@ test("a probe after a hint starts at the last entry that the logs may share", ()
   expect(second).toMatchObject({ prevLogIndex: 3, prevLogTerm: 1 });
 });
 
-test("reordered appends produce the leader's log", () => {
+test("a follower ends up with the leader's log regardless of the order in which appends arrive", () => {
   const entries = [entry(1, 5, bytes("a")), entry(2, 5, bytes("b")), entry(3, 5, bytes("c"))];
   const messages = [
     append({ term: 5, entries: entries.slice(0, 1) }),
@@ -101,7 +101,7 @@ test("reordered appends produce the leader's log", () => {
     const subject = aFollower();
     for (const at of order) subject.receive(messages[at]!).settle();
     const held = subject.status.lastIndex;
-    // Rejected appends are sent again. Accepted ones stay.
+    // Rejected appends are resent, and accepted entries are kept.
     for (const message of messages) subject.receive(message).settle();
     expect(
       subject.log.all().map(({ index }) => index),
@@ -112,7 +112,7 @@ test("reordered appends produce the leader's log", () => {
   }
 });
 
-test("the leader resends after a message is lost in the middle of its pipeline", () => {
+test("the leader resends entries when a message is lost in the middle of its pipeline", () => {
   const net = SmallNetwork.of(3).campaign(1);
   let lost = 0;
   net.lose((message) => {
@@ -131,7 +131,7 @@ test("the leader resends after a message is lost in the middle of its pipeline",
   ).toEqual([1, 2, 3, 4, 5]);
 });
 
-test("answered reads free their places for new ones", () => {
+test("completed reads no longer count toward the limit on pending reads", () => {
   const net = SmallNetwork.of(3, { options: { maxPendingReads: 2 } }).campaign(1);
   for (let context = 1; context <= 50; context += 1) {
     for (const id of [1, 3]) expect(net.node(id).raft.readIndex(context)).toBe("accepted");

@@ -1,4 +1,4 @@
-/** Sequences of membership changes as tables: each line is a change, and the members after it or the reason for refusal. */
+/** Table-driven tests of membership changes. Each row has a change and either the resulting members or the reason for refusal. */
 
 import { describe, expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
@@ -14,7 +14,7 @@ import { describeConfiguration, parseSteps } from "./interaction-describe.ts";
 
 type Line = readonly [change: string, after: string];
 
-/** Changes: `simple v1`, `joint v1 r2` (until `leave`), `auto v1 r2`, `leave`. */
+/** Applies each row's change, which is written as `simple v1`, `joint v1 r2` (joint until `leave`), `auto v1 r2` or `leave`. */
 function play(lines: readonly Line[]): Line[] {
   let configuration = votersOnly([]);
   return lines.map(([change]) => {
@@ -87,7 +87,7 @@ describe.each<[string, readonly Line[]]>([
     ],
   ],
   [
-    "an empty cluster gets its first voter with a simple change only",
+    "an empty cluster can get its first voter only through a simple change",
     [
       ["joint v1", "no voters to leave behind"],
       ["auto v1 v2", "no voters to leave behind"],
@@ -97,7 +97,7 @@ describe.each<[string, readonly Line[]]>([
     ],
   ],
   [
-    "a step that the next one reverts changes no member",
+    "a step that is reverted by the next step leaves the members unchanged",
     [
       ["simple v1", "voters=(1)"],
       ["joint v2 r2", "voters=(1)&&(1)"],
@@ -122,11 +122,11 @@ describe.each<[string, readonly Line[]]>([
     ],
   ],
 ])("%s", (_name, lines) => {
-  test("the members after each change are as in the table", () =>
+  test("the members after each change match the table", () =>
     expect(play(lines)).toEqual(lines));
 });
 
-/** All simple configurations of up to four nodes. */
+/** Returns all simple configurations of up to four nodes. */
 function simpleConfigurations(): Configuration[] {
   const ids = [1, 2, 3, 4];
   const found: Configuration[] = [];
@@ -174,7 +174,7 @@ test("after any simple change, the old and new majorities overlap", () => {
   expect(changes).toBeGreaterThan(500);
 });
 
-test("the quorums of a joint configuration overlap with those before and after it", () => {
+test("the quorums of a joint configuration overlap with those of the configurations before and after it", () => {
   let changes = 0;
   for (const before of simpleConfigurations()) {
     for (const first of STEPS.filter(({ id }) => id !== 4)) {
@@ -187,7 +187,7 @@ test("the quorums of a joint configuration overlap with those before and after i
         changes += 1;
         expect(joint.autoLeave).toBe(true);
         const after = left.configuration;
-        // No member is both voter and learner, and none is missing.
+        // No member is both a voter and a learner, and no member is missing.
         expect(after.voters.filter((id) => after.learners.includes(id))).toEqual([]);
         if (changes % 7 !== 0) continue;
         expect(alwaysMeet(before, joint) && alwaysMeet(joint, after)).toBe(true);

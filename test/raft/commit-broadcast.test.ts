@@ -1,4 +1,4 @@
-/** Delayed sending of the commit index (`delayCommitBroadcast`). */
+/** Tests the delayed broadcast of the commit index (`delayCommitBroadcast`). */
 
 import { describe, expect, test } from "vitest";
 import { parseSteps } from "./interaction-describe.ts";
@@ -6,7 +6,7 @@ import { appended, aSettledLeader, bytes, ofKind, type Subject } from "./raft-ha
 
 const options = { delayCommitBroadcast: true };
 
-/** A leader that has committed entry 2 and has not sent the commit index. */
+/** Returns a leader that has committed entry 2 but has not yet sent the new commit index. */
 function aLeaderWithNews(): Subject {
   const subject = aSettledLeader({ options });
   subject.raft.step({ kind: "broadcastCommit" });
@@ -17,7 +17,7 @@ function aLeaderWithNews(): Subject {
   return subject;
 }
 
-/** Receivers of the commit index, with the number of entries in the message. */
+/** Returns the recipient, commit index and entry count of each append that is sent. */
 function commitUpdates(subject: Subject): readonly (readonly number[])[] {
   const appends = ofKind(subject.settle(), "AppendEntries");
   return appends.map(({ to, leaderCommit, entries }) => [to, leaderCommit, entries.length]);
@@ -36,7 +36,7 @@ describe("a delayed commit index", () => {
     expect(subject.raft.needsCommitBroadcast()).toBe(false);
   });
 
-  test("a follower that acknowledges late also gets the commit index with the next entry", () => {
+  test("a follower that acknowledges late also receives the commit index with the next entry", () => {
     const subject = aLeaderWithNews();
     subject.receive(appended({ term: 5, from: 3, index: 2 }));
     expect(commitUpdates(subject)).toEqual([]);
@@ -53,7 +53,7 @@ describe("a delayed commit index", () => {
     expect(subject.raft.needsCommitBroadcast()).toBe(false);
   });
 
-  test("the commit index is not sent again after a heartbeat", () => {
+  test("the commit index is not broadcast again once a heartbeat has carried it", () => {
     const subject = aLeaderWithNews();
     subject.receive(appended({ term: 5, from: 3, index: 2 }));
     subject.tick(2);
@@ -76,7 +76,7 @@ describe("a delayed commit index", () => {
     expect(commitUpdates(subject)).toEqual([]);
   });
 
-  test("the commit index of a membership change is sent at once", () => {
+  test("the commit index of a membership change is sent immediately", () => {
     const subject = aSettledLeader({ options });
     subject.raft.proposeConfiguration({ transition: "auto", steps: parseSteps("r3") });
     subject.settle();
@@ -84,7 +84,7 @@ describe("a delayed commit index", () => {
     expect(commitUpdates(subject)).toEqual([
       [2, 2, 0],
       [3, 2, 0],
-      // The entry with which a majority stores the commit.
+      // This entry makes a majority persist the commit index.
       [2, 2, 1],
     ]);
   });

@@ -1,4 +1,4 @@
-/** Elections among several nodes, with partitions, old terms and late messages. */
+/** Tests multi-node elections with partitions, stale terms and late messages. */
 
 import { describe, expect, test } from "vitest";
 import { aCandidate, appended, aSettledLeader, bytes, Subject, voted } from "./raft-harness.ts";
@@ -11,7 +11,7 @@ describe("elections among three nodes", () => {
   test("a node with an older term takes part in elections after a partition", () => {
     const net = SmallNetwork.of(3, { options });
     net.campaign(1).isolate(3);
-    // With pre-vote its term does not change.
+    // Pre-vote keeps its term from changing.
     for (let round = 0; round < 3; round += 1) net.campaign(3);
     expect(net.node(3).status).toMatchObject({ role: "preCandidate", currentTerm: 1 });
     // The others hold another election.
@@ -25,7 +25,7 @@ describe("elections among three nodes", () => {
     expect(leader).toBeGreaterThan(0);
   });
 
-  test("a follower that returns from a partition deposes the leader only without pre-vote", () => {
+  test("a follower that returns from a partition deposes the leader only if pre-vote is disabled", () => {
     for (const preVote of [false, true]) {
       const net = SmallNetwork.of(3, { options: { ...options, preVote } });
       net.campaign(1).tick(2).isolate(3).tick(20);
@@ -35,13 +35,13 @@ describe("elections among three nodes", () => {
       const { role, currentTerm } = net.node(1).status;
       if (preVote) expect([role, currentTerm]).toEqual(["leader", before]);
       else expect(currentTerm).toBeGreaterThan(before);
-      // In both cases all nodes follow one leader afterwards.
+      // In both cases, all nodes end up following the same leader.
       net.tick(40);
       expect(new Set([1, 2, 3].map((id) => net.node(id).status.leader)).size).toBe(1);
     }
   });
 
-  test("a node that may not lead votes, but neither campaigns nor takes over the leadership", () => {
+  test("a node that is ineligible to lead still votes, but does not campaign or accept a leadership transfer", () => {
     const net = SmallNetwork.of(3, { options });
     net.campaign(1);
     net.node(2).raft.step({ kind: "eligible", mayLead: false });
@@ -53,7 +53,7 @@ describe("elections among three nodes", () => {
     expect(net.node(2).status.role).toBe("follower");
     net.tick(30, 2, 3);
     expect(net.leader).toBe(3);
-    // It stops a campaign when it may not lead, and campaigns when it may again.
+    // The node campaigns while it is eligible, and abandons its campaign when it becomes ineligible.
     net.isolate(3).campaign(2);
     net.node(2).raft.step({ kind: "eligible", mayLead: true });
     net.tick(30, 2);
@@ -62,18 +62,18 @@ describe("elections among three nodes", () => {
     expect(net.node(2).status.role).toBe("follower");
   });
 
-  test("nodes with pre-vote and one without it elect a leader", () => {
+  test("a cluster elects a leader even if one node has pre-vote disabled", () => {
     const net = new SmallNetwork([
       { id: 1, options: { ...options, preVote: true } },
       { id: 2, options: { ...options, preVote: true } },
       { id: 3, options: { ...options, preVote: false } },
     ]);
     net.campaign(1).propose(1, "a").isolate(3).propose(1, "b");
-    // Its term is ahead, and its log is behind.
+    // Node 3's term is ahead, but its log is behind.
     for (let round = 0; round < 4; round += 1) net.campaign(3);
     const { currentTerm } = net.node(3).status;
     expect(currentTerm).toBeGreaterThan(net.node(1).status.currentTerm + 2);
-    // Without the leader, one node has the longest log and a low term, the other a short log and a high term.
+    // With the leader gone, one node has the longest log and a low term, and the other has a short log and a high term.
     net.isolate(1);
     for (let round = 0; round < 3 && net.node(2).status.role !== "leader"; round += 1) {
       net.campaign(3).campaign(2);
@@ -82,7 +82,7 @@ describe("elections among three nodes", () => {
     expect(net.node(3).log.lastIndex()).toBe(net.node(2).log.lastIndex());
   });
 
-  test("a pre-candidate in an old term adopts a newer one from a rejection", () => {
+  test("a pre-candidate in an old term adopts the newer term from a rejection", () => {
     const net = SmallNetwork.of(3, { options });
     net.campaign(1).isolate(3).campaign(3).transfer(1, 2).transfer(2, 1).heal();
     expect(net.node(3).status).toMatchObject({ role: "preCandidate" });
@@ -111,8 +111,8 @@ describe("elections among three nodes", () => {
   });
 });
 
-describe("late completions and answers", () => {
-  test("a candidate that has lost stays a follower when its own vote is stored", () => {
+describe("late write completions and responses", () => {
+  test("a candidate that has lost remains a follower when its own vote is finally persisted", () => {
     const subject = new Subject({ term: 4, ...plain });
     subject.raft.step({ kind: "campaign" });
     subject.take();
@@ -123,7 +123,7 @@ describe("late completions and answers", () => {
     expect(subject.status).toMatchObject({ role: "follower", currentTerm: 5, votedFor: 1 });
   });
 
-  test("the stored vote of a lost election does not count in the next pre-vote", () => {
+  test("a vote persisted for a lost election does not count in the next election", () => {
     const subject = new Subject({ term: 4, voters: [1, 2, 3, 4, 5], ...plain });
     subject.raft.step({ kind: "campaign" });
     subject.take();
@@ -132,13 +132,13 @@ describe("late completions and answers", () => {
     subject.store();
     expect(subject.status).toMatchObject({ role: "candidate", currentTerm: 6 });
     subject.receive(voted({ term: 6, from: 2 })).receive(voted({ term: 6, from: 3 }));
-    // Its vote in term 6 is not stored yet.
+    // Its vote in term 6 has not been persisted yet.
     expect(subject.status.role).toBe("candidate");
     subject.settle();
     expect(subject.status.role).toBe("leader");
   });
 
-  test("a write that completes after the leader's term neither commits anything nor fails", () => {
+  test("a write that completes after the leader was deposed neither commits anything nor causes an error", () => {
     const subject = aSettledLeader();
     subject.raft.propose([bytes("x")]);
     subject.take();

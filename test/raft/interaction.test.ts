@@ -1,4 +1,4 @@
-/** Interaction scripts must reproduce their recorded output. BALSA_REWRITE_INTERACTIONS=1 records it again. */
+/** Checks that the interaction scripts reproduce their recorded output. Set BALSA_REWRITE_INTERACTIONS=1 to re-record it. */
 
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -14,7 +14,7 @@ const REWRITE = process.env.BALSA_REWRITE_INTERACTIONS === "1";
 const README = readFileSync(new URL("README.md", FOLDER), "utf8");
 
 for (const name of readdirSync(FOLDER).filter((file) => file.endsWith(".txt"))) {
-  test(`interaction: ${name}`, () => {
+  test(`the interaction script ${name} reproduces its recorded output`, () => {
     const file = new URL(name, FOLDER);
     const script = readFileSync(file, "utf8");
     const { transcript, errors } = runScript(script);
@@ -26,7 +26,7 @@ for (const name of readdirSync(FOLDER).filter((file) => file.endsWith(".txt"))) 
   });
 }
 
-/** Output of the last of these commands. */
+/** Runs the commands and returns the output of the last one. */
 function lastOf(...commands: readonly string[]): string {
   const script = commands.map((command) => `${command}\n----\n\n`).join("");
   const { outcomes, errors } = runScript(script);
@@ -50,7 +50,7 @@ describe("the script language", () => {
     });
   });
 
-  test("a script line continues after a backslash, and output with blank lines is enclosed", () => {
+  test("a backslash continues a script line, and double separators enclose output that has blank lines", () => {
     const script = "add-nodes 1 \\\n  voters=(1)\n----\n----\na\n\nb\n----\n----\n\n# end\n";
     const [part, ...rest] = parseScript(script);
     expect(part).toMatchObject({
@@ -62,7 +62,7 @@ describe("the script language", () => {
     ]);
   });
 
-  test("a directive with several commands ends at the first error", () => {
+  test("a directive with several commands stops at the first error", () => {
     const setup = THREE.join("\n");
     expect(lastOf(`${setup}\n${ALOUD}\nraft-log 1`)).toBe('1/11 EntryNormal ""');
     expect(lastOf(...THREE, ALOUD, "forget-leader 2", "propose 2 a\nraft-log 1")).toContain(
@@ -73,7 +73,7 @@ describe("the script language", () => {
     );
   });
 
-  test("an unknown command is reported with its line", () => {
+  test("an unknown command is reported with its line number", () => {
     const { transcript, errors } = runScript("# a\n\nfly 1\n----\n\nraft-state\n----\n");
     expect(transcript).toBe("# a\n\nfly 1\n----\nunknown command\n\nraft-state\n----\nok\n");
     expect(errors).toMatchObject([{ line: 3, message: "unknown command: fly" }]);
@@ -89,7 +89,7 @@ describe("the script language", () => {
     ["add-nodes 1 prevote=yes\n----\n", 1, "neither true nor false: yes"],
     ["campaign 7\n----\n", 1, "no node 7"],
     ["add-nodes 1 voters=(1) color=red index=3\n----\n", 1, "add-nodes has no argument color"],
-  ])("an invalid script is reported with its line: %j", (script, line, message) => {
+  ])("an invalid script is reported with its line number: %j", (script, line, message) => {
     expect(runScript(script).errors).toMatchObject([{ line, message }]);
   });
 
@@ -105,11 +105,11 @@ describe("the script language", () => {
     ["propose-conf-change 1\nx4", "unknown input: x4"],
     ["compact 1 99", "compact 99 is out of bound lastindex(11)"],
     ["compact 1 9", "requested index is unavailable due to compaction"],
-  ])("%j prints its error", (command, error) => {
+  ])("the invalid command %j prints an error", (command, error) => {
     expect(lastOf(...THREE, command)).toBe(error);
   });
 
-  test("a comparison separates states from messages, and ignores log lines", () => {
+  test("a comparison reports state and message differences separately, and ignores log lines", () => {
     const script = [
       "add-nodes 1 voters=(1) index=2\n----\nINFO something else\n",
       "campaign 1\n----\n",
@@ -157,7 +157,7 @@ describe("the command `npm run interaction`", { timeout: 60_000 }, () => {
     });
   });
 
-  test("the interaction command compares the output of a script with its recorded one", () => {
+  test("the interaction command compares a script's actual output with its recorded output", () => {
     const script = 'add-nodes 1 voters=(1) index=2\n----\n\nraft-log 1\n----\n1/3 EntryNormal ""\n';
     expect(run(["--compare", "-"], script)).toEqual({
       status: 1,

@@ -1,4 +1,4 @@
-/** Learners: they receive all entries and do not count in quorums. */
+/** Tests learners, which receive all entries but do not count toward quorums. */
 
 import { expect, test } from "vitest";
 import { votersOnly } from "../../src/raft/entry.ts";
@@ -22,7 +22,7 @@ import {
 
 const withLearner = { ...votersOnly([1, 2, 3]), learners: [4] };
 
-test("acknowledgements of a learner commit no entry", () => {
+test("acknowledgements from learners do not commit an entry", () => {
   const subject = aLeader({ configuration: { ...votersOnly([1, 2, 3]), learners: [4, 5] } });
   for (const from of [4, 5]) subject.receive(appended({ term: 5, from, index: 1 }));
   subject.settle();
@@ -58,7 +58,7 @@ test("a learner never campaigns", () => {
   expect(subject.status).toMatchObject({ role: "follower", currentTerm: 5 });
 });
 
-test("a candidate requests no votes from learners, and theirs do not count", () => {
+test("a candidate does not request votes from learners, and does not count their votes", () => {
   const subject = new Subject({ term: 5, configuration: withLearner, options: { preVote: false } });
   subject.raft.step({ kind: "campaign" });
   expect(ofKind(subject.settle(), "RequestVote").map(({ to }) => to)).toEqual([2, 3]);
@@ -68,13 +68,13 @@ test("a candidate requests no votes from learners, and theirs do not count", () 
   expect(subject.status.role).toBe("leader");
 });
 
-test("a learner votes, because it may not know yet that it is a voter", () => {
+test("a learner votes, because it may not yet know that it has been promoted", () => {
   const subject = new Subject({ id: 4, term: 5, configuration: withLearner });
   const ask = requestVote({ term: 6, to: 4, lastLogIndex: 1, lastLogTerm: 5 });
   expect(subject.receive(ask).settle()).toEqual([voted({ term: 6, from: 4, to: 2 })]);
 });
 
-test("a promoted learner campaigns", () => {
+test("a learner can campaign once its promotion is committed", () => {
   const subject = aFollower({ id: 4, configuration: withLearner });
   const steps = [{ kind: "addVoter" as const, id: 4 }];
   const payload = encodeChange({ transition: "auto", steps });
@@ -87,7 +87,7 @@ test("a promoted learner campaigns", () => {
   expect(subject.status.role).toBe("preCandidate");
 });
 
-test("learners do not count in a leader's quorum check", () => {
+test("learners do not count toward a leader's quorum check", () => {
   const subject = aSettledLeader({ configuration: withLearner, options: { electionTicks: 10 } });
   for (let round = 0; round < 3; round += 1) {
     subject.tick(10);
@@ -102,7 +102,7 @@ test("learners do not count in a leader's quorum check", () => {
   expect([...roles].slice(0, 2)).toEqual(["leader", "follower"]);
 });
 
-test("a learner does not confirm reads, and its own reads are answered", () => {
+test("a learner cannot confirm reads, but its own reads are answered", () => {
   const subject = aSettledLeader({ configuration: withLearner });
   subject.receive({ kind: "ReadIndex", from: 4, to: 1, term: 0, context: 9 }).settle();
   const early = subject.receive(heartbeatResult({ term: 5, from: 4, readPosition: 1 })).settle();
@@ -111,17 +111,17 @@ test("a learner does not confirm reads, and its own reads are answered", () => {
   expect(ofKind(sent, "ReadIndexResult")).toMatchObject([{ to: 4, context: 9, index: 1 }]);
 });
 
-test("after a voter is removed, the remaining quorum commits", () => {
+test("after a voter is removed, the remaining voters can commit entries", () => {
   const subject = aSettledLeader({ voters: [1, 2] });
   subject.raft.propose([bytes("x")]);
   subject.raft.proposeConfiguration({ transition: "auto", steps: parseSteps("r2") });
   subject.settle();
   expect(subject.status.commitIndex).toBe(1);
-  // The removal needs the old majority, later entries only the new one.
+  // The removal needs a majority of the old voters, but later entries need only a majority of the new ones.
   subject.receive(appended({ term: 5, index: 3 })).settle();
   expect(subject.status.configuration.voters).toEqual([1]);
   subject.raft.propose([bytes("y")]);
   subject.settle();
-  // With entry 4 a majority stores the commit.
+  // Entry 4 makes a majority persist the commit index.
   expect(subject.status.commitIndex).toBe(5);
 });

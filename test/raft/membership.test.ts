@@ -1,4 +1,4 @@
-/** Configuration changes: their rules and encoding, on leaders and followers. */
+/** Tests the rules and encoding of configuration changes, and how leaders and followers handle them. */
 
 import { describe, expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
@@ -51,14 +51,14 @@ describe("a configuration change", () => {
     expect(change(three, steps, transition)).toBe(expected);
   });
 
-  test("a removed voter becomes a learner when the joint configuration ends", () => {
+  test("a demoted voter becomes a learner when the joint configuration ends", () => {
     const withLearner = { ...three, learners: [4] };
     expect(change(withLearner, "v4")).toBe("voters=(1 2 3 4)");
     const leaving = { ...votersOnly([1, 4]), outgoing: [1, 2], learnersNext: [2] };
     expect(change(leaving, "")).toBe("voters=(1 4) learners=(2)");
   });
 
-  test("a joint configuration accepts no change except its end", () => {
+  test("a joint configuration rejects every change except the one that leaves it", () => {
     expect(change(joint, "v5")).toBe("the configuration is already joint");
     expect(change(joint, "v5", "implicit")).toBe("the configuration is already joint");
     expect(change(joint, "")).toBe("voters=(1 2 3)");
@@ -69,7 +69,7 @@ describe("a configuration change", () => {
     expect(change(votersOnly([]), "v1")).toBe("voters=(1)");
   });
 
-  test("a configuration keeps the record of each member until its removal", () => {
+  test("a configuration keeps each member's record until the member is removed", () => {
     const record = { address: "10.0.0.4:4001", incarnation: "aa", awaitsVote: true };
     const add = changeConfiguration(three, {
       transition: "auto",
@@ -95,7 +95,7 @@ describe("a configuration change", () => {
     });
   });
 
-  test("a change with records has its documented bytes", () => {
+  test("a change with records is encoded in the documented format", () => {
     const record = { address: "a:1", incarnation: "0f", awaitsVote: true };
     const steps: ChangeStep[] = [
       { kind: "addLearner", id: 4, record },
@@ -113,7 +113,7 @@ describe("a configuration change", () => {
     expect([...golden]).toEqual([...head, 3, 0, 0x61, 0x3a, 0x31, 2, 0, 0x30, 0x66]);
   });
 
-  test("a change without records has its documented bytes", () => {
+  test("a change without records is encoded in the documented format", () => {
     const steps: ChangeStep[] = [
       { kind: "addVoter", id: 4 },
       { kind: "addLearner", id: 2 ** 40 },
@@ -141,14 +141,14 @@ const steps = (text: string, transition: Transition = "auto") => ({
   steps: parseSteps(text),
 });
 
-/** The nodes in `from` acknowledge all entries. */
+/** Makes the nodes in `from` acknowledge all entries. */
 function ackAll(subject: Subject, ...from: readonly number[]): void {
   const { currentTerm: term, lastIndex: index } = subject.status;
   for (const id of from) subject.receive(appended({ term, from: id, index }));
 }
 
 describe("changes on a leader", () => {
-  test("a leader sends to a new member once the change is committed", () => {
+  test("a leader starts replicating to a new member once the change is committed", () => {
     const subject = aSettledLeader();
     expect(subject.raft.proposeConfiguration(steps("v4")).kind).toBe("accepted");
     subject.settle();
@@ -170,7 +170,7 @@ describe("changes on a leader", () => {
     expect(subject.raft.proposeConfiguration(steps("v5")).kind).toBe("accepted");
   });
 
-  test("C1: a new leader refuses changes until all entries that it found are committed", () => {
+  test("C1: a new leader refuses changes until all the entries that it inherited are committed", () => {
     const subject = aLeader({ log: [1, 3] });
     const early = subject.raft.proposeConfiguration(steps("v4"));
     expect(early).toEqual({ kind: "refused", reason: "changePending" });
@@ -178,7 +178,7 @@ describe("changes on a leader", () => {
     expect(subject.raft.proposeConfiguration(steps("v4")).kind).toBe("accepted");
   });
 
-  test("a leader refuses a change that does not fit the configuration", () => {
+  test("a leader refuses a change that is invalid for the current configuration", () => {
     const subject = aSettledLeader();
     const reason = "invalidChange";
     expect(subject.raft.proposeConfiguration(LEAVE_JOINT)).toEqual({ kind: "refused", reason });
@@ -193,7 +193,7 @@ describe("changes on a leader", () => {
     });
   });
 
-  test("a leader needs both halves during a joint change, and ends it by itself", () => {
+  test("a leader needs a majority of both halves in a joint configuration, and leaves it automatically", () => {
     const subject = aSettledLeader();
     subject.raft.proposeConfiguration(steps("v4 v5 r2 r3"));
     subject.settle();
@@ -217,7 +217,7 @@ describe("changes on a leader", () => {
     expect(updates.map(({ to }) => to)).toEqual(expect.arrayContaining([2, 3, 4, 5]));
   });
 
-  test("an explicit joint change lasts until its end is requested", () => {
+  test("an explicit joint configuration lasts until the request to leave it", () => {
     const subject = aSettledLeader();
     subject.raft.proposeConfiguration(steps("v4", "explicit"));
     subject.settle();
@@ -232,7 +232,7 @@ describe("changes on a leader", () => {
     expect(describeConfiguration(subject.status.configuration)).toBe("voters=(1 2 3 4)");
   });
 
-  test("C6: a new leader ends a joint change once an entry of its term is committed", () => {
+  test("C6: a new leader leaves a joint configuration once an entry from its term is committed", () => {
     const configuration = { ...votersOnly([1, 2, 3]), outgoing: [1, 2], autoLeave: true };
     const subject = aCandidate({ configuration });
     subject.receive(voted({ term: 5 })).settle();
@@ -244,7 +244,7 @@ describe("changes on a leader", () => {
     expect(describeConfiguration(subject.status.configuration)).toBe("voters=(1 2 3)");
   });
 
-  test("C5: a leader that removes itself does not count itself, and hands over", () => {
+  test("C5: a leader that removes itself stops counting itself and transfers leadership", () => {
     const subject = aSettledLeader();
     subject.raft.proposeConfiguration(steps("r1"));
     subject.settle();
@@ -291,7 +291,7 @@ describe("changes on a follower", () => {
     expect(subject.applied).toEqual([]);
   });
 
-  test("C3: a follower drops a change that was replaced before its commit", () => {
+  test("C3: a follower discards a change that was overwritten before it was committed", () => {
     const subject = new Subject({ term: 5 });
     subject.receive(append({ term: 5, entries: [entry(1, "v4"), entry(2, "v5")] })).settle();
     const other = { ...entry(1, "r3"), term: 6 };
@@ -299,7 +299,7 @@ describe("changes on a follower", () => {
     expect(describeConfiguration(subject.status.configuration)).toBe("voters=(1 2)");
   });
 
-  test("C3: a replaced change does not end a joint configuration", () => {
+  test("C3: an overwritten change does not end a joint configuration", () => {
     const configuration = { ...three, outgoing: [1, 2] };
     const subject = new Subject({ term: 5, configuration });
     subject.receive(append({ term: 5, entries: [entry(1, "")] })).settle();
@@ -308,7 +308,7 @@ describe("changes on a follower", () => {
     expect(subject.status).toMatchObject({ commitIndex: 1, configuration });
   });
 
-  test("C3: after a restart a node finds committed changes that are not applied", () => {
+  test("C3: a restarted node recovers changes that were committed but not yet applied", () => {
     const first = new Subject({ term: 5 });
     const entries = [entry(1, "v4"), entry(2, "v5"), entry(3, "r1")];
     first.receive(append({ term: 5, entries, leaderCommit: 2 })).settle();
@@ -325,7 +325,7 @@ describe("changes on a follower", () => {
   });
 
   test("C4, C5: a candidate learns from a rejection that a newer configuration is committed", () => {
-    // It has the removal of 2, but does not know that it is committed. 2 knows, and has a longer log.
+    // Node 1 has the entry that removes node 2, but does not know that it is committed. Node 2 does, and has a longer log.
     const removal = entry(1, "r2");
     const left = new Subject({ term: 5, voters: [1, 2] });
     left.receive(append({ term: 5, entries: [removal] })).settle();
@@ -345,7 +345,7 @@ describe("changes on a follower", () => {
   });
 
   test("C4: a candidate learns from a granted vote that a change is committed", () => {
-    // Both have the removal of 4. Only 2 knows that it is committed, and its log is shorter.
+    // Both nodes have the entry that removes node 4. Only node 2 knows that it is committed, and its log is shorter.
     const removal = entry(1, "r4");
     const more = { index: 2, term: 5, kind: "noop" as const, payload: new Uint8Array(0) };
     const voters = [1, 2, 3, 4];
@@ -355,7 +355,7 @@ describe("changes on a follower", () => {
     const message = append({ term: 5, from: 3, to: 2, entries: [removal], leaderCommit: 1 });
     knowing.receive(message).settle();
     for (const each of [candidate, knowing]) each.raft.step({ kind: "forgetLeader" });
-    // It learns this in the first round, and wins the second.
+    // The candidate learns of the commit in the first round, and wins the second.
     for (let round = 0; round < 2; round += 1) {
       candidate.raft.step({ kind: "campaign" });
       for (let phase = 0; phase < 2; phase += 1) {
@@ -367,7 +367,7 @@ describe("changes on a follower", () => {
     expect(candidate.status.role).toBe("leader");
   });
 
-  test("C4: after each change the leader proposes an entry with which a majority stores the commit", () => {
+  test("C4: after each change, the leader proposes an entry that makes a majority persist the commit index", () => {
     const leader = aSettledLeader();
     leader.raft.proposeConfiguration(steps("l4"));
     leader.settle();
@@ -396,7 +396,7 @@ describe("changes on a follower", () => {
   });
 
   test("C3: a change older than the stored configuration is ignored", () => {
-    // Node 4 has replaced 3 in a joint change. The configuration is stored, and the stored commit index is older.
+    // Node 4 has replaced node 3 in a joint change. The stored configuration is newer than the stored commit index.
     const log = new Subject({ term: 5 });
     const enter = { ...entry(1, "v4 r3"), payload: encodeChange(steps("v4 r3", "explicit")) };
     log.receive(append({ term: 5, entries: [enter, entry(2, "")] })).settle();
@@ -408,7 +408,7 @@ describe("changes on a follower", () => {
   });
 
   test("C5: a candidate also learns the commit index from a rejection in an older term", () => {
-    // The removed node does not know the term of an earlier campaign.
+    // The removed node never saw the term of an earlier campaign.
     const subject = new Subject({ term: 6, voters: [1, 2], log: [] });
     const removal = { ...entry(1, "r2"), term: 6 };
     subject.receive(append({ term: 6, entries: [removal] })).settle();
@@ -420,7 +420,7 @@ describe("changes on a follower", () => {
     expect(describeConfiguration(subject.status.configuration)).toBe("voters=(1)");
   });
 
-  test("a candidate ignores a commit index at which its log has another entry", () => {
+  test("a candidate ignores a commit index if its own log has a different entry at that index", () => {
     const subject = new Subject({ term: 5, log: [1, 2] });
     subject.raft.step({ kind: "campaign" });
     const refused = { term: 5, rejected: true, preVote: true };
@@ -439,7 +439,7 @@ describe("changes on a follower", () => {
     expect(subject.status.commitIndex).toBe(1);
   });
 
-  test("a follower stops at a committed change in an unknown format", () => {
+  test("a follower halts when a committed change has an unknown format", () => {
     const entries = [{ ...entry(1, ""), payload: Uint8Array.of(9, 9) }];
     const message = append({ term: 5, entries, leaderCommit: 1 });
     expect(() => new Subject({ term: 5 }).receive(message)).toThrow(/entry 1: .*upgrade Balsa/);

@@ -1,4 +1,4 @@
-/** The rules of the Raft paper, sentence by sentence. */
+/** Tests the rules of the Raft paper, sentence by sentence. */
 
 import { describe, expect, test } from "vitest";
 import type { RaftRole } from "../../src/raft/effect.ts";
@@ -36,7 +36,7 @@ const IN_TERM_5: Record<RaftRole, () => Subject> = {
 const ROLES = Object.keys(IN_TERM_5) as RaftRole[];
 
 describe("§5.1", () => {
-  test.each(ROLES)("a %s that sees a larger term updates its own and becomes follower", (role) => {
+  test.each(ROLES)("a %s that sees a higher term adopts it and becomes a follower", (role) => {
     const subject = IN_TERM_5[role]().receive(append({ term: 6 }));
     expect(subject.status).toMatchObject({ role: "follower", currentTerm: 6, leader: 2 });
   });
@@ -89,7 +89,7 @@ describe("§5.2", () => {
     { voters: [1, 2, 3], votes: [], role: "candidate" },
     { voters: [1, 2, 3, 4, 5], votes: [true], role: "candidate" },
     { voters: [1, 2, 3, 4, 5], votes: [true, false, false], role: "candidate" },
-  ])("a candidate of $voters with answers $votes is $role", ({ voters, votes, role }) => {
+  ])("a candidate among the voters $voters that receives the votes $votes ends up as a $role", ({ voters, votes, role }) => {
     const subject = aCandidate({ ...plain, voters });
     votes.forEach((granted, at) => {
       subject.receive(voted({ term: 5, from: at + 2, rejected: !granted }));
@@ -105,7 +105,7 @@ describe("§5.2", () => {
     { votedFor: 2, from: 3, rejected: true },
     { votedFor: 3, from: 2, rejected: true },
   ])(
-    "each server votes for at most one candidate in a term: voted $votedFor, asked by $from",
+    "a server votes for at most one candidate per term (voted for $votedFor, asked by $from)",
     ({ votedFor, from, rejected }) => {
       const subject = new Subject({ term: 1, votedFor });
       const sent = subject.receive(requestVote({ term: 1, from })).settle();
@@ -138,7 +138,7 @@ describe("§5.2", () => {
     },
   );
 
-  test("each election has a new random timeout", () => {
+  test("each election uses a new random timeout", () => {
     const draws = [0, 0, 0.9, 0.1];
     const random = () => draws.shift() ?? 0;
     const subject = new Subject({ options: { ...plain.options, electionTicks: 10, random } });
@@ -152,7 +152,7 @@ describe("§5.2", () => {
 });
 
 describe("§5.3", () => {
-  test("the leader appends a command to its log and sends AppendEntries to all others in parallel", () => {
+  test("the leader appends a command to its log and sends AppendEntries to all other servers in parallel", () => {
     const subject = aSettledLeader();
     expect(subject.raft.propose([bytes("x")])).toMatchObject({ first: { index: 2, term: 5 } });
     const effects = subject.take();
@@ -163,7 +163,7 @@ describe("§5.3", () => {
     ]);
   });
 
-  test("when safely replicated the entry is applied, and followers learn of it in later appends", () => {
+  test("a safely replicated entry is applied, and followers learn of the commit from later appends", () => {
     const subject = aSettledLeader();
     subject.raft.propose([bytes("x")]);
     subject.settle();
@@ -183,7 +183,7 @@ describe("§5.3", () => {
     { size: 5, acks: [2], commits: false },
     { size: 5, acks: [2, 3], commits: true },
     { size: 5, acks: [4, 5], commits: true },
-  ])("an entry is committed once on a majority: $acks of $size", ({ size, acks, commits }) => {
+  ])("an entry is committed once a majority has stored it (acknowledged by $acks in a cluster of $size)", ({ size, acks, commits }) => {
     const voters = Array.from({ length: size }, (_, at) => at + 1);
     const subject = aCandidate({ ...plain, voters });
     for (const from of voters.slice(1)) subject.receive(voted({ term: 5, from }));
@@ -193,7 +193,7 @@ describe("§5.3", () => {
     expect(subject.status.commitIndex).toBe(commits ? 1 : 0);
   });
 
-  test("committing an entry also commits all before it, also those of previous leaders", () => {
+  test("committing an entry also commits all preceding entries, including those from previous leaders", () => {
     const subject = aLeader({ log: [1, 2, 4] });
     subject.receive(appended({ term: 5, index: 4 })).settle();
     expect(subject.applied.map(({ index, term }) => [index, term])).toEqual([
@@ -204,7 +204,7 @@ describe("§5.3", () => {
     ]);
   });
 
-  test("once a follower learns that an entry is committed, it applies it, in log order", () => {
+  test("a follower applies entries in log order once it learns that they are committed", () => {
     const subject = aFollower();
     subject.receive(append({ term: 5, entries: entriesOf(5, 5, 5), leaderCommit: 2 })).settle();
     expect(subject.applied.map(({ index }) => index)).toEqual([1, 2]);
@@ -225,7 +225,7 @@ describe("§5.3", () => {
     { prevLogIndex: 2, prevLogTerm: 1, rejected: true, index: 2 },
     { prevLogIndex: 3, prevLogTerm: 3, rejected: true, index: 3 },
   ])(
-    "a follower rejects entries after one that it lacks: $prevLogTerm/$prevLogIndex on [1 2]",
+    "a follower rejects an append if it lacks the preceding entry ($prevLogTerm/$prevLogIndex on [1 2])",
     ({ prevLogIndex, prevLogTerm, rejected, index }) => {
       const subject = aFollower({ log: [1, 2] });
       const sent = subject.receive(append({ term: 5, prevLogIndex, prevLogTerm })).settle();
@@ -240,7 +240,7 @@ describe("§5.3", () => {
     { log: [1, 2], after: 0, terms: [3], expected: [3], stored: [3] },
     { log: [1, 2], after: 0, terms: [1, 2, 4], expected: [1, 2, 4], stored: [4] },
   ])(
-    "a conflicting entry is removed with all that follow it: $terms after $after on $log",
+    "a follower deletes a conflicting entry and all entries that follow it ($terms after $after on $log)",
     ({ log, after, terms, expected, stored }) => {
       const subject = aFollower({ log });
       const entries = terms.map((term, at) =>
@@ -262,7 +262,7 @@ describe("§5.3", () => {
     { name: "(d)", log: [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7] },
     { name: "(e)", log: [1, 1, 1, 4, 4, 4, 4] },
     { name: "(f)", log: [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3] },
-  ])("the leader brings the logs of Figure 7 $name into agreement with its own", ({ log }) => {
+  ])("the leader brings log $name of Figure 7 into agreement with its own", ({ log }) => {
     const leader = aCandidate({ term: 7, log: [1, 1, 1, 4, 4, 5, 5, 6, 6, 6], commitIndex: 3 });
     const follower = new Subject({ id: 2, term: 7, log: logOf(...log), commitIndex: 3 });
     leader.receive(voted({ term: 8, from: 3 }));
@@ -276,13 +276,13 @@ describe("§5.3", () => {
     expect(terms(follower)).toEqual([1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8]);
     expect(terms(leader)).toEqual(terms(follower));
     expect(follower.status.commitIndex).toBe(11);
-    // One probe, one append with all entries, and the commit index.
+    // The round trips are one probe, one append with all the entries, and one update of the commit index.
     expect(trips).toBeLessThanOrEqual(4);
   });
 });
 
 describe("§5.4.1", () => {
-  test.each([[[1]], [[1, 2]], [[1, 2, 2]]])("RequestVote contains the last entry of %j", (log) => {
+  test.each([[[1]], [[1, 2]], [[1, 2, 2]]])("RequestVote carries the index and term of the last entry in the log %j", (log) => {
     const subject = new Subject({ ...plain, term: 2, log });
     subject.raft.step({ kind: "campaign" });
     const [request] = ofKind(subject.settle(), "RequestVote");
@@ -299,7 +299,7 @@ describe("§5.4.1", () => {
     { ours: [2], theirs: { lastLogTerm: 1, lastLogIndex: 2 }, rejected: true },
     { ours: [1, 2], theirs: { lastLogTerm: 1, lastLogIndex: 3 }, rejected: true },
   ])(
-    "the voter denies its vote if its own log is more up-to-date: $ours",
+    "a voter denies its vote if its own log ($ours) is more up-to-date than the candidate's",
     ({ ours, theirs, rejected }) => {
       for (const preVote of [false, true]) {
         const subject = new Subject({ term: 2, log: ours });
@@ -317,7 +317,7 @@ describe("§5.4.2", () => {
     { index: 2, committed: 0 },
     { index: 3, committed: 3 },
   ])(
-    "only entries of the leader's current term are committed by counting replicas: $index",
+    "only entries from the leader's current term are committed by counting replicas (index $index)",
     ({ index, committed }) => {
       const subject = aLeader({ log: [1, 2] });
       subject.receive(appended({ term: 5, index })).settle();

@@ -1,4 +1,4 @@
-/** Quorums compared with a definition that counts subsets, for all configurations of up to five nodes. */
+/** Compares the quorum functions with a brute-force definition, for all configurations of up to five nodes. */
 
 import { expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
@@ -11,7 +11,7 @@ const SETS = Array.from({ length: 2 ** IDS.length }, (_, bits) =>
   IDS.filter((_id, at) => ((bits >> at) & 1) === 1),
 );
 
-/** All assignments of `choices` to ids. */
+/** Yields every way of assigning one of `choices` to each id. */
 function* assignments<T>(choices: readonly T[]): Generator<Map<number, T>> {
   const count = choices.length ** IDS.length;
   for (let number = 0; number < count; number += 1) {
@@ -52,7 +52,7 @@ test("the committed index is the highest one that a majority of each half has ac
   expect(tried).toBe(SETS.length ** 2 * 3 ** IDS.length);
 });
 
-test("an election is won with a majority of each half, and lost once one half cannot reach it", () => {
+test("an election is won with a majority of each half, and lost once either half can no longer reach one", () => {
   const elections = [...assignments<boolean | undefined>([true, false, undefined])];
   for (const configuration of configurations()) {
     const { voters, outgoing } = configuration;
@@ -69,7 +69,7 @@ test("an election is won with a majority of each half, and lost once one half ca
   }
 });
 
-test("any two quorums of a configuration overlap, and joint ones overlap with the old and new ones", () => {
+test("any two quorums of a configuration overlap, and joint quorums overlap with both old and new quorums", () => {
   const isQuorum = (configuration: Configuration, ids: readonly number[]) =>
     quorumTally(configuration, new Map(ids.map((id) => [id, true]))) === "won";
   for (const configuration of configurations()) {

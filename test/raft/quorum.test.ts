@@ -1,4 +1,4 @@
-/** Quorums of small configurations. */
+/** Tests the quorums of small configurations. */
 
 import { describe, expect, test } from "vitest";
 import type { Configuration } from "../../src/raft/entry.ts";
@@ -17,7 +17,7 @@ function joint(voters: readonly number[], outgoing: readonly number[]): Configur
   return { ...votersOnly(voters), outgoing };
 }
 
-/** The largest value that more than half have reached, by trying all. */
+/** Finds by brute force the largest value that more than half of the voters have reached. */
 function reachedByMost(voters: readonly number[], values: readonly number[]): number {
   if (voters.length === 0) return Number.POSITIVE_INFINITY;
   const candidates = [0, ...values].filter((value) => {
@@ -37,7 +37,7 @@ const VALUES = [
 
 describe("majorityValue()", () => {
   test.each(SETS.map((set) => [set]))(
-    "majorityValue() of %j is the largest value that more than half have reached",
+    "majorityValue() of %j is the largest value that more than half of the voters have reached",
     (voters) => {
       for (const values of VALUES) {
         expect(majorityValue(voters, (id) => values[id] ?? 0)).toBe(reachedByMost(voters, values));
@@ -45,7 +45,7 @@ describe("majorityValue()", () => {
     },
   );
 
-  test("quorumValue() of a joint configuration is the lower value of its halves", () => {
+  test("quorumValue() of a joint configuration is the lower of the values of its two halves", () => {
     for (const voters of SETS) {
       for (const outgoing of SETS) {
         for (const values of VALUES) {
@@ -77,7 +77,7 @@ describe("an election", () => {
     [[1], [], [1], "lost"],
     [[], [], [], "won"],
     [[1, 2, 3], [4, 5, 6], [], "pending"],
-  ])("an election of %j with %j for and %j against is %s", (voters, granted, refused, tally) => {
+  ])("an election among %j with %j in favor and %j against is %s", (voters, granted, refused, tally) => {
     expect(majorityTally(voters, votes(granted, refused))).toBe(tally);
   });
 
@@ -89,7 +89,7 @@ describe("an election", () => {
     [[1, 2, 3], [3, 4, 5], [1], [2, 3], "lost"],
     [[1, 2, 3], [], [1, 2], [], "won"],
   ])(
-    "a joint election of %j and %j with %j for and %j against is %s",
+    "a joint election among %j and %j with %j in favor and %j against is %s",
     (incoming, outgoing, granted, refused, tally) => {
       expect(quorumTally(joint(incoming, outgoing), votes(granted, refused))).toBe(tally);
     },
@@ -102,7 +102,7 @@ test("memberIds() lists each member once, in ascending order", () => {
   expect(voterIds(configuration)).toEqual([1, 2, 3]);
 });
 
-test("a single voter decides alone, except during a joint change", () => {
+test("a single voter forms a quorum on its own, except during a joint change", () => {
   expect(isSingleton(votersOnly([4]), 4)).toBe(true);
   expect(isSingleton(votersOnly([4]), 5)).toBe(false);
   expect(isSingleton(joint([4], [4, 5]), 4)).toBe(false);

@@ -1,4 +1,4 @@
-/** The consensus core under random schedules. A seed repeats a run. */
+/** Tests the consensus core under random schedules. Each run is reproducible from its seed. */
 
 import { expect, test } from "vitest";
 import { cases } from "../support/cases.ts";
@@ -8,7 +8,7 @@ const SEEDS = cases(400);
 const STEPS = 8_000;
 const STEPS_TO_SETTLE = 200_000;
 
-test(`${SEEDS} random schedules violate no invariant, and make progress without faults`, {
+test(`${SEEDS} random schedules preserve all invariants, and make progress once the faults stop`, {
   timeout: 60_000,
 }, () => {
   const totals = {
@@ -27,6 +27,6 @@ test(`${SEEDS} random schedules violate no invariant, and make progress without 
       totals[key] += cluster.counts[key];
     }
   }
-  // The schedules must contain all these events.
+  // The schedules must exercise all of these events.
   for (const count of Object.values(totals)) expect(count).toBeGreaterThan(SEEDS);
 });

@@ -1,4 +1,4 @@
-/** The state of a node after a snapshot, and snapshots among several nodes. */
+/** Tests a node's state after it installs a snapshot, and snapshots in a multi-node cluster. */
 
 import { describe, expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
@@ -15,7 +15,7 @@ function restored(configuration: Configuration, id = 1, before = votersOnly([1, 
 }
 
 describe("after a snapshot", () => {
-  test("after a snapshot a node has its index, term and members", () => {
+  test("a node that installs a snapshot adopts the snapshot's index, term and members", () => {
     const subject = restored(votersOnly([1, 2, 3, 4]));
     expect(subject.status).toMatchObject({ lastIndex: 11, lastTerm: 5, commitIndex: 11 });
     expect(subject.status.configuration.voters).toEqual([1, 2, 3, 4]);
@@ -23,7 +23,7 @@ describe("after a snapshot", () => {
     expect(subject.raft.stableIndex()).toBe(11);
   });
 
-  test("after a snapshot a node appends later entries and acknowledges earlier ones", () => {
+  test("a node that has installed a snapshot appends later entries and acknowledges earlier ones", () => {
     const subject = restored(votersOnly([1, 2, 3]));
     const old = append({ term: 5, prevLogIndex: 4, prevLogTerm: 4, entries: [entry(5, 4)] });
     expect(subject.receive(old).settle()).toMatchObject([{ index: 11, rejected: false }]);
@@ -32,19 +32,19 @@ describe("after a snapshot", () => {
     expect(subject.status.lastIndex).toBe(12);
   });
 
-  test("a node does not campaign after a snapshot in which it is a learner", () => {
+  test("a node does not campaign after installing a snapshot in which it is a learner", () => {
     const subject = restored({ ...votersOnly([2, 3]), learners: [1] });
     subject.tick(50);
     expect(subject.status.role).toBe("follower");
   });
 
-  test("a former learner campaigns after a snapshot in which it is a voter", () => {
+  test("a former learner campaigns after installing a snapshot in which it is a voter", () => {
     const subject = restored(votersOnly([1, 2, 3]), 1, { ...votersOnly([2, 3]), learners: [1] });
     subject.tick(50);
     expect(subject.status.role).not.toBe("follower");
   });
 
-  test("after a snapshot with a joint configuration a candidate needs both halves", () => {
+  test("after installing a snapshot with a joint configuration, a candidate requests votes from both halves", () => {
     const subject = restored({ ...votersOnly([1, 2, 3]), outgoing: [1, 4, 5] });
     subject.raft.step({ kind: "campaign" });
     const asked = ofKind(subject.settle(), "RequestVote").map(({ to }) => to);
@@ -70,7 +70,7 @@ describe("after a snapshot", () => {
 });
 
 describe("a node that needs a snapshot", () => {
-  /** Node 3 lacks entries that the others have compacted. */
+  /** Returns a network in which node 3 lacks entries that the other nodes have compacted. */
   function behind(): SmallNetwork {
     const net = SmallNetwork.of(3).campaign(1).propose(1, "a").isolate(3);
     for (const text of ["b", "c", "d"]) net.propose(1, text);
@@ -84,7 +84,7 @@ describe("a node that needs a snapshot", () => {
       .log.all()
       .map(({ payload }) => new TextDecoder().decode(payload));
 
-  test("a node that is far behind gets a snapshot, then the rest of the log", () => {
+  test("a node that is far behind receives a snapshot and then the rest of the log", () => {
     const net = behind().heal().tick(4).propose(1, "f");
     expect(net.node(3).status.commitIndex).toBe(net.node(1).status.commitIndex);
     expect(net.node(3).log.firstIndex()).toBeGreaterThan(1);
@@ -92,11 +92,11 @@ describe("a node that needs a snapshot", () => {
     expect(texts(net, 3).at(-1)).toBe("f");
   });
 
-  test("a snapshot replaces uncommitted entries of a node that is far behind", () => {
+  test("a snapshot replaces the uncommitted entries of a node that is far behind", () => {
     const net = SmallNetwork.of(3).campaign(3).propose(3, "a").isolate(3);
     for (const text of ["lost", "lost too"]) net.propose(3, text);
     net.campaign(1);
-    // The others do not follow the isolated leader.
+    // Make the other nodes stop following the isolated leader.
     net.node(2).raft.step({ kind: "forgetLeader" });
     net.campaign(1);
     expect(net.node(1).status.role).toBe("leader");
@@ -107,10 +107,10 @@ describe("a node that needs a snapshot", () => {
     expect(net.node(3).status.lastIndex).toBe(net.node(1).status.lastIndex);
   });
 
-  test("a leader offers no snapshot that its own database has not reached", () => {
+  test("a leader never offers a snapshot that is ahead of its own database", () => {
     const net = behind();
     const leader = net.node(1);
-    // It would offer the state of its own database.
+    // The leader offers the state of its own database.
     net.heal().tick(1);
     const offers = net.delivered.filter(({ kind }) => kind === "InstallSnapshot");
     for (const offer of offers) {
@@ -120,9 +120,9 @@ describe("a node that needs a snapshot", () => {
     }
   });
 
-  test("the others commit while a node fetches a snapshot", () => {
+  test("the other nodes keep committing while one node fetches a snapshot", () => {
     const net = behind();
-    // The offer arrives, but not the file.
+    // Node 3 never receives the snapshot.
     net.lose(({ kind, to }) => kind === "InstallSnapshot" && to === 3).tick(3);
     const before = net.node(1).status.commitIndex;
     net.propose(1, "meanwhile");

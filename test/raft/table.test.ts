@@ -1,4 +1,4 @@
-/** The reaction of each role to each message, of an older, the same (5) and a newer term. */
+/** Tests how each role handles each message from an older term, the current term (5) and a newer term. */
 
 import { describe, expect, test } from "vitest";
 import type { RaftRole } from "../../src/raft/effect.ts";
@@ -55,7 +55,10 @@ const MESSAGES: Record<Message["kind"], (term: number) => Message> = {
   }),
 };
 
-/** `role term leader/vote`, then what was sent; ! marks a rejection. In the order: older, own, newer term. */
+/**
+ * An outcome is written as `role term leader/vote`, followed by the messages sent, where ! marks a rejection. The three outcomes
+ * are for a message from an older term, the current term and a newer term.
+ */
 type Outcomes = readonly [older: string, own: string, newer: string];
 
 const always = (outcome: string): Outcomes => [outcome, outcome, outcome];
@@ -116,7 +119,7 @@ const TABLE: Record<RaftRole, Record<Message["kind"], Outcomes>> = {
   },
   leader: {
     AppendEntries: [LEADER + ACK, TWO_LEADERS, `follower 6 2/0${ACK}`],
-    // It commits, and sends the commit index.
+    // The leader commits the entry and sends the new commit index.
     AppendEntriesResult: [LEADER, `${LEADER}: AppendEntries>2`, "follower 6 0/0"],
     Heartbeat: [LEADER + ACK, TWO_LEADERS, `follower 6 2/0${HEARD}`],
     HeartbeatResult: [LEADER, `${LEADER}: AppendEntries>2`, "follower 6 0/0"],
@@ -147,7 +150,7 @@ function outcomeOf(subject: Subject, message: Message): string {
 for (const role of Object.keys(TABLE) as RaftRole[]) {
   describe(`a ${role}`, () => {
     for (const kind of Object.keys(TABLE[role]) as Message["kind"][]) {
-      test(`a ${role} handles ${kind} as in the table`, () => {
+      test(`a ${role} handles ${kind} as the table specifies`, () => {
         const outcomes = [4, 5, 6].map((term) => outcomeOf(ROLES[role](), MESSAGES[kind](term)));
         expect(outcomes).toEqual(TABLE[role][kind]);
       });

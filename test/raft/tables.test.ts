@@ -1,5 +1,5 @@
 /**
- * Membership changes and quorums, from tables and with random input. BALSA_REWRITE_TABLES=1 records the tables again.
+ * Table-driven and property tests of membership changes and quorums. Set BALSA_REWRITE_TABLES=1 to re-record the tables.
  */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -20,7 +20,7 @@ const FOLDER = new URL("./tables/", import.meta.url);
 const REWRITE = process.env.BALSA_REWRITE_TABLES === "1";
 
 for (const name of readdirSync(FOLDER)) {
-  test(`table: ${name}`, () => {
+  test(`the table ${name} reproduces its recorded output`, () => {
     const file = new URL(name, FOLDER);
     const table = readFileSync(file, "utf8");
     if (REWRITE) writeFileSync(file, runTable(table));
@@ -40,7 +40,7 @@ const isMajority = (voters: readonly number[], who: (id: number) => boolean) =>
   voters.length === 0 || voters.filter(who).length * 2 > voters.length;
 
 describe("quorums of random configurations", () => {
-  test("quorumValue() is what a majority of each half has reached", () => {
+  test("quorumValue() is the highest value that a majority of each half has reached", () => {
     const reached = fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 8, maxLength: 8 });
     fc.assert(
       fc.property(halves, reached, ({ voters, outgoing }, values) => {
@@ -54,7 +54,7 @@ describe("quorums of random configurations", () => {
     );
   });
 
-  test("quorumTally() decides exactly when no missing vote can change the result", () => {
+  test("quorumTally() reaches a decision exactly when no outstanding vote can change the result", () => {
     const votes = fc.array(fc.constantFrom(true, false, null), { minLength: 8, maxLength: 8 });
     fc.assert(
       fc.property(halves, votes, ({ voters, outgoing }, cast) => {
@@ -78,7 +78,7 @@ const step: fc.Arbitrary<ChangeStep> = fc.record({
 });
 const someSteps = fc.array(step, { maxLength: 8 });
 
-/** No member has two roles, and only a joint configuration has outgoing voters. */
+/** Checks that no member has two roles, and that only a joint configuration has outgoing voters. */
 function checkSound({ voters, outgoing, learners, learnersNext, autoLeave }: Configuration): void {
   expect(voters.length).toBeGreaterThan(0);
   for (const list of [voters, outgoing, learners, learnersNext]) {
@@ -95,7 +95,7 @@ function checkSound({ voters, outgoing, learners, learnersNext, autoLeave }: Con
   }
 }
 
-/** The final voters and learners, from a simple interpretation of the steps. */
+/** Computes the final voters and learners with a naive interpretation of the steps. */
 function meaningOf(base: Configuration, steps: readonly ChangeStep[]): string {
   const voters = new Set(base.voters);
   const learners = new Set(base.learners);
@@ -117,7 +117,7 @@ describe("random changes", () => {
     return { ...votersOnly(voters), learners };
   });
 
-  test("a joint change leads to the members that its steps describe", () => {
+  test("a joint change results in the membership that its steps describe", () => {
     fc.assert(
       fc.property(start, someSteps, fc.boolean(), (base, steps, isImplicit) => {
         const transition = isImplicit ? "implicit" : "explicit";
@@ -151,7 +151,7 @@ describe("random changes", () => {
         if (result.kind === "invalid") return;
         checkSound(result.configuration);
         expect(meaningOf(result.configuration, [])).toBe(meaning);
-        // Two majorities of neighbouring configurations overlap.
+        // Any two majorities of consecutive configurations overlap.
         const all = [...new Set([...before, ...after])];
         const need = (voters: readonly string[]) => Math.floor(voters.length / 2) + 1;
         expect(need(before) + need(after)).toBeGreaterThan(all.length);

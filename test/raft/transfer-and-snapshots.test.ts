@@ -1,4 +1,4 @@
-/** Leadership transfers (D12) and snapshots (E) on one node. */
+/** Tests leadership transfers (D12) and snapshots (E) on a single node. */
 
 import { describe, expect, test } from "vitest";
 import { votersOnly } from "../../src/raft/entry.ts";
@@ -23,14 +23,14 @@ const transfer = (subject: Subject, to: number) =>
   subject.raft.step({ kind: "transferLeadership", to });
 
 describe("a leadership transfer", () => {
-  test("a transfer to a follower with the whole log starts at once", () => {
+  test("a transfer to an up-to-date follower starts immediately", () => {
     const subject = aSettledLeader();
     transfer(subject, 2);
     expect(ofKind(subject.settle(), "TimeoutNow").map(({ to }) => to)).toEqual([2]);
     expect(subject.raft.transferee()).toBe(2);
   });
 
-  test("a transfer to a follower that lags waits for it, and proposals are refused", () => {
+  test("a transfer waits for a lagging follower to catch up, and proposals are refused in the meantime", () => {
     const subject = aSettledLeader();
     subject.raft.propose([bytes("x")]);
     subject.settle();
@@ -44,7 +44,7 @@ describe("a leadership transfer", () => {
     expect(ofKind(sent, "TimeoutNow").map(({ to }) => to)).toEqual([2]);
   });
 
-  test("D12: a transfer ends after an election timeout", () => {
+  test("D12: a transfer is abandoned after an election timeout", () => {
     const subject = aSettledLeader({ options: { electionTicks: 10, checkQuorum: false } });
     subject.tick(5);
     transfer(subject, 2);
@@ -73,7 +73,7 @@ describe("a leadership transfer", () => {
     expect(subject.raft.transferee()).toBe(3);
   });
 
-  test("a transfer to the leader itself cancels a pending one, and a joint change continues", () => {
+  test("a transfer to the leader itself cancels the pending transfer, and a joint change resumes", () => {
     const configuration = { ...votersOnly([1, 2, 3]), outgoing: [1, 2], autoLeave: true };
     const subject = aLeader({ configuration });
     subject.settle();
@@ -87,7 +87,7 @@ describe("a leadership transfer", () => {
     expect(subject.log.all()[1]).toMatchObject({ index: 2, kind: "configuration" });
   });
 
-  test("the target of a transfer requests votes at once, marked as a transfer", () => {
+  test("the target of a transfer immediately requests votes with the transfer flag set", () => {
     const subject = aFollower();
     subject.receive({ kind: "TimeoutNow", from: 2, to: 1, term: 5 });
     expect(ofKind(subject.settle(), "RequestVote")).toMatchObject([
@@ -97,7 +97,7 @@ describe("a leadership transfer", () => {
   });
 });
 
-/** A log that starts after `index`. */
+/** Returns a log that starts after `index`. */
 function compacted(index: number, term: number, ...terms: readonly number[]): MemoryLog {
   const log = new MemoryLog(index, term);
   log.write(terms.map((each, at) => entry(index + 1 + at, each)));
@@ -135,7 +135,7 @@ describe("a leader with a compacted log", () => {
     expect(ofKind(subject.settle(), "AppendEntries").map(({ to }) => to)).toEqual([3]);
   });
 
-  test("E3: any answer that connects to the leader's log ends the snapshot state", () => {
+  test("E3: any response that matches the leader's log takes the peer out of the snapshot state", () => {
     const subject = aCompactedLeader();
     subject.receive(appended(refusal)).settle();
     const sent = subject.receive(appended({ term: 5, index: 11 })).settle();
@@ -153,7 +153,7 @@ describe("a leader with a compacted log", () => {
     expect(ofKind(subject.settle(), "InstallSnapshot")).toEqual([]);
   });
 
-  test("E4: a leader offers no snapshot to a peer that does not answer", () => {
+  test("E4: a leader does not offer a snapshot to an unresponsive peer", () => {
     const subject = aCompactedLeader();
     // The quorum check comes between the rejection and the offer.
     subject.receive(appended(refusal)).tick(10);
@@ -166,7 +166,7 @@ describe("a leader with a compacted log", () => {
   test.each([
     ["taken", 11],
     ["failed", 1],
-  ] as const)("when it was %s, probes from %i after a sign of life", (outcome, nextIndex) => {
+  ] as const)("after a snapshot ends as '%s', the leader probes from index %i once the peer responds", (outcome, nextIndex) => {
     const subject = aCompactedLeader();
     subject.receive(appended(refusal)).settle();
     subject.raft.step({ kind: "snapshotEnded", peer: 2, outcome });
@@ -186,8 +186,8 @@ const offer = (index: number, term: number) => ({
   lastIncludedTerm: term,
 });
 
-describe("a follower with a snapshot offer", () => {
-  test("E5: a follower keeps its log, votes and follows while it fetches a snapshot", () => {
+describe("a follower that is offered a snapshot", () => {
+  test("E5: a follower keeps its log and keeps following the leader while it fetches a snapshot", () => {
     const subject = aFollower({ log: [1, 2] });
     const effects = subject.receive(offer(9, 4)).take();
     expect(effects?.fetchSnapshot).toEqual({ from: 2, index: 9, term: 4 });
@@ -196,7 +196,7 @@ describe("a follower with a snapshot offer", () => {
     expect(subject.status).toMatchObject({ lastIndex: 2, commitIndex: 1 });
   });
 
-  test("a ready snapshot replaces the log, and is acknowledged once it is installed", () => {
+  test("a fetched snapshot replaces the log, and is acknowledged once it is installed", () => {
     const subject = aFollower({ log: [1, 2] });
     subject.receive(offer(9, 4)).settle();
     subject.raft.step({ kind: "snapshotReady", snapshot: mark(9, 4) });
@@ -212,7 +212,7 @@ describe("a follower with a snapshot offer", () => {
     expect(subject.status).toMatchObject({ lastIndex: 9, lastTerm: 4, commitIndex: 9 });
     expect(subject.status.configuration).toEqual(votersOnly([1, 2, 3, 4]));
     expect(subject.raft.stableIndex()).toBe(8);
-    // Later entries may arrive before it is installed.
+    // Later entries may arrive before the snapshot is installed.
     subject.log.reset(9, 4);
     const more = [entry(10, 5)];
     subject.receive(
@@ -223,7 +223,7 @@ describe("a follower with a snapshot offer", () => {
     expect(subject.log.lastIndex()).toBe(10);
   });
 
-  test("E1: a snapshot replaces a log with another entry at its index", () => {
+  test("E1: a snapshot replaces a log that has a conflicting entry at the snapshot's index", () => {
     const subject = aFollower({ log: [1, 1, 1, 1] });
     subject.raft.step({ kind: "snapshotReady", snapshot: mark(3, 2) });
     expect(subject.status).toMatchObject({ lastIndex: 3, lastTerm: 2 });
@@ -237,13 +237,13 @@ describe("a follower with a snapshot offer", () => {
     expect(ofKind(effects?.send ?? [], "AppendEntriesResult")).toMatchObject([{ index: 3 }]);
   });
 
-  test("E2: a follower answers an old snapshot offer with its commit index", () => {
+  test("E2: a follower responds to a stale snapshot offer with its commit index", () => {
     const subject = aFollower({ log: [1, 1, 1], commitIndex: 3 });
     const sent = subject.receive(offer(2, 1)).settle();
     expect(sent).toEqual([appended({ term: 5, from: 1, to: 2, index: 3 })]);
   });
 
-  test("E6: of two snapshots that arrive together, the newer one is installed", () => {
+  test("E6: when two snapshots arrive together, the newer one is installed", () => {
     const subject = aFollower();
     subject.raft.step({ kind: "snapshotReady", snapshot: mark(9, 4) });
     subject.take();
@@ -266,7 +266,7 @@ describe("a follower with a snapshot offer", () => {
       subject.raft.step({ kind: "snapshotReady", snapshot: mark(9, term) });
       expect(subject.status).toMatchObject({ lastTerm: term, currentTerm: 5, votedFor: 3 });
     }
-    // A snapshot of a later term than the node's is accepted as well.
+    // A snapshot from a later term than the node's is also accepted.
     const behind = aFollower();
     expect(() => {
       behind.receive({ ...offer(9, 4), term: 6 });
@@ -275,7 +275,7 @@ describe("a follower with a snapshot offer", () => {
     expect(behind.status).toMatchObject({ lastTerm: 6, currentTerm: 6 });
   });
 
-  test("a late report of applied entries that a snapshot replaced is ignored", () => {
+  test("a late report of applied entries is ignored if a snapshot has replaced those entries", () => {
     const subject = aFollower({ log: logOf(1, 1), commitIndex: 2 });
     expect(subject.applied).toHaveLength(2);
     subject.raft.step({ kind: "snapshotReady", snapshot: mark(9, 4) });

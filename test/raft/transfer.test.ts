@@ -1,4 +1,4 @@
-/** Leadership transfers among several nodes. */
+/** Tests leadership transfers in a multi-node cluster. */
 
 import { describe, expect, test } from "vitest";
 import { parseSteps } from "./interaction-describe.ts";
@@ -8,7 +8,7 @@ import { SmallNetwork } from "./small-network.ts";
 const led = (given = {}) => SmallNetwork.of(3, given).campaign(1);
 
 describe("a transfer among several nodes", () => {
-  test("a transfer to a follower with the whole log makes it leader in the next term", () => {
+  test("a transfer to an up-to-date follower makes it the leader in the next term", () => {
     const net = led();
     const { currentTerm } = net.node(1).status;
     net.transfer(1, 3);
@@ -17,7 +17,7 @@ describe("a transfer among several nodes", () => {
     expect(net.node(1).status).toMatchObject({ role: "follower", leader: 3 });
   });
 
-  test("a transfer succeeds although the voters still have an active leader", () => {
+  test("a transfer succeeds even though the voters still have an active leader", () => {
     const net = led({ options: { electionTicks: 10 } }).tick(2);
     net.node(3).raft.step({ kind: "campaign" });
     net.run();
@@ -26,12 +26,12 @@ describe("a transfer among several nodes", () => {
     expect(net.leader).toBe(3);
   });
 
-  test("the leadership can be transferred back", () => {
+  test("leadership can be transferred back to the previous leader", () => {
     const net = led().transfer(1, 2).transfer(2, 1);
     expect(net.leader).toBe(1);
   });
 
-  test("a transfer to a slow node completes once it has the whole log", () => {
+  test("a transfer to a slow node completes once that node has caught up", () => {
     const net = led().isolate(3).propose(1, "a").propose(1, "b").heal();
     expect(net.node(3).status.lastIndex).toBeLessThan(net.node(1).status.lastIndex);
     net.transfer(1, 3);
@@ -44,7 +44,7 @@ describe("a transfer among several nodes", () => {
     ).toEqual([1, 2, 3, 4]);
   });
 
-  test("a transfer to a node that needs a snapshot completes after it", () => {
+  test("a transfer to a node that needs a snapshot completes after the snapshot is installed", () => {
     const net = led().isolate(3).propose(1, "a").propose(1, "b");
     net.node(1).log.compact(net.node(1).status.commitIndex);
     net.heal().tick(3).transfer(1, 3).tick(4);
@@ -52,12 +52,12 @@ describe("a transfer among several nodes", () => {
     expect(net.node(3).log.firstIndex()).toBeGreaterThan(1);
   });
 
-  test("a transfer requested from a follower does nothing", () => {
+  test("a transfer request has no effect on a follower", () => {
     const net = led().transfer(2, 3);
     expect(net.leader).toBe(1);
   });
 
-  test("a leader accepts proposals again if the target of a transfer does not answer", () => {
+  test("a leader resumes accepting proposals if the target of a transfer does not respond", () => {
     const net = led({ options: { electionTicks: 10, checkQuorum: false } });
     net.isolate(3).transfer(1, 3);
     expect(net.node(1).raft.propose([bytes("x")]).kind).toBe("refused");
@@ -66,7 +66,7 @@ describe("a transfer among several nodes", () => {
     expect(net.node(1).raft.propose([bytes("x")]).kind).toBe("accepted");
   });
 
-  test("a repeated transfer to the same node does not extend its time limit", () => {
+  test("repeating a transfer to the same node does not extend its timeout", () => {
     const net = led({ options: { electionTicks: 10, checkQuorum: false } });
     net.isolate(3).transfer(1, 3).tick(6, 1).transfer(1, 3).tick(4, 1);
     expect(net.node(1).raft.transferee()).toBe(0);
@@ -77,7 +77,7 @@ describe("a transfer among several nodes", () => {
     expect(net.leader).toBe(2);
   });
 
-  test("a transfer ends when the leader follows another one", () => {
+  test("a transfer is abandoned when the leader is deposed", () => {
     const net = led({ options: { checkQuorum: false, preVote: false } });
     net.isolate(3).transfer(1, 3);
     net
@@ -89,8 +89,8 @@ describe("a transfer among several nodes", () => {
 
   test.each([
     ["removed", "r3"],
-    ["made a learner", "l3"],
-  ])("a transfer ends if its target is %s meanwhile", (_how, text) => {
+    ["demoted to a learner", "l3"],
+  ])("a transfer is abandoned if its target is %s in the meantime", (_how, text) => {
     const net = led({ options: { checkQuorum: false } });
     // The change is pending when the transfer starts.
     net.isolate(3);
@@ -114,7 +114,7 @@ describe("a transfer among several nodes", () => {
     expect(net.node(3).status.role).toBe("follower");
   });
 
-  test("a lost TimeoutNow keeps the old leader after one election timeout", () => {
+  test("if TimeoutNow is lost, the old leader resumes after one election timeout", () => {
     const net = led({ options: { electionTicks: 10 } });
     net
       .lose(({ kind }) => kind === "TimeoutNow")

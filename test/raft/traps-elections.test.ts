@@ -1,4 +1,4 @@
-/** Known errors of Raft implementations in elections, terms and votes (A in docs/SPEC.md). */
+/** Tests for known Raft pitfalls in elections, terms and votes (section A in docs/SPEC.md). */
 
 import { expect, test } from "vitest";
 import { votersOnly } from "../../src/raft/entry.ts";
@@ -21,7 +21,7 @@ import {
 
 const upToDate = { lastLogIndex: 9, lastLogTerm: 4 };
 
-test("A1: a vote is sent only after the write that contains it", () => {
+test("A1: a vote is sent only after it has been persisted", () => {
   const subject = new Subject({ term: 1 });
   subject.receive(requestVote({ term: 2, ...upToDate }));
   const effects = subject.take();
@@ -30,7 +30,7 @@ test("A1: a vote is sent only after the write that contains it", () => {
   expect(effects?.persist?.thenSend).toEqual([voted({ term: 2, from: 1, to: 2 })]);
 });
 
-test("A1: a repeated vote also waits for the pending write", () => {
+test("A1: the response to a repeated vote request also waits for the pending write", () => {
   const subject = new Subject({ term: 1 });
   subject.receive(requestVote({ term: 2, ...upToDate })).take();
   subject.receive(requestVote({ term: 2, ...upToDate }));
@@ -40,7 +40,7 @@ test("A1: a repeated vote also waits for the pending write", () => {
   expect(effects?.persist?.thenSend).toHaveLength(1);
 });
 
-test("A1: an acknowledgement is sent only after the write that contains its entries", () => {
+test("A1: an acknowledgement is sent only after its entries have been persisted", () => {
   const subject = aFollower();
   subject.receive(
     append({ term: 5, entries: [{ index: 1, term: 5, kind: "noop", payload: new Uint8Array() }] }),
@@ -51,7 +51,7 @@ test("A1: an acknowledgement is sent only after the write that contains its entr
   expect(effects?.persist?.thenSend).toEqual([appended({ term: 5, from: 1, to: 2, index: 1 })]);
 });
 
-test("A1: a candidate becomes leader only once its own vote is stored", () => {
+test("A1: a candidate becomes the leader only once its own vote is persisted", () => {
   const subject = new Subject({ term: 1, options: { preVote: false } });
   subject.raft.step({ kind: "campaign" });
   subject.take();
@@ -61,7 +61,7 @@ test("A1: a candidate becomes leader only once its own vote is stored", () => {
   expect(subject.status.role).toBe("leader");
 });
 
-test("A1: a candidate's stored vote of an earlier term does not count", () => {
+test("A1: a candidate's persisted vote from an earlier term does not count", () => {
   const subject = new Subject({ term: 1, options: { preVote: false } });
   subject.raft.step({ kind: "campaign" });
   subject.take();
@@ -74,13 +74,13 @@ test("A1: a candidate's stored vote of an earlier term does not count", () => {
   expect(subject.status).toMatchObject({ role: "leader", currentTerm: 3 });
 });
 
-test("A2: a node without log or configuration stores its vote like any other", () => {
+test("A2: a node with no log or configuration persists its vote like any other node", () => {
   const subject = new Subject({ configuration: votersOnly([]) });
   subject.receive(requestVote({ term: 1 }));
   expect(subject.take()?.persist?.hardState).toMatchObject({ currentTerm: 1, votedFor: 2 });
 });
 
-test("A3: the answer to a pre-vote is not a vote", () => {
+test("A3: a granted pre-vote does not count as a vote", () => {
   const subject = aCandidate();
   subject
     .receive(voted({ term: 5, preVote: true }))
@@ -88,7 +88,7 @@ test("A3: the answer to a pre-vote is not a vote", () => {
   expect(subject.status.role).toBe("candidate");
 });
 
-test("A3: requesting and granting pre-votes stores nothing", () => {
+test("A3: nothing is persisted when a pre-vote is requested or granted", () => {
   const asking = new Subject({ term: 5, votedFor: 3 });
   asking.raft.step({ kind: "campaign" });
   expect(asking.take()?.persist).toBeNull();
@@ -110,19 +110,19 @@ test("A4: a granted pre-vote echoes the requested term", () => {
   expect(result).toMatchObject({ term: 9, rejected: false });
 });
 
-test("A4: a pre-vote request of an older term is answered with the current term", () => {
+test("A4: a pre-vote request from an older term is rejected with the current term", () => {
   const subject = new Subject({ term: 7 });
   const sent = subject.receive(requestVote({ term: 3, preVote: true, ...upToDate })).settle();
   expect(sent).toEqual([voted({ term: 7, from: 1, to: 2, preVote: true, rejected: true })]);
 });
 
-test("A5: a rejected pre-candidate adopts the higher term of the voter", () => {
+test("A5: a rejected pre-candidate adopts the voter's higher term", () => {
   const subject = aPreCandidate({ term: 2, log: [1, 2] });
   subject.receive(voted({ term: 7, preVote: true, rejected: true }));
   expect(subject.status).toMatchObject({ role: "follower", currentTerm: 7 });
 });
 
-test("A5: a long log with a low term and a short log with a high term do not block each other", () => {
+test("A5: a node with a long log and a low term does not deadlock with one that has a short log and a high term", () => {
   const long = new Subject({ id: 1, term: 2, log: [1, 2, 2] });
   const short = new Subject({ id: 2, term: 9, log: [1] });
   long.raft.step({ kind: "campaign" });
@@ -135,7 +135,7 @@ test("A5: a long log with a low term and a short log with a high term do not blo
   expect(long.status).toMatchObject({ role: "candidate", currentTerm: 10 });
 });
 
-test("A5: a leader of an older term receives the current term", () => {
+test("A5: a message from a leader in an older term is answered with the current term", () => {
   const subject = new Subject({ term: 7 });
   for (const message of [append({ term: 3 }), heartbeat({ term: 3 })]) {
     expect(subject.receive(message).settle()).toEqual([appended({ term: 7, from: 1, to: 2 })]);
@@ -166,11 +166,11 @@ test("A6: a vote in the current term also postpones the voter's own election", (
   expect(subject.status).toMatchObject({ role: "follower", votedFor: 2 });
 });
 
-test("A6: a pre-vote for the known leader is granted, because it no longer leads", () => {
+test("A6: a follower grants a pre-vote to its own leader, because the request shows that it has stepped down", () => {
   const ask = requestVote({ term: 6, preVote: true, ...upToDate });
   const result = ofKind(aFollower().receive(ask).settle(), "RequestVoteResult");
   expect(result).toMatchObject([{ rejected: false, term: 6 }]);
-  // Other requests are ignored while the leader is active.
+  // Requests from other nodes are ignored while the leader is active.
   expect(
     aFollower()
       .receive({ ...ask, from: 3 })
@@ -178,7 +178,7 @@ test("A6: a pre-vote for the known leader is granted, because it no longer leads
   ).toEqual([]);
 });
 
-test("A7: becoming a pre-candidate starts a new count and forgets the leader", () => {
+test("A7: a node that becomes a pre-candidate resets its vote count and forgets the leader", () => {
   const again = aPreCandidate({ voters: [1, 2, 3, 4, 5] });
   again.receive(voted({ term: 6, from: 2, preVote: true }));
   again.raft.step({ kind: "campaign" });
@@ -193,21 +193,21 @@ test("A7: a pre-candidate has no known leader", () => {
   expect(subject.status.leader).toBe(2);
   subject.tick(10);
   expect(subject.status).toMatchObject({ role: "preCandidate", leader: 0, currentTerm: 5 });
-  // Otherwise it would reject the pre-votes of others.
+  // Otherwise it would reject other nodes' pre-vote requests.
   const ask = requestVote({ term: 6, from: 3, preVote: true, ...upToDate });
   expect(
     ofKind(subject.settle().concat(subject.receive(ask).settle()), "RequestVoteResult"),
   ).toEqual([voted({ term: 6, from: 1, to: 3, preVote: true })]);
 });
 
-test("A7: a candidate ignores late answers to its pre-vote", () => {
+test("A7: a candidate ignores late responses to its pre-vote requests", () => {
   const subject = aCandidate();
   subject.receive(voted({ term: 5, preVote: true, rejected: true }));
   subject.receive(voted({ term: 5, preVote: true, rejected: true, from: 3 }));
   expect(subject.status.role).toBe("candidate");
 });
 
-test("A8: a leader without answers from a quorum steps down after an election timeout", () => {
+test("A8: a leader that does not hear from a quorum steps down after an election timeout", () => {
   const subject = aSettledLeader({ options: { electionTicks: 10 } });
   subject.tick(10);
   expect(subject.status.role).toBe("leader");
@@ -215,14 +215,14 @@ test("A8: a leader without answers from a quorum steps down after an election ti
   expect(subject.status).toMatchObject({ role: "follower", leader: 0, currentTerm: 5 });
 });
 
-test("a peer counts as reachable until it has not answered for a whole quorum interval", () => {
+test("a peer counts as reachable until it has been silent for a whole quorum check interval", () => {
   const subject = aSettledLeader({ options: { electionTicks: 10 } });
   const reachable = () => subject.raft.progress().map(({ isReachable }) => isReachable);
   subject
     .receive(heartbeatResult({ term: 5 }))
     .receive(heartbeatResult({ term: 5, from: 3 }))
     .tick(10);
-  // No answer can have arrived since the check.
+  // There has been no time for a response since the last check.
   expect(reachable()).toEqual([true, true, true]);
   subject.receive(heartbeatResult({ term: 5 })).tick(10);
   expect(reachable()).toEqual([true, true, false]);
@@ -240,7 +240,7 @@ test("A8: pre-vote and check-quorum are on by default", () => {
   expect(subject.status.role).toBe("follower");
 });
 
-test("A8: a leader of three stays leader with any answer of one follower", () => {
+test("A8: the leader of three nodes stays in office as long as one follower responds", () => {
   const subject = aSettledLeader({ options: { electionTicks: 10 } });
   for (let round = 0; round < 5; round++) {
     subject.tick(10);
@@ -249,7 +249,7 @@ test("A8: a leader of three stays leader with any answer of one follower", () =>
   expect(subject.status.role).toBe("leader");
 });
 
-test("A9: a removed member with a higher term does not disturb the others", () => {
+test("A9: a removed member with a higher term does not disrupt the cluster", () => {
   const subject = aSettledLeader();
   subject.receive(requestVote({ term: 30, from: 9, ...upToDate }));
   subject.receive(appended({ term: 30, from: 9 }));
@@ -257,7 +257,7 @@ test("A9: a removed member with a higher term does not disturb the others", () =
   expect(subject.status).toMatchObject({ role: "leader", currentTerm: 5 });
 });
 
-test("A10: a learner and a removed node still vote", () => {
+test("A10: learners and removed nodes still vote", () => {
   const learner = { ...votersOnly([2, 3]), learners: [1] };
   for (const configuration of [learner, votersOnly([2, 3]), votersOnly([])]) {
     const subject = new Subject({ configuration, term: 1 });
@@ -269,7 +269,7 @@ test("A10: a learner and a removed node still vote", () => {
   }
 });
 
-test("A10: a learner and a removed node never campaign", () => {
+test("A10: learners and removed nodes never campaign", () => {
   const subject = new Subject({
     configuration: votersOnly([2, 3]),
     options: { electionTicks: 10 },
@@ -287,7 +287,7 @@ test("A11: a candidate uses the committed configuration, even before it is appli
   const entries = [{ index: 1, term: 5, kind: "configuration" as const, payload }];
   subject.receive(append({ term: 5, entries })).settle();
   subject.receive(heartbeat({ term: 5, leaderCommit: 1 }));
-  // Nothing is applied yet.
+  // Nothing has been applied yet.
   subject.tick(10);
   const asked = ofKind(subject.take()?.send ?? [], "RequestVote").map(({ to }) => to);
   expect(asked).toEqual([2, 3, 4]);
@@ -318,13 +318,13 @@ test("A13: randomness comes only from the injected source", () => {
   expect(timeouts([0.999])).toBe(19);
 });
 
-test("a follower without a known leader grants a pre-vote at once", () => {
+test("a follower with no known leader grants a pre-vote immediately", () => {
   const subject = aFollower();
   const ask = requestVote({ term: 6, preVote: true, from: 3, ...upToDate });
   expect(subject.receive(ask).settle()).toEqual([]);
   subject.raft.step({ kind: "forgetLeader" });
   expect(ofKind(subject.receive(ask).settle(), "RequestVoteResult")).toHaveLength(1);
-  // A heartbeat makes the leader known again.
+  // After a heartbeat, the follower has a known leader again.
   subject.receive(heartbeat({ term: 5 })).settle();
   expect(subject.receive(ask).settle()).toEqual([]);
   const leader = aLeader();
@@ -332,7 +332,7 @@ test("a follower without a known leader grants a pre-vote at once", () => {
   expect(leader.status.leader).toBe(1);
 });
 
-test("a vote request of a transfer ignores the old leader's lease", () => {
+test("a vote request for a leadership transfer overrides the old leader's lease", () => {
   const subject = aFollower();
   const ask = requestVote({ term: 6, from: 3, transfer: true, ...upToDate });
   expect(ofKind(subject.receive(ask).settle(), "RequestVoteResult")).toMatchObject([
@@ -340,7 +340,7 @@ test("a vote request of a transfer ignores the old leader's lease", () => {
   ]);
 });
 
-test("a single voter elects itself and commits alone, each time after its write", () => {
+test("a single voter elects itself and commits on its own, but only after each write is persisted", () => {
   const subject = new Subject({ voters: [1] });
   subject.raft.step({ kind: "campaign" });
   expect(subject.status.role).toBe("candidate");

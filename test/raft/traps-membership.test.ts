@@ -1,4 +1,4 @@
-/** Known errors of Raft implementations with members (C), lost disks (A12) and hanging disks (D1 in docs/SPEC.md). */
+/** Tests for known Raft pitfalls in membership (C), lost disks (A12) and stalled disks (D1), as listed in docs/SPEC.md. */
 
 import { expect, test } from "vitest";
 import { votersOnly } from "../../src/raft/entry.ts";
@@ -57,13 +57,13 @@ test("C1: a simple change adds or removes at most one voter", () => {
   expect(one).toMatchObject({ configuration: { voters: [1, 2, 3, 4], outgoing: [] } });
 });
 
-test("C6: a joint change that waited for a transfer ends when the transfer is cancelled", () => {
+test("C6: a joint change that is held up by a transfer completes when the transfer is abandoned", () => {
   const subject = aSettledLeader({ options: { checkQuorum: false } });
   subject.raft.proposeConfiguration(steps("v4 r3"));
   subject.settle();
   subject.raft.step({ kind: "transferLeadership", to: 3 });
   ackAll(subject, 2);
-  // During a transfer a leader proposes nothing.
+  // A leader proposes nothing during a transfer.
   expect(subject.status.configuration.outgoing).toEqual([1, 2, 3]);
   expect(subject.status.commitIndex).toBe(subject.status.lastIndex);
   subject.tick(10);
@@ -72,7 +72,7 @@ test("C6: a joint change that waited for a transfer ends when the transfer is ca
   expect(describeConfiguration(subject.status.configuration)).toBe("voters=(1 2 4)");
 });
 
-test("C9: a change keeps the progress of members that stay", () => {
+test("C9: a membership change preserves the replication progress of the remaining members", () => {
   const subject = aSettledLeader();
   subject.raft.proposeConfiguration(steps("l4"));
   subject.settle();
@@ -85,13 +85,13 @@ test("C9: a change keeps the progress of members that stay", () => {
     matchIndex: 1,
     nextIndex: 4,
   });
-  // Without its progress it would be probed again, and nothing could be committed meanwhile.
+  // If its progress were lost, the peer would be probed again, and nothing could be committed in the meantime.
   subject.raft.propose([new Uint8Array(1)]);
   const [next] = ofKind(subject.settle(), "AppendEntries").filter(({ to }) => to === 3);
   expect(next).toMatchObject({ prevLogIndex: 3, entries: [{ index: 4 }] });
 });
 
-test("C10: a joint change is complete only when its end is committed", () => {
+test("C10: a joint change is complete only when the entry that ends it is committed", () => {
   const subject = aSettledLeader();
   const phase = () => describeConfiguration(subject.status.configuration);
   subject.raft.proposeConfiguration(steps("v4 v5 r2 r3"));
@@ -107,7 +107,7 @@ test("C10: a joint change is complete only when its end is committed", () => {
   expect(subject.status.configuration.index).toBe(subject.status.commitIndex);
 });
 
-test("C7: a change meant for another configuration is refused", () => {
+test("C7: a change that was prepared for a different configuration is refused", () => {
   const subject = aSettledLeader();
   expect(subject.raft.proposeConfiguration(steps("l4"), 0).kind).toBe("accepted");
   subject.settle();
@@ -119,7 +119,7 @@ test("C7: a change meant for another configuration is refused", () => {
   expect(subject.raft.proposeConfiguration(steps("l5"), index).kind).toBe("accepted");
 });
 
-test("C8: a learner has caught up once it acknowledges the leader's last entry", () => {
+test("C8: a learner counts as caught up once it acknowledges the leader's last entry", () => {
   const subject = aSettledLeader();
   subject.raft.proposeConfiguration(steps("l4"));
   subject.settle();
@@ -129,7 +129,7 @@ test("C8: a learner has caught up once it acknowledges the leader's last entry",
   expect(isCaughtUp(subject, 4)).toBe(true);
 });
 
-test("C8: a learner has not caught up if a round takes longer than an election timeout", () => {
+test("C8: a learner does not count as caught up if a round takes longer than an election timeout", () => {
   const subject = aSettledLeader();
   subject.raft.proposeConfiguration(steps("l4"));
   subject.settle();
@@ -152,7 +152,7 @@ test("C8: a learner has not caught up if a round takes longer than an election t
   expect(round(11)).toBe(false);
 });
 
-test("C8: a learner that no longer answers has not caught up", () => {
+test("C8: a learner that has stopped responding does not count as caught up", () => {
   const subject = aSettledLeader();
   subject.raft.proposeConfiguration(steps("l4"));
   subject.settle();
@@ -165,7 +165,7 @@ test("C8: a learner that no longer answers has not caught up", () => {
   expect(isCaughtUp(subject, 4)).toBe(false);
 });
 
-test("A12: a member with a new incarnation starts without progress", () => {
+test("A12: the leader resets the progress of a member with a new incarnation", () => {
   const subject = aSettledLeader();
   subject.raft.proposeConfiguration(readmission("new"));
   subject.settle();
@@ -191,7 +191,7 @@ test("A12: a peer's progress is discarded when another node takes its id", () =>
   expect(reset).toMatchObject({ matchIndex: 0, isActive: false, state: "probe" });
   subject.raft.propose([new Uint8Array(1)]);
   subject.settle();
-  // It rejects an append, because its log is empty, and receives all entries.
+  // The new node rejects an append because its log is empty, and then receives all entries.
   const refusal = { rejected: true, index: lastIndex, hintIndex: 0, hintTerm: 0 };
   subject.receive(appended({ term, from: 3, ...refusal }));
   const sent = ofKind(subject.settle(), "AppendEntries").filter(({ to }) => to === 3);
@@ -199,9 +199,9 @@ test("A12: a peer's progress is discarded when another node takes its id", () =>
   expect(sent[0]?.entries.map(({ index }) => index)).toEqual([1, 2]);
 });
 
-test("A12: a heartbeat that was made for a peer is not sent to the node that takes its id", () => {
+test("A12: a heartbeat that was prepared for a peer is not sent to the node that takes over its id", () => {
   const subject = aSettledLeader();
-  // Long enough for a heartbeat, whose effects are not taken yet.
+  // Tick long enough to produce a heartbeat, but do not collect the effects yet.
   for (let ticks = 0; ticks < 3; ticks += 1) subject.raft.step({ kind: "tick" });
   subject.raft.step({ kind: "peerReset", peer: 3 });
   const heartbeats = ofKind(subject.settle(), "Heartbeat");
@@ -209,7 +209,7 @@ test("A12: a heartbeat that was made for a peer is not sent to the node that tak
   expect(new Set(commits.map(({ to }) => to))).toEqual(new Set([2]));
 });
 
-test("A12: a node that replaces another neither votes nor campaigns before it has committed its admission", () => {
+test("A12: a replacement node neither votes nor campaigns until it has committed its own admission", () => {
   const subject = new Subject({ votesFrom: 3 });
   subject.receive(requestVote({ term: 6, lastLogIndex: 9, lastLogTerm: 5 }));
   subject.receive(requestVote({ term: 7, preVote: true, lastLogIndex: 9, lastLogTerm: 5 }));
@@ -228,7 +228,7 @@ test("A12: a node that replaces another neither votes nor campaigns before it ha
   expect(answer).toMatchObject({ term: 7, rejected: false });
 });
 
-test("A12: a node that replaces another ignores a commit index meant for the old one", () => {
+test("A12: a replacement node ignores a commit index that was meant for its predecessor", () => {
   const subject = new Subject({ votesFrom: 3 });
   subject.receive(heartbeat({ term: 4, leaderCommit: 67 })).settle();
   expect(subject.status).toMatchObject({ commitIndex: 0, currentTerm: 4 });
@@ -238,7 +238,7 @@ test("A12: a node that replaces another ignores a commit index meant for the old
   );
 });
 
-test("D1: a leader with a hanging disk steps down, and campaigns again once a write completes", () => {
+test("D1: a leader with a stalled disk steps down, and campaigns again once a write completes", () => {
   const subject = aSettledLeader();
   const { currentTerm: term } = subject.status;
   const live = (ticks: number) => {
@@ -268,7 +268,7 @@ test("D1: a leader with a hanging disk steps down, and campaigns again once a wr
   expect(subject.status.role).toBe("candidate");
 });
 
-test("D1: a leader with slow writes stays leader", () => {
+test("D1: a leader does not step down if its writes are merely slow", () => {
   const subject = aSettledLeader();
   const { currentTerm: term } = subject.status;
   for (let round = 0; round < 10; round += 1) {
@@ -283,7 +283,7 @@ test("D1: a leader with slow writes stays leader", () => {
   expect(subject.status.role).toBe("leader");
 });
 
-test("D1: a candidate with a hanging disk does not become leader by the votes of others", () => {
+test("D1: a candidate with a stalled disk does not become the leader on other nodes' votes alone", () => {
   const subject = new Subject({ term: 5, options: { preVote: false } });
   subject.raft.step({ kind: "campaign" });
   subject.take();
@@ -293,7 +293,7 @@ test("D1: a candidate with a hanging disk does not become leader by the votes of
   expect(subject.status.isStalled).toBe(true);
 });
 
-test("D1: a follower with a hanging disk answers no heartbeats until a write completes", () => {
+test("D1: a follower with a stalled disk does not respond to heartbeats until a write completes", () => {
   const subject = new Subject({ term: 5 });
   const answers = () => {
     subject.sent.length = 0;
@@ -312,7 +312,7 @@ test("D1: a follower with a hanging disk answers no heartbeats until a write com
   expect(answers()).toBe(1);
 });
 
-test("a node that abstains steps down, does not campaign, and still votes for others", () => {
+test("an abstaining node steps down and does not campaign, but still votes for other nodes", () => {
   const subject = aSettledLeader();
   subject.raft.step({ kind: "abstain", isAbstaining: true });
   subject.take();

@@ -1,4 +1,4 @@
-/** Known errors of Raft implementations with reads (B in docs/SPEC.md). */
+/** Tests for known Raft pitfalls in reads (section B in docs/SPEC.md). */
 
 import { expect, test } from "vitest";
 import { votersOnly } from "../../src/raft/entry.ts";
@@ -17,12 +17,12 @@ import {
   voted,
 } from "./raft-harness.ts";
 
-/** The read position in the last heartbeats. */
+/** Returns the read position of the last heartbeat. */
 function lastPosition(messages: readonly Message[]): number {
   return ofKind(messages, "Heartbeat").at(-1)?.readPosition ?? 0;
 }
 
-test("B1: a read waits until the leader has committed an entry of its term", () => {
+test("B1: a read waits until the leader has committed an entry from its own term", () => {
   const subject = aLeader({ log: [1, 3] });
   expect(subject.raft.readIndex(7)).toBe("accepted");
   expect(ofKind(subject.settle(), "Heartbeat")).toEqual([]);
@@ -33,7 +33,7 @@ test("B1: a read waits until the leader has committed an entry of its term", () 
   expect(subject.reads).toEqual([{ context: 7, index: 3 }]);
 });
 
-test("B2: a late answer does not confirm a later read with the same context", () => {
+test("B2: a late response does not confirm a later read with the same context", () => {
   const subject = aSettledLeader();
   subject.raft.readIndex(7);
   const first = lastPosition(subject.settle());
@@ -48,7 +48,7 @@ test("B2: a late answer does not confirm a later read with the same context", ()
   expect(subject.reads.at(-1)).toEqual({ context: 7, index: 2 });
 });
 
-test("B2: read positions of an earlier term, or that were never sent, confirm no read", () => {
+test("B2: a read is not confirmed by a read position that is from an earlier term or was never sent", () => {
   const subject = aSettledLeader();
   subject.raft.readIndex(7);
   subject.settle();
@@ -60,7 +60,7 @@ test("B2: read positions of an earlier term, or that were never sent, confirm no
   expect(subject.reads).toHaveLength(1);
 });
 
-test("B2: after a restart a follower uses other read contexts", () => {
+test("B2: a restarted follower uses different read contexts", () => {
   const asked = (draw: number) => {
     const subject = aFollower({ options: { random: () => draw } });
     subject.raft.readIndex(1);
@@ -70,7 +70,7 @@ test("B2: after a restart a follower uses other read contexts", () => {
   const subject = aFollower({ options: { random: () => 0.75 } });
   subject.raft.readIndex(1);
   subject.settle();
-  // An answer to a read before the restart arrives.
+  // A response arrives for a read that was issued before the restart.
   subject.receive({
     kind: "ReadIndexResult",
     from: 2,
@@ -103,7 +103,7 @@ test("B3: reads that arrive together share one round of heartbeats", () => {
   expect(subject.reads).toHaveLength(100);
 });
 
-test("B3: a regular heartbeat also confirms reads that still wait", () => {
+test("B3: a regular heartbeat also confirms pending reads", () => {
   const subject = aSettledLeader({ options: { heartbeatTicks: 1 } });
   subject.raft.readIndex(1);
   subject.settle();
@@ -114,7 +114,7 @@ test("B3: a regular heartbeat also confirms reads that still wait", () => {
   expect(lastPosition(subject.settle())).toBe(0);
 });
 
-test("B3: in a joint configuration both halves must confirm a read", () => {
+test("B3: in a joint configuration, both halves must confirm a read", () => {
   const configuration = { ...votersOnly([1, 2, 3]), outgoing: [1, 4, 5] };
   const subject = new Subject({ configuration, term: 4, options: { preVote: false } });
   subject.raft.step({ kind: "campaign" });
@@ -134,7 +134,7 @@ test("B3: in a joint configuration both halves must confirm a read", () => {
   expect(subject.reads).toHaveLength(1);
 });
 
-test("B4: a single voter answers reads only after it has committed an entry of its term", () => {
+test("B4: a single voter answers reads only after it has committed an entry from its own term", () => {
   const subject = new Subject({ voters: [1], term: 1, log: [1, 1], commitIndex: 1 });
   subject.raft.step({ kind: "campaign" });
   subject.take();
@@ -147,7 +147,7 @@ test("B4: a single voter answers reads only after it has committed an entry of i
   expect(subject.reads).toEqual([{ context: 7, index: 3 }]);
 });
 
-test("B5: a leader answers no read before a majority has answered its heartbeat", () => {
+test("B5: a leader does not answer a read until a majority has responded to its heartbeat", () => {
   const subject = aCandidate({ voters: [1, 2, 3, 4, 5] });
   for (const from of [2, 3]) subject.receive(voted({ term: 5, from }));
   subject.settle();
@@ -161,7 +161,7 @@ test("B5: a leader answers no read before a majority has answered its heartbeat"
   const none = subject.receive(heartbeatResult({ term: 5, from: 2, readPosition: 1 })).settle();
   expect(ofKind(none, "ReadIndexResult")).toEqual([]);
   expect(subject.reads).toEqual([]);
-  // A second answer of the same node does not count.
+  // A second response from the same node does not count.
   subject.receive(heartbeatResult({ term: 5, from: 2, readPosition: 1 })).settle();
   expect(subject.reads).toEqual([]);
   const sent = subject.receive(heartbeatResult({ term: 5, from: 3, readPosition: 1 })).settle();
@@ -169,7 +169,7 @@ test("B5: a leader answers no read before a majority has answered its heartbeat"
   expect(subject.reads).toEqual([{ context: 7, index }]);
 });
 
-test("B6: after a restart reads wait until an entry of the new term is committed", () => {
+test("B6: a restarted node refuses reads until it hears from a leader, and then asks it for the read index", () => {
   const subject = new Subject({ term: 5, log: [1, 5, 5], commitIndex: 1 });
   expect(subject.raft.readIndex(1)).toBe("refused");
   subject.receive(heartbeat({ term: 5, leaderCommit: 1 })).settle();
@@ -189,7 +189,7 @@ test("pending reads are dropped when the leader is deposed", () => {
   expect(subject.reads).toEqual([]);
 });
 
-test("a follower's pending reads are dropped when its leader changes or does not answer", () => {
+test("a follower's pending reads are dropped when its leader changes or stops responding", () => {
   const changed = aFollower();
   changed.raft.readIndex(1);
   changed.receive(heartbeat({ term: 6, from: 3 })).settle();
@@ -211,7 +211,7 @@ test("a follower's pending reads are dropped when its leader changes or does not
   expect(silent.dropped).toEqual([3]);
 });
 
-test("D13: reads beyond the limit are refused, on a leader and on a follower", () => {
+test("D13: both leaders and followers refuse reads that exceed the limit on pending reads", () => {
   const options = { maxPendingReads: 2 };
   for (const subject of [
     aLeader({ options }),

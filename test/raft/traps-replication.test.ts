@@ -1,4 +1,4 @@
-/** Known errors of Raft implementations in replication (D in docs/SPEC.md). */
+/** Tests for known Raft pitfalls in replication (section D in docs/SPEC.md). */
 
 import { describe, expect, test } from "vitest";
 import {
@@ -18,8 +18,8 @@ import {
   voted,
 } from "./raft-harness.ts";
 
-describe("D3: commit by counting", () => {
-  test("D3: an entry of an earlier term on a majority is committed only with one of the current term", () => {
+describe("D3: committing by counting replicas", () => {
+  test("D3: an entry from an earlier term is committed only together with an entry from the current term", () => {
     const subject = aLeader({ log: [1, 2], voters: [1, 2, 3] });
     subject.receive(appended({ term: 5, index: 2 })).settle();
     expect(subject.status.commitIndex).toBe(0);
@@ -44,27 +44,27 @@ test("D4: a heartbeat never carries a commit index beyond what the follower has"
   ]);
 });
 
-test("D5: a follower's hint is the last entry whose term is not above the leader's", () => {
+test("D5: a follower's rejection hint is its last entry whose term does not exceed the leader's prevLogTerm", () => {
   const subject = aFollower({ log: [1, 1, 2, 3, 3, 3] });
   const sent = subject.receive(append({ term: 5, prevLogIndex: 6, prevLogTerm: 2 })).settle();
   expect(sent).toMatchObject([{ index: 6, rejected: true, hintIndex: 3, hintTerm: 2 }]);
 });
 
-test("D5: the hint of a follower with a short log is its end", () => {
+test("D5: a follower with a short log returns its last entry as the rejection hint", () => {
   const subject = aFollower({ log: [1, 2] });
   const sent = subject.receive(append({ term: 5, prevLogIndex: 9, prevLogTerm: 4 })).settle();
   expect(sent).toMatchObject([{ index: 9, rejected: true, hintIndex: 2, hintTerm: 2 }]);
 });
 
-test("D5: a leader skips its own entries with later terms than the hint", () => {
+test("D5: a leader skips its own entries whose terms are later than the hint's", () => {
   const subject = aLeader({ log: [1, 1, 4, 4, 4, 4] });
-  // The follower has two entries of term 1, then seven of term 2.
+  // The follower has two entries from term 1, followed by seven from term 2.
   subject.receive(appended({ term: 5, index: 6, rejected: true, hintIndex: 6, hintTerm: 2 }));
   const [message] = ofKind(subject.settle(), "AppendEntries");
   expect(message).toMatchObject({ to: 2, prevLogIndex: 2, prevLogTerm: 1 });
 });
 
-test("D6: an append before the commit index is acknowledged and changes nothing", () => {
+test("D6: an append below the commit index is acknowledged and changes nothing", () => {
   const subject = aFollower({ log: [1, 2, 3], commitIndex: 3 });
   const message = append({ term: 5, prevLogIndex: 1, prevLogTerm: 1, entries: [entry(2, 2)] });
   const sent = subject.receive(message).settle();
@@ -82,7 +82,7 @@ test("D6: a late, shorter append does not remove later entries", () => {
   expect(sent).toMatchObject([{ kind: "AppendEntriesResult", index: 1, rejected: false }]);
 });
 
-test("D6: an append replaces the log only from the first conflict on", () => {
+test("D6: an append overwrites the log only from the first conflicting entry onward", () => {
   const subject = aFollower({ log: [1, 2, 2] });
   subject.receive(append({ term: 5, entries: [...entriesOf(1), entry(2, 5)] }));
   const effects = subject.take();
@@ -91,7 +91,7 @@ test("D6: an append replaces the log only from the first conflict on", () => {
   expect(subject.log.all().map(({ term }) => term)).toEqual([1, 5]);
 });
 
-test("D6: replaced entries do not count as durable until they are stored again", () => {
+test("D6: overwritten entries do not count as durable until their replacements are persisted", () => {
   const subject = aFollower({ log: [1, 2, 2] });
   const entries = [entry(2, 5), entry(3, 5)];
   subject.receive(append({ term: 5, prevLogIndex: 1, prevLogTerm: 1, entries, leaderCommit: 3 }));
@@ -117,14 +117,14 @@ test("D6: a committed entry is never replaced", () => {
 });
 
 describe("D7: progress", () => {
-  test("D7: an outdated rejection is ignored", () => {
+  test("D7: a stale rejection is ignored", () => {
     const subject = aSettledLeader({ log: [1, 2] });
     subject.receive(appended({ term: 5, index: 2, rejected: true, hintIndex: 1, hintTerm: 1 }));
     expect(subject.settle()).toEqual([]);
     expect(subject.raft.progress()[1]).toMatchObject({ state: "replicate", matchIndex: 3 });
   });
 
-  test("D7: an answer to an earlier probe does not move the current one", () => {
+  test("D7: a response to an earlier probe does not affect the current probe", () => {
     const subject = aLeader({ log: [1, 1, 1, 1] });
     const refusal = { term: 5, rejected: true, hintIndex: 2, hintTerm: 1 };
     const sent = subject.receive(appended({ ...refusal, index: 4 })).settle();
@@ -134,7 +134,7 @@ describe("D7: progress", () => {
     expect(subject.raft.progress()[1]).toMatchObject({ nextIndex: 3, isPaused: true });
   });
 
-  test("D7: with a full window, an empty append is sent after each answered heartbeat", () => {
+  test("D7: when the in-flight window is full, the leader sends an empty append after each heartbeat response", () => {
     const subject = aSettledLeader({ options: { maxInflightMessages: 2 } });
     for (const text of ["a", "b", "c"]) {
       subject.raft.propose([bytes(text)]);
@@ -147,7 +147,7 @@ describe("D7: progress", () => {
     expect(sent).toMatchObject([{ kind: "AppendEntries", to: 2, prevLogIndex: 3, entries: [] }]);
   });
 
-  test("D7: the window is also limited in bytes", () => {
+  test("D7: the in-flight window is also limited by size in bytes", () => {
     const subject = aSettledLeader({ options: { maxInflightBytes: 10 } });
     subject.raft.propose([bytes("0123456789")]);
     subject.settle();
@@ -156,7 +156,7 @@ describe("D7: progress", () => {
     expect(subject.raft.progress()[1]).toMatchObject({ inflightCount: 0, isPaused: false });
   });
 
-  test("D7: a probed follower with the whole log returns to replication after an empty append", () => {
+  test("D7: an up-to-date follower in the probe state returns to the replicate state after an empty append", () => {
     const subject = aSettledLeader();
     subject.raft.step({ kind: "unreachable", peer: 2 });
     expect(subject.raft.progress()[1]?.state).toBe("probe");
@@ -166,7 +166,7 @@ describe("D7: progress", () => {
     expect(subject.raft.progress()[1]?.state).toBe("replicate");
   });
 
-  test("D7: a probe sends one append at a time", () => {
+  test("D7: a leader sends only one append at a time while probing", () => {
     const subject = aLeader();
     subject.raft.propose([bytes("a")]);
     expect(ofKind(subject.settle(), "AppendEntries")).toEqual([]);
@@ -174,7 +174,7 @@ describe("D7: progress", () => {
     expect(ofKind(sent, "AppendEntries")).toMatchObject([{ to: 2, entries: [{ index: 2 }] }]);
   });
 
-  test("D7: a long log is sent in messages of limited size, until the window is full", () => {
+  test("D7: a long log is sent in size-limited messages until the in-flight window is full", () => {
     const subject = aSettledLeader({ options: { maxMessageBytes: 10, maxInflightMessages: 3 } });
     subject.raft.propose(Array.from({ length: 10 }, () => bytes("12345")));
     const sizes = ofKind(subject.settle(), "AppendEntries")
@@ -187,7 +187,7 @@ describe("D7: progress", () => {
   });
 });
 
-describe("D8: a receiver batches", () => {
+describe("D8: batching", () => {
   test("D8: appends that arrive together need one write and one acknowledgement", () => {
     const subject = aFollower();
     for (const each of entriesOf(5, 5, 5, 5)) {
@@ -214,7 +214,7 @@ describe("D8: a receiver batches", () => {
     ]);
   });
 
-  test("D8: an answer without new entries is sent at once if everything is stored", () => {
+  test("D8: an append without new entries is acknowledged immediately if everything is persisted", () => {
     const subject = aFollower({ log: [5] });
     subject.receive(append({ term: 5, prevLogIndex: 1, prevLogTerm: 5, leaderCommit: 1 }));
     const effects = subject.take();
@@ -229,7 +229,7 @@ describe("D8: a receiver batches", () => {
     expect(sent.map(({ entries }) => entries.length)).toEqual([3]);
   });
 
-  test("D8: an entry that is replaced before it is stored is not acknowledged", () => {
+  test("D8: an entry that is overwritten before it is persisted is not acknowledged", () => {
     const subject = aFollower();
     subject.receive(append({ term: 5, entries: [entry(1, 5)] }));
     subject.receive(append({ term: 6, from: 3, entries: [entry(1, 6)] }));
@@ -252,7 +252,7 @@ describe("D9: completed writes", () => {
     expect(subject.take()?.apply).toMatchObject([{ index: 1, term: 6 }]);
   });
 
-  test("D9: a completed write of the same term does not count if its last entry was replaced", () => {
+  test("D9: a completed write from the same term does not count if its last entry was overwritten", () => {
     const subject = aFollower();
     subject.receive(append({ term: 5, entries: [entry(1, 5)] })).take();
     subject.receive(heartbeat({ term: 6, from: 3 })).take();
@@ -264,7 +264,7 @@ describe("D9: completed writes", () => {
     expect(subject.raft.stableIndex()).toBe(1);
   });
 
-  test("D9: each write reports the end of the log, also one without entries", () => {
+  test("D9: every write reports the end of the log, even if it contains no entries", () => {
     const subject = aFollower();
     subject.receive(append({ term: 5, entries: [entry(1, 5)] })).take();
     const effects = subject.receive(heartbeat({ term: 6, from: 3 })).take();
@@ -275,7 +275,7 @@ describe("D9: completed writes", () => {
     expect(subject.raft.stableIndex()).toBe(1);
   });
 
-  test("D9: writes must complete in order, once, and after their request", () => {
+  test("D9: writes must complete in order, exactly once, and only after they were requested", () => {
     const subject = aFollower();
     const last = { index: 1, term: 5 };
     subject.receive(append({ term: 5, entries: [entry(1, 5)] }));
@@ -297,7 +297,7 @@ describe("D10: applying entries", () => {
     expect(subject.take()?.apply).toHaveLength(2);
   });
 
-  test("D10: a leader applies a committed entry only once it has stored it", () => {
+  test("D10: a leader applies a committed entry only after persisting it locally", () => {
     const subject = aSettledLeader();
     subject.raft.propose([bytes("a")]);
     subject.take();
@@ -308,7 +308,7 @@ describe("D10: applying entries", () => {
     expect(subject.take()?.apply).toMatchObject([{ index: 2 }]);
   });
 
-  test("D10: each entry is handed out for applying once, and again only after a restart", () => {
+  test("D10: each entry is handed to the state machine only once, unless the node restarts", () => {
     const log = logOf(1, 1, 1);
     const subject = new Subject({ term: 1, log, commitIndex: 2, appliedIndex: 1 });
     expect(subject.take()?.apply).toMatchObject([{ index: 2 }]);
@@ -318,7 +318,7 @@ describe("D10: applying entries", () => {
     expect(again.take()).toBeNull();
   });
 
-  test("D10: the bytes handed out for applying are limited", () => {
+  test("D10: the size of the entries handed to the state machine at one time is limited", () => {
     const subject = new Subject({
       term: 1,
       log: logOf(1, 1, 1, 1),
@@ -333,13 +333,13 @@ describe("D10: applying entries", () => {
   });
 });
 
-test("D10: a leader counts its own entries only as far as they are stored", () => {
+test("D10: a leader counts its own entries toward a quorum only once they are persisted", () => {
   const subject = aSettledLeader();
   subject.raft.propose([bytes("a"), bytes("b")]);
   subject.take();
   subject.raft.propose([bytes("c")]);
   subject.take();
-  // Only the first write is complete, not the one with the third entry.
+  // Only the first write has completed. The write with the third entry is still pending.
   subject.store();
   expect(subject.raft.progress()[0]?.matchIndex).toBe(3);
   subject.receive(appended({ term: 5, index: 4 })).take();
@@ -348,8 +348,8 @@ test("D10: a leader counts its own entries only as far as they are stored", () =
   expect(subject.status.commitIndex).toBe(4);
 });
 
-describe("D11: a change of role during a write", () => {
-  test("D11: the completed write of a deposed leader neither commits anything nor fails", () => {
+describe("D11: a role change during a write", () => {
+  test("D11: a deposed leader's completed write neither commits anything nor causes an error", () => {
     const subject = aSettledLeader();
     subject.raft.propose([bytes("a")]);
     subject.take();
@@ -363,7 +363,7 @@ describe("D11: a change of role during a write", () => {
     expect(subject.log.term(2)).toBe(6);
   });
 
-  test("D11: a leader in a later term does not count its earlier writes", () => {
+  test("D11: a re-elected leader does not count its writes from an earlier term", () => {
     const subject = aSettledLeader({ options: { preVote: false } });
     subject.raft.propose([bytes("a")]);
     subject.take();
@@ -379,7 +379,7 @@ describe("D11: a change of role during a write", () => {
   });
 });
 
-test("D13: proposals beyond the limit of uncommitted bytes are refused, but one is always accepted", () => {
+test("D13: proposals that exceed the limit on uncommitted bytes are refused, but the first is always accepted", () => {
   const subject = aSettledLeader({ options: { maxUncommittedBytes: 10 } });
   expect(subject.raft.propose([bytes("much longer than ten")]).kind).toBe("accepted");
   expect(subject.raft.propose([bytes("x")])).toEqual({

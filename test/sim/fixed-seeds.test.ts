@@ -1,9 +1,9 @@
-/** The simulator's seeds for every change. `make sim SEED=7` repeats one with the log of its nodes. */
+/** Runs the simulator with a fixed set of seeds on every change. `make sim SEED=7` replays one seed and prints the node logs. */
 
 import { expect, test } from "vitest";
 import { fixedSeeds } from "../support/failed-seeds.ts";
 import { simulate } from "./run.ts";
 
-test.each(fixedSeeds("simulator", 100))("the simulator finds no fault with seed %i", (seed) => {
+test.each(fixedSeeds("simulator", 100))("the simulator finds no violation with seed %i", (seed) => {
   expect(simulate({ seed }).error).toBe("");
 });

@@ -6,11 +6,11 @@ import { Scheduler } from "./scheduler.ts";
 describe("the simulator", { timeout: 120_000 }, () => {
   const run = simulate({ seed: 11 });
 
-  it("a seed repeats its run exactly", () => {
+  it("the same seed reproduces a run exactly", () => {
     expect(simulate({ seed: 11 }).trace).toBe(run.trace);
   });
 
-  it("a seed repeats its run on a machine so busy that every step takes a second", () => {
+  it("the same seed reproduces a run even on a machine so busy that every step takes a second", () => {
     const expected = simulate({ seed: 50 }).trace;
     let nowMs = 0;
     const clock = vi.spyOn(performance, "now").mockImplementation(() => (nowMs += 1_000));
@@ -19,7 +19,7 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(trace).toBe(expected);
   });
 
-  it("a run has elections, faults, acknowledged writes and reads", () => {
+  it("a run includes elections, faults, acknowledged writes and reads", () => {
     const { error, acknowledged, reads, coverage, strikes } = run;
     expect(error).toBe("");
     expect(coverage["elections"]).toBeGreaterThan(0);
@@ -28,7 +28,7 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(strikes.length).toBeGreaterThan(10);
   });
 
-  it("a run with the real SQLite publishes, deletes and discards blobs", () => {
+  it("a run with real SQLite publishes, deletes and discards blobs", () => {
     const { error, coverage } = simulate({ seed: 8 });
     expect(error).toBe("");
     expect(coverage["blobs published"]).toBeGreaterThan(10);
@@ -36,7 +36,7 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(coverage["blobs taken back"]).toBeGreaterThan(0);
   });
 
-  it("a run with the real SQLite leaves no file open", () => {
+  it("a run with real SQLite leaves no files open", () => {
     const before = readdirSync("/dev/fd").length;
     expect(simulate({ seed: 16 }).error).toBe("");
     expect(readdirSync("/dev/fd")).toHaveLength(before);
@@ -53,7 +53,7 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(simulate({ seed: 11 }).error).toMatch(/no progress/);
   });
 
-  it("a run without some of its faults has the same other faults", () => {
+  it("removing some faults from a run does not change the remaining faults", () => {
     const all = run.strikes;
     const some = simulate({ seed: 11, without: new Set(["crash"]) }).strikes;
     expect(some).toEqual(all.filter(({ kind }) => kind !== "crash"));

@@ -1,6 +1,6 @@
 /**
- * Members of a cluster are added, removed and killed, and lose their disks, while clients write. No acknowledged write is
- * lost. `make soak` does it for five minutes.
+ * Adds, removes, kills and wipes cluster members while clients write, and checks that no acknowledged write is lost. `make soak`
+ * runs this for five minutes.
  */
 
 import { afterEach, expect, it } from "vitest";
@@ -12,7 +12,7 @@ import { Load } from "../support/load.ts";
 
 const LONG_MS = 5 * 60_000;
 
-/** From three to five members and back, with each kind of loss. */
+/** Grows the cluster from three to five members and back, with every kind of failure along the way. */
 const SHORT: readonly Action[] = [
   "wipe",
   "grow",
@@ -43,7 +43,7 @@ it("no acknowledged write is lost while members are added, removed, killed and w
       await load.progress(50);
       await churn.act();
     }
-    // Back to three.
+    // Shrink the cluster back to three members.
     while ((await churn.members()).length > 3) await churn.act("shrink");
   } else {
     for (const action of SHORT) {

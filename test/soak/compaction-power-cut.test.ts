@@ -1,6 +1,6 @@
 /**
- * Power cuts while logs are cut and snapshots installed. The database file must hold what the log has dropped, and an
- * installed snapshot must be durable.
+ * Tests power cuts during log compaction and snapshot installation. The database file must contain everything that the log has
+ * dropped, and an installed snapshot must be durable.
  */
 
 import { setTimeout as pause } from "node:timers/promises";
@@ -36,10 +36,10 @@ async function until(what: string, condition: () => boolean): Promise<void> {
 }
 
 describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
-  it("no acknowledged write is lost in a power cut of all nodes after their logs were cut", async () => {
+  it("no acknowledged write is lost when all nodes lose power after compacting their logs", async () => {
     cluster = await start();
     const load = new Load(cluster, { seed, paceMs: 5 });
-    // A busy node checkpoints rarely, and drops no entries before that.
+    // A busy node checkpoints rarely, and drops no entries until it does.
     await load.start();
     await load.progress(400);
     await load.stop();
@@ -61,17 +61,17 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   });
 
   it.each([
-    ["just before a snapshot takes the log's place", "received a snapshot", {}],
-    ["when it has", "the database was replaced by a snapshot", {}],
+    ["just before a snapshot is installed", "received a snapshot", {}],
+    ["just after a snapshot is installed", "the database was replaced by a snapshot", {}],
     [
-      "when it has, and names survive in part",
+      "that keeps some unsynced data just after a snapshot is installed",
       "the database was replaced by a snapshot",
       {
         keep: 0.5,
         names: "all" as const,
       },
     ],
-  ])("%s leaves the node before or after", async (_when, message, cut) => {
+  ])("a node recovers from a power cut %s", async (_when, message, cut) => {
     cluster = await start();
     const db = cluster.connect({ deadlineMs: 60_000 });
     await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, blob BLOB)");

@@ -1,6 +1,6 @@
 /**
- * Linearizability of a cluster whose processes are killed and paused and whose network is cut. `make soak` runs at least
- * 20,000 operations and 34 faults.
+ * Tests linearizability while processes are killed and paused and the network is partitioned. `make soak` runs at least 20,000
+ * operations and 34 faults.
  */
 
 import { afterEach, expect, it } from "vitest";
@@ -15,7 +15,10 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster.finish(context));
 
-/** Three runs of a few faults each, or one of all of them twice. Each has its own cluster. */
+/**
+ * A short test makes three runs with a few faults each, and a soak test makes one run with every fault twice. Each run has its
+ * own cluster.
+ */
 const RUNS: readonly (readonly FaultName[])[] = [
   ["kill the leader", "pause the leader", "isolate the leader", "kill a follower"],
   ["cut the links from the leader", "kill all", "cut the clients off the leader", "a slow leader"],
@@ -26,7 +29,7 @@ const runs = isSoak
   : RUNS.map((faults) => ({ name: faults.join(", "), faults }));
 
 it.for(runs)(
-  "results are linearizable during faults: $name",
+  "results stay linearizable under these faults: $name",
   { timeout: 900_000 },
   async ({ faults }) => {
     cluster = await FaultCluster.start();

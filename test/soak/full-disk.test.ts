@@ -1,6 +1,6 @@
 /**
- * Full disks of the leader, a follower and all nodes. The nodes continue when there is space again, and no acknowledged
- * write is lost.
+ * Fills the disk of the leader, of a follower, and of all nodes. The nodes must recover when space is freed, and no acknowledged
+ * write may be lost.
  */
 
 import { statSync } from "node:fs";
@@ -41,7 +41,7 @@ function disk(id: number): SmallDisk {
   return found;
 }
 
-/** Rows that were acknowledged. */
+/** Writes rows and tracks which ones were acknowledged. */
 class Items {
   readonly #db: Database;
   readonly acknowledged: number[] = [];
@@ -67,7 +67,7 @@ class Items {
   }
 }
 
-/** Checks that no node was restarted and all have the same content. */
+/** Checks that no node was restarted and that all nodes have the same content. */
 async function expectRecovered(pids: readonly (number | null)[], items: Items): Promise<void> {
   await cluster.recovered(LIMIT_MS);
   await items.write(20);
@@ -79,7 +79,7 @@ async function expectRecovered(pids: readonly (number | null)[], items: Items): 
 }
 
 describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
-  it("a leader with a full disk hands over to a node with space, and writes continue", async () => {
+  it("a leader with a full disk transfers leadership to a node with free space, and writes continue", async () => {
     const items = new Items(await start());
     await items.write(20);
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
@@ -99,7 +99,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     const [full] = (await cluster.followers()) as [number, number];
     disk(full).fill();
-    // More than its last log segments can hold.
+    // Write more than the follower's remaining log segments can hold.
     await items.write(36, MIB);
     await cluster.until("the node's disk did not fill", LIMIT_MS, async () => {
       const log = cluster.logOf(full);
@@ -112,7 +112,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await expectRecovered(pids, items);
   });
 
-  it("a killed node starts on a full disk", async () => {
+  it("a killed node can restart on a full disk", async () => {
     const items = new Items(await start());
     await items.write(20);
     const [full] = (await cluster.followers()) as [number, number];
@@ -132,7 +132,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await expectRecovered(pids, items);
   });
 
-  it("killed nodes start on full disks, and can drop a table", async () => {
+  it("killed nodes can restart on full disks and then drop a table", async () => {
     const db = await start();
     await new Items(db).write(20);
     await cluster.caughtUp(LIMIT_MS);
@@ -142,7 +142,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await db.exec("DROP TABLE item", { deadlineMs: LIMIT_MS });
   });
 
-  it("writes fail and reads succeed while all disks are full, and writes succeed after that", async () => {
+  it("while all disks are full, writes fail and reads succeed, and writes resume once space is freed", async () => {
     const db = await start();
     const items = new Items(db);
     await items.write(20);
@@ -164,7 +164,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     });
     const count = "SELECT count(*) AS n FROM item";
     expect(await impatient.with({ consistency: "stale" }).prepare(count).get()).toBeDefined();
-    // The last entry may be uncommitted; then the status reports the full disks.
+    // The last entry may be uncommitted, in which case the read fails and reports the full disks.
     const read = await impatient
       .prepare(count)
       .get()
@@ -178,10 +178,10 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
   });
 });
 
-/** The steps of the runbook, with the default minimum. */
-describe("the way out of full disks", { tags: ["root"], timeout: 600_000 }, () => {
+/** These tests follow the runbook and use the default minimum of free space. */
+describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () => {
   const DEFAULT_MIN_BYTES = 64 * MIB;
-  /** Adds about `mib` of small rows, which make a DELETE visit each page. */
+  /** Inserts about `mib` MiB of small rows, so that a DELETE has to visit every page. */
   const insert = (db: Database, mib: number) =>
     db.exec(`WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${mib * 1024})
       INSERT INTO item (content) SELECT zeroblob(950) FROM n`);
@@ -196,7 +196,7 @@ describe("the way out of full disks", { tags: ["root"], timeout: 600_000 }, () =
     untilStatus((out, exitCode) => exitCode !== 0 && /disk of node/.test(out));
   const untilHealthy = () => untilStatus((_, exitCode) => exitCode === 0);
 
-  /** Until no node has a WAL whose space would return after the disk was filled. */
+  /** Waits until all WALs are truncated, so that none of them frees space after the disk has been filled. */
   async function untilSettled(): Promise<void> {
     await cluster.caughtUp(LIMIT_MS);
     await cluster.until("a WAL was not truncated", LIMIT_MS, async () => {
@@ -205,7 +205,7 @@ describe("the way out of full disks", { tags: ["root"], timeout: 600_000 }, () =
     });
   }
 
-  /** @returns false if the disks have no space for the write */
+  /** Resolves to false if the disks have no space for the write. */
   const fits = (write: Promise<unknown>) =>
     write.then(
       () => true,
@@ -228,7 +228,7 @@ describe("the way out of full disks", { tags: ["root"], timeout: 600_000 }, () =
       expect(round).toBeLessThan(200);
   }
 
-  it("disks full of rows take writes again after large deletions, and a vacuum returns the space", async () => {
+  it("disks filled with rows accept writes again after large deletions, and a vacuum reclaims the space", async () => {
     const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     expect(await fits(insert(db, 80))).toBe(false);
@@ -247,7 +247,7 @@ describe("the way out of full disks", { tags: ["root"], timeout: 600_000 }, () =
     await expectRecovered(pids, new Items(db));
   });
 
-  it("deletions work after another program has taken the last byte of each disk, twice", async () => {
+  it("deletions succeed even when another program repeatedly fills every disk to the last byte", async () => {
     const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     for (let round = 0; round < 15; round += 1) await insert(db, 2);

@@ -1,4 +1,7 @@
-/** Attackers without rights, and one with the role `read`, on the ports of a cluster with TLS, beside a client that works. */
+/**
+ * Attacks the ports of a TLS cluster while a legitimate client keeps working. The attackers have no rights, except for one that
+ * has the `read` role.
+ */
 
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -16,14 +19,14 @@ import { ATTACKS } from "./hostile-ports/attacks.ts";
 import { integer, pick, type Target } from "./hostile-ports/connections.ts";
 
 const ATTACKERS = 6;
-/** Attacks of each kind in the short form. */
+/** The number of attacks of each kind in a short run. */
 const ROUNDS = 2;
 const SOAK_MS = 3_600_000;
 const REPORT_MS = 60_000;
 const MARKER = "the-secret-that-no-attacker-may-read";
-/** Begins each metric. */
+/** Every metric starts with this text. */
 const METRIC = "# HELP";
-/** Connections between nodes and of the client may change their number. */
+/** Allows for fluctuation in the number of peer and client connections. */
 const SOCKETS_SPARE = 6;
 const MIB = 1024 * 1024;
 const MEMORY_SPARE = 300 * MIB;
@@ -64,7 +67,7 @@ interface Resources {
   readonly bytes: number;
 }
 
-/** Of a node's process; Linux only. */
+/** Returns the socket count and memory use of a node's process. Works only on Linux. */
 function resourcesOf(pid: number | null): Resources {
   if (process.platform !== "linux" || pid === null) return { sockets: 0, bytes: 0 };
   const files = readdirSync(`/proc/${pid}/fd`).map((name) => {
@@ -83,13 +86,13 @@ class Run {
   readonly #callers: Callers;
   readonly #writer: SecurityOptions;
   readonly #end = performance.now() + SOAK_MS;
-  /** The short form: what is left to do. */
+  /** The attacks that a short run performs. */
   readonly #plan: string[] = Array.from({ length: ROUNDS }, () => Object.keys(ATTACKS)).flat();
   readonly attacks = new Map<string, number>();
   readonly findings: string[] = [];
   #attackers = ATTACKERS;
   #begun = 0;
-  /** Attacks in which the reader, who may, has read the secret. */
+  /** The attacks in which the authorized reader managed to read the secret. */
   readonly read = new Set<string>();
   served = 0;
   slowestMs = 0;
@@ -173,10 +176,10 @@ class Run {
   }
 }
 
-test("attackers on the ports stop no node, depose no leader, read no row and change nothing", {
+test("attacks on the ports cannot stop a node, depose the leader, read rows or change anything", {
   timeout: SOAK_MS + 600_000,
 }, async () => {
-  // Other programs on this machine must not depose the leader either.
+  // A long election timeout keeps other load on this machine from deposing the leader.
   cluster = await TestCluster.start({ tls: true, args: ["--election-ms", "5000"] });
   await cluster.ready();
   const db = cluster.connect();
@@ -198,14 +201,14 @@ test("attackers on the ports stop no node, depose no leader, read no row and cha
   const counts = [...run.attacks].map(([name, count]) => `${name} ${count}`).join(", ");
   process.stdout.write(`seed ${seed}: ${run.summary()}; ${counts}\n`);
   expect(run.findings).toEqual([]);
-  // The short form has too few calls for some seeds.
+  // With some seeds, a short run makes too few calls for this check.
   if (isSoak) expect([...run.read], "no call of the reader was valid").not.toEqual([]);
   expect(cluster.nodes.map(({ pid }) => pid)).toEqual(pids);
   expect(await cluster.admin.leader()).toMatchObject({ term, id: leader });
   expect(await db.prepare("SELECT text FROM secret").all()).toEqual([{ text: MARKER }]);
   expect(await schema()).toEqual(tables);
   expect(await cluster.admin.users()).toEqual(users);
-  // A node needs up to two minutes to close the sockets of clients that are gone.
+  // A node takes up to two minutes to close the sockets of clients that have disappeared.
   if (!isSoak) return;
   await cluster.until("sockets or memory did not return to normal", 180_000, async () => {
     const isNormal = pids.every((pid, at) => {

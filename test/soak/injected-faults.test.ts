@@ -23,7 +23,7 @@ interface Trap {
   readonly durationMs?: readonly [number, number];
 }
 
-/** Runs clients and faults until the history is not linearizable; returns the report, or "" if it always is. */
+/** Runs clients and faults until the history is not linearizable. Returns the report, or "" if no violation is found. */
 async function findViolation(trap: Trap, rounds: number): Promise<string> {
   const { load: own = {}, faults = [], durationMs = [50, 200] } = trap;
   const load = new Load(cluster, { keys: 6, paceMs: 5, operationsPerKey: 300, ...own });
@@ -43,7 +43,7 @@ async function findViolation(trap: Trap, rounds: number): Promise<string> {
 }
 
 const LATE_ERRORS: Trap = {
-  // Two clients insert the same new rows into a leader that is cut off, and give up before they could send them to the next one.
+  // Two clients insert the same new rows on an isolated leader, and time out before they can retry on the next leader.
   load: { keys: 2, operationsPerKey: 12, clients: 18, mix: INSERTS, deadlineMs: 400 },
   faults: ["isolate the leader"],
   durationMs: [1_200, 1_500],
@@ -59,7 +59,7 @@ describe("injected faults", () => {
   ];
 
   it.for(faults)(
-    "the checker finds the injected fault %s: %s",
+    "the checker detects the injected fault %s, in which a node %s",
     { timeout: 240_000 },
     async ([fault, , trap]) => {
       cluster = await FaultCluster.start({ fault });
@@ -68,12 +68,12 @@ describe("injected faults", () => {
   );
 
   const traps: readonly [string, Trap][] = [
-    ["writes sent again", REPEATS],
-    ["errors of a leader that is cut off", LATE_ERRORS],
+    ["retried writes", REPEATS],
+    ["errors from an isolated leader", LATE_ERRORS],
   ];
 
   it.for(traps)(
-    "the checker finds nothing without an injected fault: %s",
+    "without an injected fault, the checker reports no violation for %s",
     { timeout: 240_000 },
     async ([, trap]) => {
       cluster = await FaultCluster.start();
@@ -81,9 +81,9 @@ describe("injected faults", () => {
     },
   );
 
-  it("the check of transactions finds commits whose results are not compared", async () => {
+  it("the serializability checker detects commits whose results were not validated", async () => {
     cluster = await FaultCluster.start({ fault: "no-comparison" });
-    // Only the commit is not compared. Most conflicts show at an earlier step, so a round may have none that reaches it.
+    // The fault skips only the comparison at commit. Most conflicts surface at an earlier step, so a round may miss it.
     const runRounds = async () => {
       for (let seed = 1; seed <= 20; seed += 1) {
         const bank = new Bank(cluster, seed);

@@ -1,6 +1,6 @@
 /**
- * Power cuts of all nodes at once, under load: unsynced data is lost in whole or in part, but no acknowledged write. Tests
- * with left-out syncs show that a missing one would be noticed.
+ * Cuts the power to all nodes simultaneously under load. Unsynced data is lost in whole or in part, but acknowledged writes must
+ * survive. Further tests disable individual syncs to show that a missing one would be noticed.
  */
 
 import { afterEach, describe, expect, it } from "vitest";
@@ -16,7 +16,7 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster?.finish(context));
 
-/** Repeatedly loads the cluster, cuts its power and restarts it. Throws if an acknowledged write is missing. */
+/** Repeatedly puts the cluster under load, cuts its power and restarts it. Throws if an acknowledged write is missing. */
 async function cutAgainAndAgain(
   cuts: readonly RewindOptions[],
   recoveryMsMax = 60_000,
@@ -41,7 +41,7 @@ async function cutAgainAndAgain(
 }
 
 describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
-  it("no acknowledged write is lost in a power cut of all nodes", async () => {
+  it("no acknowledged write is lost when all nodes lose power", async () => {
     cluster = await FaultCluster.start({ powerCut: { realSync: false } });
     const kinds: RewindOptions[] = [
       {},
@@ -52,13 +52,13 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     await cutAgainAndAgain(Array.from({ length: isSoak ? 24 : 3 }, (_, at) => kinds[at % 4] ?? {}));
   });
 
-  // Without the WAL: its sync matters only for a cut during a checkpoint, which cannot be timed.
+  // The WAL is not listed, because its sync matters only for a power cut during a checkpoint, which the test cannot time.
   const missing: readonly [string, string, RewindOptions][] = [
     ["the log's records are", "dsync:*/log/*.wal", {}],
-    ["the names of segments are", "dir:*/log", {}],
+    ["segment file names are", "dir:*/log", {}],
     ["SQLite's file is", "fsync:*/main.db", { keep: 0.5, names: "all" }],
-    ["the zeros of new segments are", "fdatasync:*.wal.new", {}],
-    ["the identity is", "*/log/meta.*", {}],
+    ["the zeros in new segments are", "fdatasync:*.wal.new", {}],
+    ["the node's identity is", "*/log/meta.*", {}],
   ];
 
   it.for(isSoak ? missing : missing.slice(0, 2))(

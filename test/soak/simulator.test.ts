@@ -1,10 +1,10 @@
-/** The simulator with new seeds. */
+/** Runs the simulator with fresh seeds. */
 
 import { test } from "vitest";
 import { cases, seed } from "../support/cases.ts";
 import { runTestProgram } from "../support/test-program.ts";
 
-test("the simulator finds no broken invariant in new seeds", { timeout: 3_600_000 }, async () => {
+test("the simulator finds no invariant violations with fresh seeds", { timeout: 3_600_000 }, async () => {
   const count = cases(2_000);
   await runTestProgram("sim", ["--seeds", `${count}`, "--from", `${seed * count}`]);
 });

@@ -1,6 +1,6 @@
 /**
- * Transactions on few accounts, optimistic and pessimistic, while processes are killed and paused and the network is cut. They
- * must be strictly serializable, and each take effect once or as reported.
+ * Runs optimistic and pessimistic transactions on a few accounts while processes are killed and paused and the network is
+ * partitioned. They must be strictly serializable, and each must take effect at most once and as reported.
  */
 
 import { afterEach, expect, it } from "vitest";
@@ -21,7 +21,7 @@ const FAULTS: readonly FaultName[] = [
   "reset the clients' connections",
 ];
 
-it("concurrent transactions stay serializable during faults", { timeout: 900_000 }, async () => {
+it("concurrent transactions stay serializable under faults", { timeout: 900_000 }, async () => {
   cluster = await FaultCluster.start();
   const nemesis = new Nemesis(cluster, { seed });
   const bank = new Bank(cluster, seed);

@@ -1,6 +1,6 @@
 /**
- * Background checkpoints while writers and nodes are killed at random moments and readers pin the WAL. No acknowledged write
- * is lost, and all nodes have the same content.
+ * Tests background checkpoints while writers and nodes are killed at random moments and readers pin the WAL. No acknowledged
+ * write may be lost, and all nodes must end up with the same content.
  */
 
 import { statSync } from "node:fs";
@@ -23,10 +23,10 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster?.finish(context));
 
-/** Each row belongs to one loop, so that its value is known. */
+/** Each row is written by only one loop, so its expected value is known. */
 class RandomKeys {
   readonly acknowledged = new Map<number, number>();
-  /** The last value that was sent, perhaps without a response. */
+  /** The last value sent for each key, whether or not it was acknowledged. */
   readonly tried = new Map<number, number>();
   answered = 0;
   readonly anomalies: string[] = [];
@@ -101,7 +101,7 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
       await cluster.kill(...cluster.ids);
       await cluster.restart(...cluster.ids);
     } else {
-      // Also the writer and the readers.
+      // The children include the writer and the readers.
       for (const child of childrenOf(cluster.pidOf(id) ?? -1)) {
         try {
           process.kill(child, "SIGKILL");
@@ -113,7 +113,7 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
     await cluster.recovered();
   }
   await load.more(500);
-  // Reads that hold a snapshot: the WAL grows until they end.
+  // This read holds a snapshot, so the WAL grows until it ends.
   const reads = db.prepare<{ k: number }>("SELECT k FROM t").iterate();
   await reads.next();
   await load.more(8_000);

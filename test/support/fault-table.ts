@@ -56,7 +56,7 @@ export function testFaults(options: TestClusterOptions, faults: readonly Fault[]
   afterAll(() => cluster?.stop());
 
   for (const { fault, code, exitCode, alert, tags = [], inject, repair } of faults) {
-    test(`${fault} is reported, and clears after its runbook`, {
+    test(`${fault} is reported, and the problem clears when its runbook is followed`, {
       timeout: 200_000,
       tags,
     }, async () => {

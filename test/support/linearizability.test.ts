@@ -1,4 +1,4 @@
-/** The linearizability checker: known histories, comparison with the definition, and long histories with one anomaly. */
+/** Tests the linearizability checker on known histories, against the definition, and on long histories with one anomaly. */
 
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
@@ -71,7 +71,7 @@ function listVerdict(...operations: ListOperation[]): string {
 }
 
 describe("a register", () => {
-  it("a concurrent write may be missing from a first read, but not from a read after one that saw it", () => {
+  it("a read may miss a concurrent write, unless an earlier read has already seen it", () => {
     expect(verdict(write(1, [0, 9]), read(null, [1, 2]), read(1, [3, 4]))).toBe("linearizable");
     expect(verdict(write(1, [0, 9]), read(1, [1, 2]), read(null, [3, 4]))).toBe("violation");
   });
@@ -81,7 +81,7 @@ describe("a register", () => {
     expect(verdict(write(1, [0, 1]), write(2, [2, 5]), read(1, [4, 6]))).toBe("linearizable");
   });
 
-  it("a lost write of a register is a violation", () => {
+  it("a lost write to a register is a violation", () => {
     expect(verdict(write(1, [0, 1]), read(null, [2, 3]))).toBe("violation");
   });
 
@@ -90,10 +90,10 @@ describe("a register", () => {
     expect(verdict(...once, read(2, [4, 5]), read(1, [6, 7]))).toBe("violation");
   });
 
-  it("a read that returns a value before its write is a violation", () => {
+  it("a read that returns a value before it was written is a violation", () => {
     expect(verdict(read(1, [0, 1]), write(1, [2, 3]))).toBe("violation");
     expect(verdict(read(1, [0, 2]), write(1, [2, 3]))).toBe("linearizable");
-    // A third that overlaps both must not bridge them.
+    // A third operation that overlaps both must not hide the violation.
     expect(verdict(read(1, [0, 1]), write(9, [0, 2]), write(1, [2, 3]))).toBe("violation");
   });
 
@@ -132,7 +132,7 @@ describe("a register", () => {
     expect(verdict(one, unknown, swap(1, 3, "differs", [3, 4]), read(1, [5, 6]))).toBe("violation");
   });
 
-  it("a write without an answer counts if it is known to be applied", () => {
+  it("a write without a response counts if it is known to have been applied", () => {
     const applied: RegisterOperation = { ...write(1, [0, 1]), output: null };
     expect(verdict(applied, read(null, [2, 3]))).toBe("violation");
     expect(verdict(applied, read(1, [2, 3]))).toBe("linearizable");
@@ -145,7 +145,7 @@ describe("a register", () => {
 });
 
 describe("an append-only list", () => {
-  it("duplicated, lost and reordered appends, and contradictory reads of a list, are violations", () => {
+  it("duplicated, lost or reordered appends and contradictory reads of a list are violations", () => {
     const [a, b] = [append(1, [0, 1]), append(2, [2, 3])];
     expect(listVerdict(a, b, readAll([1, 2], [4, 5]))).toBe("linearizable");
     expect(listVerdict(a, b, readAll([1, 2, 2], [4, 5]))).toBe("violation");
@@ -199,7 +199,7 @@ describe("the search agrees with the definition", () => {
   });
 
   it("the search agrees with the definition on small random histories of a list", () => {
-    // The model of the definition is the plain one: no looking ahead.
+    // The brute-force definition uses the plain model, without lookahead.
     const plain = {
       initial: "",
       step: (state: string | number | null, each: ListOperation) => {
@@ -248,7 +248,7 @@ describe("a long history with faults", () => {
     "future-read",
     "early-error",
   ] as const) {
-    it(`a long history with one ${anomaly} is a violation, explained by a few operations`, () => {
+    it(`a long history with one ${anomaly} is reported as a violation, with only a few operations as evidence`, () => {
       for (let seed = 1; seed <= cases(10); seed += 1) {
         const operations = generateHistory({ ...options, seed, anomaly });
         const result = checkLinearizable(register, operations);
@@ -260,7 +260,7 @@ describe("a long history with faults", () => {
     });
   }
 
-  it("a search that reaches its limit is undecided", () => {
+  it("a search that reaches its limit reports the result as undecided", () => {
     const result = checkLinearizable(register, generateHistory(options), {
       configurationsMax: 10,
     });
@@ -289,7 +289,7 @@ describe("the report", () => {
 });
 
 describe("recording", () => {
-  it("a recorded history keeps the order of events in one turn, and omits operations without effect", () => {
+  it("a recorded history preserves the order of events within a tick, and omits operations that had no effect", () => {
     const history = new History<RegisterOperation>(() => 5);
     const start = { client: "a", key: "k" };
     const first = history.invoke({ ...start, kind: "write", input: 1 });

@@ -1,4 +1,4 @@
-/** Which writes survive a simulated power cut, for small programs and for SQLite. */
+/** Tests which writes survive a simulated power cut, using small programs and SQLite. */
 
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import * as fs from "node:fs";
@@ -31,7 +31,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     cut = new PowerCut(root, { realSync: false, ...options });
   }
 
-  /** Runs a program that ends without closing anything. */
+  /** Runs a program that is killed without closing anything. */
   function run(program: string): string {
     const prelude = `
       import * as fs from "node:fs";
@@ -85,7 +85,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(names()).toEqual([]);
   });
 
-  it("a power cut keeps a nested file's name only if all its directories were synced", () => {
+  it("a power cut keeps a nested file's name only if all its parent directories were synced", () => {
     run(`
       fs.mkdirSync(process.env.ROOT + "/d");
       fs.writeFileSync(process.env.ROOT + "/d/b", "b", { flush: true });
@@ -108,7 +108,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(names()).toEqual(["a"]);
   });
 
-  it("a power cut keeps writes to a descriptor with O_DSYNC and loses others", () => {
+  it("a power cut keeps writes made with O_DSYNC and loses the others", () => {
     run(`
       const { O_RDWR, O_CREAT, O_DSYNC } = fs.constants;
       const plain = fs.openSync(process.env.ROOT + "/a", O_RDWR | O_CREAT);
@@ -146,7 +146,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(content("b")).toBe("one two thr");
   });
 
-  it("a power cut leaves zeros where a file was truncated and grew again before the sync", () => {
+  it("a power cut leaves zeros where a file was truncated and then extended before the sync", () => {
     run(`
       const file = fs.openSync(process.env.ROOT + "/a", "w+");
       fs.writeSync(file, "a".repeat(5000));
@@ -180,7 +180,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect([names(), content("old")]).toEqual([["old"], "new"]);
   });
 
-  it("a power cut does not confuse a removed file with a new one of the same inode", () => {
+  it("a power cut does not confuse a removed file with a new file that reuses its inode", () => {
     run(`
       fs.writeFileSync(process.env.ROOT + "/a", "first", { flush: true });
       syncDirectory(process.env.ROOT);
@@ -193,7 +193,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(content("a")).toBe("first");
   });
 
-  it("a power cut keeps the writes of a killed process that a later one has synced", () => {
+  it("a power cut keeps a killed process's writes if a later process has synced them", () => {
     run(`
       fs.writeFileSync(process.env.ROOT + "/a", "hello");
       syncDirectory(process.env.ROOT);
@@ -204,7 +204,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(content("a")).toBe("hello");
   });
 
-  it("a power cut keeps everything that survived an earlier one", () => {
+  it("a second power cut keeps everything that survived the first", () => {
     run(
       `fs.writeFileSync(process.env.ROOT + "/a", "hello", { flush: true }); syncDirectory(process.env.ROOT);`,
     );
@@ -214,7 +214,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(content("a")).toBe("hello");
   });
 
-  it("selected syncs can succeed without effect, by kind, pattern and count", () => {
+  it("syncs selected by kind, pattern and count can be turned into no-ops", () => {
     begin({ ignore: ["*.log@2", "dir:sub", "dsync:d*"] });
     const out = run(`
       const { O_RDWR, O_CREAT, O_DSYNC } = fs.constants;
@@ -243,7 +243,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(fs.readdirSync(join(root, "sub"))).toEqual([]);
   });
 
-  it("selected syncs can fail", () => {
+  it("selected syncs can be made to fail", () => {
     begin({ fail: ["fsync:a"] });
     const out = run(`
       const file = fs.openSync(process.env.ROOT + "/a", "w");
@@ -268,7 +268,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(run(write)).toBe("1\n2\n");
   });
 
-  it("a power cut can keep random unsynced pages or sectors, the same for the same seed", () => {
+  it("a power cut can keep a random subset of unsynced pages or sectors, determined by the seed", () => {
     const survivors = (seed: number, piece: "page" | "sector") => {
       fs.rmSync(join(root, "a"), { force: true });
       begin();
@@ -300,7 +300,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     }
   });
 
-  it("a power cut loses SQLite's unsynced commits, and leaves an intact database", () => {
+  it("a power cut loses SQLite's unsynced commits but leaves the database intact", () => {
     const write = (pragmas: string, more: string) => `
       import Database from "better-sqlite3";
       const db = new Database(process.env.ROOT + "/main.db");
@@ -339,7 +339,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(run(count)).toBe("ok 100");
   });
 
-  it("a power cut keeps every write whose sync was reported, with many threads until the kill", async () => {
+  it("a power cut keeps every synced write when many threads are writing at the time of the kill", async () => {
     const program = `
       import { open } from "node:fs/promises";
       import * as fs from "node:fs";

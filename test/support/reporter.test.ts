@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from "vitest";
 
 const ROOT = join(import.meta.dirname, "../..");
 
-/** Runs this test file with the project's configuration, on a machine without any of the optional programs. */
+/** Runs `source` as a test file with the project's configuration, as if none of the optional programs were installed. */
 function run(source: string): { status: number | null; lines: string[] } {
   const dir = mkdtempSync(join(tmpdir(), "balsa-reporter-"));
   onTestFinished(() => rmSync(dir, { recursive: true }));
@@ -26,7 +26,7 @@ function run(source: string): { status: number | null; lines: string[] } {
   return { status, lines: stdout.trim().split("\n") };
 }
 
-test("a run passes and prints the reason when a test is skipped for a reason on the list", () => {
+test("a run passes and prints the reason when a test is skipped for an allowed reason", () => {
   expect(run('test("a", () => {}); test("b", { tags: ["openssl"] }, () => {});')).toEqual({
     status: 0,
     lines: [
@@ -36,13 +36,13 @@ test("a run passes and prints the reason when a test is skipped for a reason on 
   });
 });
 
-test("a run fails and names the tests that are skipped in any other way", () => {
+test("a run fails and names the tests if they are skipped for any other reason", () => {
   const source = `test.skipIf(true)("a", () => {}); test("b", ({ skip }) => skip()); test.todo("c");`;
   const names = ["a", "b", "c"].map((name) => `did not run: test/a.test.ts > ${name}`);
   expect(run(source)).toEqual({ status: 1, lines: [...names, "0 passed, 3 failed"] });
 });
 
-test("a run fails if a test passes only when it is retried, or is expected to fail", () => {
+test("a run fails if a test passes only on retry or is marked as expected to fail", () => {
   const source = `let runs = 0;
     test("a", { retry: 1 }, () => { if (runs++ === 0) throw new Error("flaky"); });
     test.fails("b", () => { throw new Error("known"); });`;

@@ -1,4 +1,4 @@
-/** A run of many seeds ends, and names the seed, when a worker dies or hangs. */
+/** Tests that a run of many seeds terminates and reports the seed when a worker dies or hangs. */
 
 import { execFile } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";

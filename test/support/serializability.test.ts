@@ -3,7 +3,7 @@ import { type BankOperation, checkSerializable, type Transfer } from "./serializ
 
 const BALANCES = [100, 100];
 
-/** Two transfers of 10, and a read between them. */
+/** The history has two transfers of 10, with a read between them. */
 const FIRST = operation("a", 0, 10, { seen: [100, 100] });
 const READ = operation("b", 11, 20, { seen: [90, 110], place: 1 });
 const SECOND = operation("c", 12, 30, { seen: [90, 110] });
@@ -30,7 +30,7 @@ function transfer(id: string): Transfer {
   return { rowid: id === "a" ? 1 : 2, id, source: 0, target: 1, amount: 10 };
 }
 
-test("transfers in the order of their rows, with a read between them, are serializable", () => {
+test("a history of transfers in row order, with a read between them, is serializable", () => {
   checkSerializable(BALANCES, [FIRST, READ, SECOND], ROWS);
   const unknown = { ...SECOND, outcome: "unknown", returnedAt: Number.POSITIVE_INFINITY } as const;
   checkSerializable(BALANCES, [FIRST, READ, unknown], ROWS);
@@ -41,8 +41,8 @@ const wrong: readonly [string, readonly BankOperation[], readonly Transfer[], Re
   ["a lost update", [FIRST, { ...SECOND, seen: FIRST.seen }], ROWS, /c has read 100 in account 0/],
   ["a lost transfer", [FIRST, SECOND], [transfer("a")], /c was acknowledged, and it is lost/],
   ["a repeated transfer", [FIRST], [transfer("a"), transfer("a")], /applied twice/],
-  ["a transfer without a client", [FIRST], ROWS, /no client has made transfer c/],
-  ["a false error", [FIRST, { ...SECOND, outcome: "not-applied" }], ROWS, /c was reported as not/],
+  ["a transfer that no client made", [FIRST], ROWS, /no client has made transfer c/],
+  ["a transfer that was applied but reported as failed", [FIRST, { ...SECOND, outcome: "not-applied" }], ROWS, /c was reported as not/],
   ["a wrong rowid", [FIRST, { ...SECOND, rowid: 1 }], ROWS, /c got the rowid 1, and its row has 2/],
   ["a read of a lost transfer", [{ ...READ, place: 3 }, FIRST], [transfer("a")], /some are lost/],
   [
@@ -53,6 +53,6 @@ const wrong: readonly [string, readonly BankOperation[], readonly Transfer[], Re
   ],
 ];
 
-test.each(wrong)("the check of serializability reports %s", (_what, operations, rows, message) => {
+test.each(wrong)("the serializability checker reports %s", (_what, operations, rows, message) => {
   expect(() => checkSerializable(BALANCES, operations, rows)).toThrow(message);
 });

@@ -1,4 +1,4 @@
-/** Access control on real nodes: who may use which endpoint, and what happens when rights change. */
+/** Tests access control on real nodes: which callers may use each endpoint, and what happens when their rights change. */
 
 import { readFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
@@ -46,7 +46,7 @@ const NO_USER = /there is no user stranger/;
 const NO_MEMBER = /belongs to node 2, which is not a member/;
 const NO_CERTIFICATE = /no certificate was sent, and only nodes may connect here/;
 
-/** An endpoint for every user with at least this role. */
+/** Returns the expected results for an endpoint that requires at least the given role. */
 function needs(role: Role): Expected {
   const denied = new RegExp(`needs the role ${role}`);
   return {
@@ -90,9 +90,9 @@ const ENDPOINTS: readonly [string, Expected, Ask][] = [
   ["a write on the stream", needs("write"), askWrite],
   ["a transaction on the stream", needs("write"), askTransaction],
   ["a unary write", needs("write"), askUnaryWrite],
-  ["a read by the protocol of libSQL", needs("read"), askLibsql("SELECT 1")],
+  ["a read over the libSQL protocol", needs("read"), askLibsql("SELECT 1")],
   [
-    "a write by the protocol of libSQL",
+    "a write over the libSQL protocol",
     needs("write"),
     askLibsql("CREATE TABLE IF NOT EXISTS asked (n)"),
   ],
@@ -102,11 +102,11 @@ const ENDPOINTS: readonly [string, Expected, Ask][] = [
   ["an upload to the archive", needs("write"), askArchive],
   ["reflection", needs("read"), askReflection],
   ["the metrics", needs("read"), askMetrics],
-  ["the health check of gRPC", OPEN, askHealth],
-  ["the health check of HTTP", OPEN, askHttp],
-  ["the endpoint of peers", ONLY_NODES, (to, caller) => askPeer(to, caller)],
+  ["the gRPC health check", OPEN, askHealth],
+  ["the HTTP health check", OPEN, askHttp],
+  ["the peer endpoint", ONLY_NODES, (to, caller) => askPeer(to, caller)],
   [
-    "the endpoint of snapshots",
+    "the snapshot endpoint",
     { ...ONLY_NODES, "the certificate of another node": NO_MEMBER },
     askSnapshot,
   ],
@@ -162,13 +162,13 @@ describe("a node with certificates", () => {
     return Object.entries(expected).map(([caller, result]) => ({ endpoint, caller, result, ask }));
   });
 
-  test.each(cases)("$endpoint answers $caller as $result", async ({ caller, result, ask }) => {
+  test.each(cases)("$endpoint responds to $caller with $result", async ({ caller, result, ask }) => {
     const answer = await ask(address, callers.get(caller));
     if (result === SERVED) expect(answer).toBe(SERVED);
     else expect(answer).toMatch(result);
   });
 
-  test("the node's log has a line with the reason of each refusal", async () => {
+  test("the node logs the reason for each refusal", async () => {
     const refused = [PLAIN, UNKNOWN, EXPIRED, NO_CERTIFICATE, /belongs to client stranger/];
     for (const { source } of refused) await logged(`refused a connection: .*${source}`);
     for (const { source } of [NONE, REMOVED, NO_USER, /requires the write role/]) {
@@ -176,7 +176,7 @@ describe("a node with certificates", () => {
     }
   });
 
-  test("a health check that is large or compressed is cut off, and a small one is answered", async () => {
+  test("a large or compressed health check request is dropped, and a small one is answered", async () => {
     const ca = readFileSync(join(cluster.dir, "certs/ca.pem"));
     const isAnswered = async (message: Buffer, encoding = "identity") => {
       const session = connectHttp2(`https://${address}`, { ca }).on("error", () => {});
@@ -211,7 +211,7 @@ describe("a node with certificates", () => {
     expect(await isAnswered(gzipSync(longName), "gzip")).toBe(false);
   });
 
-  test("a connection without credentials is closed after a while, and one with credentials stays", async () => {
+  test("an unauthenticated connection is eventually closed, and an authenticated one stays open", async () => {
     const transaction = gate();
     const open = cluster.connect().transaction(
       async (tx) => {
@@ -228,7 +228,7 @@ describe("a node with certificates", () => {
     expect(await open).toEqual({ n: 2 });
   });
 
-  test("a peer is refused if its certificate names another id", async () => {
+  test("a peer is refused if its certificate was issued for a different node id", async () => {
     const caller = callers.get("the certificate of another node");
     expect(await askPeer(address, caller, 3)).toMatch(/node 3 uses the certificate of node 2/);
   });
@@ -269,7 +269,7 @@ describe("three nodes with certificates", () => {
   });
   afterAll(() => cluster?.stop());
 
-  test("a follower forwards writes with the user's name, which the log shows", async () => {
+  test("a follower forwards writes under the user's name, which is recorded in the log", async () => {
     const { admin } = cluster;
     await admin.addUser("billing", "write");
     const token = await admin.addToken("billing");
@@ -292,7 +292,7 @@ describe("three nodes with certificates", () => {
     expect(out).toMatch(/user admin .*sets user\.billing = write/);
   });
 
-  test("a user loses access on all nodes when it is removed, also on open connections", async () => {
+  test("a removed user loses access on all nodes, even on open connections", async () => {
     const { admin } = cluster;
     await admin.addUser("temp", "write");
     const token = await admin.addToken("temp");
@@ -306,13 +306,13 @@ describe("three nodes with certificates", () => {
         { timeout: 30_000, interval: 50 },
       );
     }
-    // The name can be used again, but not the old token.
+    // The user name can be reused, but the old token stays invalid.
     await admin.addUser("temp", "read");
     const again = as(token, 1).prepare("SELECT 1").get();
     await expect(again).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   });
 
-  test("an export ends when the token with which it began is removed", async () => {
+  test("an export is aborted when the token that started it is removed", async () => {
     const { admin } = cluster;
     const db = cluster.connect();
     await db.exec("CREATE TABLE large (data BLOB)");
@@ -328,7 +328,7 @@ describe("three nodes with certificates", () => {
       pieces += 1;
       if (pieces > 1) return;
       await admin.removeUser("admin");
-      // Until the node has noticed: it logs that.
+      // Wait until the node logs that it has disconnected the user.
       await vi.waitFor(
         () =>
           expect(cluster.node(1).logTail(10_000)).toMatch(
@@ -341,7 +341,7 @@ describe("three nodes with certificates", () => {
     expect((await cluster.status()).nodes.every(({ status }) => status !== null)).toBe(true);
   });
 
-  test("a user who may only read can describe a write, which has no effect", async () => {
+  test("a read-only user can describe a write statement without executing it", async () => {
     const { admin } = cluster;
     await admin.addUser("viewer", "read");
     const db = cluster.connect();
@@ -368,7 +368,7 @@ describe("three nodes with certificates", () => {
     expect(await db.prepare("PRAGMA user_version").get()).toEqual({ user_version: 0 });
   });
 
-  test("a client keeps working when its user gets another role, with the new rights", async () => {
+  test("a client keeps working with the new rights when its user's role changes", async () => {
     const { admin } = cluster;
     await admin.addUser("report", "write");
     const db = as(await admin.addToken("report"), await follower());
@@ -384,7 +384,7 @@ describe("three nodes with certificates", () => {
     await db.prepare("SELECT count(*) FROM reports").get();
   });
 
-  test("a removed node serves no client, and its certificate has no rights", async () => {
+  test("a removed node stops serving clients, and its certificate loses its rights", async () => {
     const { admin } = cluster;
     await admin.addUser("late", "write");
     const id = await follower();
@@ -418,7 +418,7 @@ describe("the certificate of a removed node", () => {
   });
   afterAll(() => cluster.stop());
 
-  /** How node 1 answers a peer connection with the certificate of node 4. */
+  /** Returns node 1's response to a peer connection that uses node 4's certificate. */
   const askAsNode4 = () => {
     const tls = certificateOf(join(cluster.dir, "certs"), "node-4");
     return askPeer(cluster.node(1).endpoint, { tls }, 4);
@@ -429,7 +429,7 @@ describe("the certificate of a removed node", () => {
   };
   const count = (id: number) => cluster.connectTo(id).prepare("SELECT count(*) AS n FROM t").get();
 
-  test("the members close its peer connections and refuse new ones, also after a restart", async () => {
+  test("members close the connections of a removed node and refuse new ones, even after a restart", async () => {
     await change("remove");
     for (const id of [1, 2, 3]) {
       const refusal = /refused a peer's connection: .* node 4, which was removed/;
@@ -441,7 +441,7 @@ describe("the certificate of a removed node", () => {
     await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
   });
 
-  test("a node that missed that the id was added again follows it as the leader", async () => {
+  test("a node that was down while a removed node rejoined accepts that node as its leader", async () => {
     await cluster.node(1).stop();
     cluster.node(4).start();
     await change("add");
@@ -452,7 +452,7 @@ describe("the certificate of a removed node", () => {
     await vi.waitFor(async () => expect(await count(1)).toEqual({ n: 1 }), WAIT);
   });
 
-  test("a node that was removed while it was down learns of it and serves no client", async () => {
+  test("a node that was removed while it was down learns of its removal and stops serving clients", async () => {
     await cluster.node(4).stop();
     await cluster.leader();
     await change("remove");

@@ -1,4 +1,4 @@
-/** `balsa activity` and `balsa cancel` on real nodes with users. */
+/** Tests `balsa activity` and `balsa cancel` on real nodes with access control. */
 
 import { readFileSync } from "node:fs";
 import { request } from "node:https";
@@ -12,7 +12,7 @@ import { tlsFlags } from "../../../src/tls/certificate-files.ts";
 import { gate } from "../../support/gate.ts";
 
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT";
-/** A client that reconnects has another address, and its requests get other ids. */
+/** Long timeouts prevent reconnects, which would change the client's address and request ids. */
 const PATIENT = { deadlineMs: 60_000, silenceMs: 60_000, connectTimeoutMs: 60_000 };
 const HELD = { idleMs: 60_000, totalMs: 60_000 };
 const CANCELLED = {
@@ -62,7 +62,7 @@ function listed(matches: (request: Activity) => boolean): Promise<Activity> {
   });
 }
 
-/** Tries again if the request has ended and was sent again, as after a change of the leader. */
+/** Cancels a matching request. Retries if the request was resent in the meantime, for example after a leader change. */
 function cancel(matches: (request: Activity) => boolean): Promise<Activity> {
   return cluster.until("the request was not cancelled", 60_000, async () => {
     const request = await listed(matches);
@@ -81,7 +81,7 @@ async function follower() {
 const errorOf = (call: Promise<unknown>) => call.then(String, (error: unknown) => error);
 const takeRows = () => db.prepare("DELETE FROM t RETURNING a").all();
 
-test("a transaction that blocks writes is shown, and cancelled without harm to them", async () => {
+test("a transaction that blocks writes is listed, and can be cancelled without failing those writes", async () => {
   const resume = gate();
   let runs = 0;
   const options = { ...HELD, locking: "pessimistic", retries: 3 } as const;
@@ -114,7 +114,7 @@ test("a transaction that blocks writes is shown, and cancelled without harm to t
   expect(cluster.logTail(200)).toMatch(new RegExp(`${id}.*ana.*cancelled a request`));
 });
 
-test("a read on a follower and a write that it relays show their user", async () => {
+test("reads and forwarded writes on a follower are listed with their user", async () => {
   const { id: node, endpoint } = await follower();
   const security = { tls: { ca }, token: tokens.ana };
   const near = cluster.connect({ ...PATIENT, ...security, endpoints: [endpoint], discover: false });
@@ -140,7 +140,7 @@ test("a read on a follower and a write that it relays show their user", async ()
 });
 
 test.each([`${ENDLESS} max(i) FROM n`, `INSERT INTO t ${ENDLESS} max(i) FROM n`])(
-  "a statement of a libSQL client shows that client's address: %s",
+  "a libSQL client's statement is listed with that client's address: %s",
   async (sql) => {
     const headers = { authorization: `Bearer ${tokens.eva}` };
     const url = `https://${(await follower()).endpoint}/v1/execute`;
@@ -155,7 +155,7 @@ test.each([`${ENDLESS} max(i) FROM n`, `INSERT INTO t ${ENDLESS} max(i) FROM n`]
   },
 );
 
-test("a user sees and cancels only its own requests", async () => {
+test("a user can see and cancel only their own requests", async () => {
   const resume = gate();
   const held = errorOf(
     db.transaction(
@@ -183,7 +183,7 @@ test("a user sees and cancels only its own requests", async () => {
   eva.close();
 });
 
-test("an optimistic transaction that is cancelled does not run again", async () => {
+test("a cancelled optimistic transaction is not retried", async () => {
   let runs = 0;
   const transaction = db.transaction(
     async (tx) => {
@@ -199,7 +199,7 @@ test("an optimistic transaction that is cancelled does not run again", async () 
   expect([runs, await takeRows()]).toEqual([1, []]);
 });
 
-test("balsa activity fails and names the node if one does not answer", async () => {
+test("balsa activity fails if a node does not respond, and names that node", async () => {
   const node = await follower();
   await node.stop();
   const { code, err } = await balsa("activity", ...flags);

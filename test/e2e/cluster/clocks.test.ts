@@ -1,4 +1,4 @@
-/** Nodes with wrong clocks and different time zones. */
+/** Tests nodes with incorrect clocks and different time zones. */
 
 import { afterEach, expect, test } from "vitest";
 import { NodeProcess } from "../../../src/server/node-process.ts";
@@ -12,7 +12,7 @@ afterEach(async () => {
   cluster = null;
 });
 
-/** A node whose wall clock is off. */
+/** Returns a copy of the node whose wall clock is off by `offMs`. */
 function withClock({ options }: NodeProcess, offMs: number): NodeProcess {
   const source = `const now = Date.now; Date.now = () => now() + ${offMs};`;
   const preload = `--import=data:text/javascript,${encodeURIComponent(source)}`;
@@ -23,9 +23,9 @@ test.each([
   ["ahead", 2 * HOUR_S],
   ["behind", -2 * HOUR_S],
 ])(
-  "a leader whose clock is two hours %s neither moves log time nor ends a session",
+  "a leader whose clock is two hours %s does not shift log time or expire sessions",
   async (_how, offS) => {
-    // Without the proxies, which a node of this class does not use.
+    // Use direct connections, because a plain NodeProcess bypasses the proxies.
     cluster = await TestCluster.start({ directConnections: true });
     const first = await cluster.ready();
     const db = cluster.connect();

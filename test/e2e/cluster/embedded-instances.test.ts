@@ -1,4 +1,4 @@
-/** Apps that each run a node: how they meet, what `node.local` sees, and the options of Node.js that they may have. */
+/** Tests apps that each embed a node: cluster formation, what `node.local` sees, and Node.js command-line options. */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -37,7 +37,7 @@ async function open(id: number): Promise<EmbeddedNode> {
   return node;
 }
 
-test("instances that start one by one name the missing peers, and wait for them beyond the default deadline", async () => {
+test("instances started one at a time report the missing peers and wait for them past the default deadline", async () => {
   const first = await open(1);
   const ready = first.db.ready();
   const failsWith = (text: string) => {
@@ -57,7 +57,7 @@ test("instances that start one by one name the missing peers, and wait for them 
   await Promise.all([ready, ...nodes.map((node) => node.db.ready())]);
 });
 
-test("node.local sees a migration after migrate(), whichever instance has applied it", async () => {
+test("node.local sees a migration after migrate() returns, regardless of which instance applied it", async () => {
   const folder = join(home, "migrations");
   mkdirSync(folder);
   for (const [at, table] of ["t", "u", "v", "w", "x", "y"].entries()) {
@@ -70,7 +70,7 @@ test("node.local sees a migration after migrate(), whichever instance has applie
   }
 });
 
-test("node.local sees each kind of write of node.db at once, on the leader and on followers", async () => {
+test("node.local immediately sees every kind of write made through node.db, on the leader and on followers", async () => {
   const sql = "INSERT INTO t VALUES (1)";
   let rows = 0;
   for (const { db, local } of nodes) {
@@ -91,7 +91,7 @@ test("node.local sees each kind of write of node.db at once, on the leader and o
   }
 });
 
-test("an app under --watch with a preload opens its node, serves libSQL, and logs the missing peer", async () => {
+test("an app run with --watch and a preload script opens its node, serves libSQL and logs the missing peer", async () => {
   const own = await freePorts(3);
   const [alone, first, absent] = [0, 1, 2].map((at) => `127.0.0.1:${own + at}`);
   const preload = `if (!require("node:worker_threads").isMainThread) throw new Error("preloaded in a thread");`;

@@ -9,7 +9,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
-/** The built module, because the node's thread runs JavaScript. */
+/** Import the built module, because the node's worker thread cannot run TypeScript. */
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 describe("a node inside an app", () => {
@@ -30,7 +30,7 @@ describe("a node inside an app", () => {
     rmSync(dir, { recursive: true, force: true });
   });
 
-  /** Joins the cluster as its fourth member, with a vote. */
+  /** Opens an embedded node and adds it to the cluster as the fourth voter. */
   async function embed(options: Partial<EmbeddedNodeOptions> = {}): Promise<EmbeddedNode> {
     const address = await freeAddress();
     const node = await openNode({
@@ -40,7 +40,7 @@ describe("a node inside an app", () => {
     nodes.push(node);
     await cluster.admin.changeMembers({ steps: [{ kind: "add", id: 4, address: node.address }] });
     await cluster.voter(4);
-    // A voter may not have applied the table yet.
+    // The new voter may not have applied the CREATE TABLE yet.
     await node.barrier();
     return node;
   }
@@ -56,27 +56,27 @@ describe("a node inside an app", () => {
     }
     const published: string[] = [];
     onTestFinished(subscribe("balsa:call:end", ({ method }) => published.push(method)));
-    // Writes go to the leader, on any node.
+    // Writes are sent to the leader, whichever node that is.
     await node.db.prepare("UPDATE t SET n = id").run();
     await node.barrier();
     expect(node.local.prepare("SELECT sum(n) FROM t").pluck().get()).toBe(465);
-    // Not the reads with which the node waits for its file.
+    // The node's internal reads, which wait for its file to catch up, are not published.
     expect(published).toEqual(["run", "local.get"]);
     expect(() => node.local.prepare("UPDATE t SET n = 0")).toThrow("use node.db instead");
   });
 
-  it("an embedded node keeps the leadership while the app blocks its main thread", async () => {
+  it("an embedded node remains the leader while the app blocks its main thread", async () => {
     const node = await embed();
     await cluster.admin.transferLeadership(4);
     const before = await leaderOf(node);
     expect(before.id).toBe(4);
-    // Three times the longest election timeout.
+    // Block for three times the maximum election timeout.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
     expect(await leaderOf(node)).toEqual(before);
     await cluster.connect().prepare("INSERT INTO t VALUES (1, 1)").run();
   });
 
-  it("an embedded node that closes hands over the leadership, and its directory can be reopened", async () => {
+  it("closing an embedded node transfers leadership, and its directory can be reopened", async () => {
     const node = await embed();
     await cluster.admin.transferLeadership(4);
     await node.close();
@@ -93,7 +93,7 @@ describe("a node inside an app", () => {
     expect(again.local.prepare("SELECT count(*) FROM t").pluck().get()).toBe(1);
   });
 
-  it("openNode rejects wrong options, and can then open the same directory", async () => {
+  it("openNode rejects invalid options and can still open the same directory afterwards", async () => {
     const listen = await freeAddress();
     const base = { id: 4, dir: join(dir, "node4"), join: true, logLevel: "silent" as const };
     const open = (options: Partial<EmbeddedNodeOptions>) =>
@@ -121,12 +121,12 @@ describe("a node inside an app", () => {
     await expect(second).rejects.toEqual(refused("UNAVAILABLE"));
   });
 
-  it("the processes of an embedded node end when its app is killed, and another node leads", async () => {
+  it("the processes of an embedded node exit when its app is killed, and another node becomes the leader", async () => {
     const address = await freeAddress();
     const source = `
       const { openNode } = await import(${JSON.stringify(BUILT.href)});
       const dir = ${JSON.stringify(join(dir, "node4"))};
-      // The pipe closes however the test ends.
+      // The pipe closes no matter how the test ends.
       process.stdin.resume().once("end", () => process.exit());
       await openNode({ id: 4, dir, listen: "${address}", join: true, logLevel: "silent" });
       console.log("open");
@@ -143,7 +143,7 @@ describe("a node inside an app", () => {
     app.kill("SIGKILL");
     await exited;
     await cluster.connect().prepare("INSERT INTO t VALUES (1, 1)").run();
-    // The kernel releases the locks when all its processes have ended.
+    // The kernel releases the locks once all of the node's processes have exited.
     const again = await cluster.until("the directory stayed locked", 10_000, () =>
       openNode({ id: 4, dir: join(dir, "node4"), listen: address, join: true, logLevel: "error" }),
     );

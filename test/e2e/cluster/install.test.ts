@@ -1,4 +1,4 @@
-/** The package of `npm pack`: its files, and a run where npm installs it. */
+/** Tests the package that `npm pack` builds: its contents, and that it runs after npm installs it. */
 
 import { execFile, execFileSync } from "node:child_process";
 import {
@@ -35,7 +35,7 @@ afterEach(killAll);
 
 afterAll(() => removeDirectory(directory));
 
-/** The package in the folder `node_modules` of a new app. */
+/** Unpacks the package into the `node_modules` directory of a new app. */
 function unpack(app: string): string {
   const target = join(directory, app, "node_modules", "balsa");
   mkdirSync(target, { recursive: true });
@@ -43,14 +43,14 @@ function unpack(app: string): string {
   return target;
 }
 
-/** Links the packages that are installed here into a folder `node_modules`, except one. */
+/** Symlinks all locally installed packages except one into a `node_modules` directory. */
 function linkModules(modules: string, except: string): void {
   for (const name of readdirSync(join(ROOT, "node_modules"))) {
     if (name !== except) symlinkSync(join(ROOT, "node_modules", name), join(modules, name));
   }
 }
 
-test("every file that a document of the package links to is in the package", () => {
+test("the package contains every file that its documentation links to", () => {
   const root = unpack("documents");
   const documents = readdirSync(root, { recursive: true, encoding: "utf8" }).filter((path) =>
     path.endsWith(".md"),
@@ -98,13 +98,13 @@ const TYPED_APP = `
   await db.batch([{ sql: "SELECT :title", args: todo }, db.sql\`SELECT 1\`]);
   await db.transaction((tx) => tx.prepare("SELECT :title").run(todo));
   await db.blob.write("a", Buffer.from("a"), { type: text });
-  // @ts-expect-error undefined is no value
+  // @ts-expect-error undefined is not an SQL value
   await db.prepare("SELECT ?").get(text);
-  // @ts-expect-error an object is no value
+  // @ts-expect-error an object is not an SQL value
   await db.prepare("SELECT :todo").get({ todo });
-  // @ts-expect-error a promise is no value
+  // @ts-expect-error a promise is not an SQL value
   await db.prepare("SELECT ?").get(db.ready());
-  // @ts-expect-error an object is no value
+  // @ts-expect-error an object is not an SQL value
   db.sql\`SELECT \${todo}\`;
   const response: Response = await clusterFetch(url)("http://balsa/v2");
   useCluster("app.db", url);
@@ -125,7 +125,7 @@ const TYPED_ADAPTERS = `
   new Kysely({ dialect: new BalsaDialect({ database: url }) });
   await new BalsaDataSource(url, { entities: [] }).initialize();`;
 
-test("apps that import all entry points compile with the strictest options and only the types of Node", async () => {
+test("apps that import all entry points compile with the strictest options and only Node's type definitions", async () => {
   const modules = dirname(unpack("types"));
   linkModules(modules, "@types");
   mkdirSync(join(modules, "@types"));
@@ -141,11 +141,11 @@ test("apps that import all entry points compile with the strictest options and o
     return (await compiled.catch((error: { stdout: string }) => error)).stdout;
   };
   expect(await errorsOf(TYPED_APP)).toBe("");
-  // The declarations of Drizzle have errors of their own.
+  // Drizzle's type declarations have errors of their own.
   expect(await errorsOf(TYPED_ADAPTERS, "--skipLibCheck")).toBe("");
 });
 
-test("without the binary of better-sqlite3, the command and openNode explain in one line how to install it", async () => {
+test("if the better-sqlite3 binary is missing, the CLI and openNode explain in one line how to install it", async () => {
   const root = unpack("no-binary");
   const modules = dirname(root);
   linkModules(modules, "better-sqlite3");
@@ -174,7 +174,7 @@ test("without the binary of better-sqlite3, the command and openNode explain in 
   expect((await run(process.execPath, [app])).stdout).toMatch(line);
 });
 
-test("on Node 24 npm 12 installs the package, the README's example runs, and a test cluster can be partitioned", async () => {
+test("on Node 24, npm 12 installs the package, the README's example runs, and a test cluster can be partitioned", async () => {
   const tools = join(directory, "tools");
   await installPackages(tools, NODE_24.packages);
   const node = join(tools, NODE_24.bin, "node");
@@ -207,7 +207,7 @@ test("on Node 24 npm 12 installs the package, the README's example runs, and a t
   cluster.child.kill("SIGTERM");
   await cluster.ended;
 
-  // The nodes of a test cluster reach each other through a patch of node:net.
+  // The nodes of a test cluster connect to each other through a patched node:net.
   writeFileSync(
     join(app, "partition.mjs"),
     `import { TestCluster } from "balsa/testing";

@@ -1,4 +1,6 @@
-/** Clients and commands behind the load balancers of docs/guides/load-balancers.md, without a way to the nodes' own addresses. */
+/**
+ * Tests clients and CLI commands behind the load balancers in docs/guides/load-balancers.md, with no direct route to the nodes.
+ */
 
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
@@ -25,11 +27,11 @@ const tokens = { admin: "", app: "", reader: "" };
 /** Accepts connections and sends nothing, like a firewall that drops packets. */
 const silent = createServer((socket) => socket.on("error", () => {}).resume());
 let cluster: TestCluster;
-/** Where this process arrives when it connects to a node; 0: at the node. */
+/** The port to which this process's connections to a node are redirected, or 0 to connect directly. */
 let detour = 0;
 let balancer: LoadBalancer;
 let admin: ClusterAdmin;
-/** So many that each node gets some. */
+/** There are enough clients for every node to receive some requests. */
 let clients: Database[];
 let db: Database;
 
@@ -39,7 +41,7 @@ beforeAll(async () => {
   const args = ["--archive", pathToFileURL(join(dir, "archive")).href];
   cluster = await TestCluster.start({ tls: true, args });
   await cluster.ready();
-  // The first call needs a way to the nodes.
+  // The first call needs a direct route to the nodes.
   await cluster.partition([]);
   await cluster.admin.addUser("app", "write");
   await cluster.admin.addUser("reader", "read");
@@ -76,7 +78,7 @@ async function balsa(...argv: string[]) {
   return { code: await runProgram(all, { out: print, err: print }, false), out };
 }
 
-/** One request of libSQL's protocol, on a new connection. */
+/** Sends one libSQL protocol request on a new connection. */
 async function pipeline(sql: string, baton: string | null, token = tokens.app) {
   const headers = { authorization: `Bearer ${token}` };
   const options = { method: "POST", headers, agent: false, ca: readFileSync(balancer.ca) };
@@ -90,7 +92,7 @@ async function count(v: string): Promise<unknown> {
   return (await db.prepare("SELECT count(*) AS n FROM t WHERE v = ?").get(v))?.["n"];
 }
 
-/** Repeats a transaction that a failure has aborted. */
+/** Inserts a row in a transaction, and retries if a failure aborts the transaction. */
 async function held(client: Database, v: string): Promise<void> {
   const insert = () =>
     client.transaction((tx) => tx.prepare("INSERT INTO t (v) VALUES (?)").run(v));
@@ -132,14 +134,14 @@ async function nodeThat(role: string): Promise<number> {
 }
 
 function testClients(name: string): void {
-  test("clients migrate, write, read and wait for the archive", async () => {
+  test("clients can migrate, write, read and wait for the archive through the load balancer", async () => {
     await migrate(db, dir);
     await useEverything(name);
     const { index } = await db.prepare("INSERT INTO t (v) VALUES (0)").run();
     await db.archived(index);
   });
 
-  test("blobs and long results pass", async () => {
+  test("blobs and large results pass through the load balancer", async () => {
     const bytes = randomBytes(3 * 1024 * 1024);
     const many = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000)
       SELECT zeroblob(1000) FROM n`;
@@ -153,8 +155,8 @@ function testClients(name: string): void {
     await db.blob.delete("blob");
   });
 
-  test("a transaction of libSQL continues on any node, but only for its user", async () => {
-    // A node starts a thread at a user's first request, which must not count as idle time of the transaction.
+  test("a libSQL transaction can continue on any node, but only for the user who started it", async () => {
+    // A node starts a thread on a user's first request. Trigger that now, so it does not count as the transaction's idle time.
     const users = [tokens.app, tokens.admin];
     for (const token of users)
       await Promise.all([1, 2, 3].map(() => pipeline("SELECT 1", null, token)));
@@ -168,7 +170,7 @@ function testClients(name: string): void {
     expect(await count(`libSQL ${name}`)).toBe(3);
   });
 
-  test("large requests without credentials take no node out of the balancer", async () => {
+  test("large unauthenticated requests do not cause the load balancer to drop a node", async () => {
     for (let round = 0; round < 3; round += 1) {
       const options = { ca: readFileSync(balancer.ca) };
       const session = connectHttp2(`https://${balancer.endpoint}`, options).on("error", () => {});
@@ -183,7 +185,7 @@ function testClients(name: string): void {
     expect(await pipeline("SELECT 1", null)).toMatchObject({ results: [{ type: "ok" }] });
   });
 
-  test("a user has no more rights than without a load balancer", async () => {
+  test("a user gains no additional rights by connecting through a load balancer", async () => {
     for (let round = 0; round < 3; round += 1) {
       const reader = connect(optionsOf(tokens.reader));
       await expect(held(reader, "")).rejects.toThrow(/role write/);
@@ -196,7 +198,7 @@ function testClients(name: string): void {
 }
 
 function testCommands(name: string): void {
-  test("commands reach each node once", async () => {
+  test("CLI commands reach each node exactly once through the load balancer", async () => {
     const { nodes } = JSON.parse((await balsa("status", "--json")).out);
     expect(nodes.map(({ id }: { id: number }) => id).sort()).toEqual([1, 2, 3]);
     expect((await balsa("verify")).out).toMatch(/nodes 1, 2, 3 are the same/);
@@ -248,7 +250,7 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
     testCommands(name);
 
     test.for(["leader", "follower"])(
-      "clients and status continue while the %s is down",
+      "clients and status requests keep working while the %s is down",
       async (role) => {
         const node = cluster.node(await nodeThat(role));
         const v = `${name} ${role} dies`;
@@ -274,9 +276,9 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
       },
     );
 
-    // These are slow, so only one balancer runs them. It has no health checks, and chooses a node for each call.
+    // These tests are slow, so they run with only one load balancer. It has no health checks and picks a node for each call.
     if (name !== "nginx-grpc.conf") return;
-    test.for(["leader", "follower"])("clients leave a %s that hangs", async (role) => {
+    test.for(["leader", "follower"])("clients fail over from a %s that hangs", async (role) => {
       await useEverything(`before ${role} hangs`);
       const node = cluster.node(await nodeThat(role));
       node.signal("SIGSTOP");
@@ -288,7 +290,7 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
       }
     });
 
-    test("clients leave a node that is cut off from the others", async () => {
+    test("clients fail over from a node that is partitioned from the others", async () => {
       for (const role of ["leader", "follower"]) {
         await cluster.partition([[await nodeThat(role)]]);
         await useEverything(`cut ${role}`);
@@ -297,8 +299,8 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
       }
     });
 
-    // The last test, because the cluster stays smaller.
-    test("commands pass over a removed node that is still in the balancer", async () => {
+    // This test must run last, because it permanently shrinks the cluster.
+    test("CLI commands skip a removed node that is still registered with the load balancer", async () => {
       const id = await nodeThat("follower");
       expect(await balsa("member", "remove", "--id", `${id}`)).toMatchObject({ code: 0 });
       const isRefused = async () => (await pipeline("SELECT 1", null)).code === "NOT_SERVING";

@@ -1,4 +1,4 @@
-/** What the remaining node of three answers after the others were killed. */
+/** Tests how the last node of a three-node cluster responds after the other two are killed. */
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database, Transaction } from "../../../src/client/index.ts";
@@ -7,7 +7,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 const QUERY = "SELECT * FROM t";
 
 let cluster: TestCluster;
-/** A client of the remaining node, which has served no read. */
+/** A client of the surviving node, which has not served any reads yet. */
 let db: Database;
 
 beforeAll(async () => {
@@ -28,12 +28,12 @@ beforeAll(async () => {
 
 afterAll(() => cluster?.stop());
 
-test("a node without a majority serves stale reads with a bound while its data is recent enough", async () => {
+test("a node without a majority serves bounded-staleness reads as long as its data is recent enough", async () => {
   const bounded = db.with({ consistency: "stale", maxStalenessMs: 600_000 });
   expect(await bounded.prepare(QUERY).all()).toEqual([{ a: 1 }]);
 });
 
-test("without a majority all calls that need one fail with the same code and outcome", async () => {
+test("all calls that need a majority fail with the same code and outcome when the majority is lost", async () => {
   const late = db.with({ deadlineMs: 500 });
   const write = "INSERT INTO t VALUES (2)";
   const run = async (tx: Transaction) => void (await tx.prepare(write).run());

@@ -1,4 +1,4 @@
-/** Nodes with duplicate ids, forged hellos, lost disks and new addresses. */
+/** Tests duplicate node ids, forged hello messages, lost disks and address changes. */
 
 import { cpSync, rmSync } from "node:fs";
 import { connect } from "node:net";
@@ -43,7 +43,7 @@ async function start(id: number, directory: string): Promise<NodeProcess> {
   return node;
 }
 
-/** `more`: further processes that the client connects to. */
+/** Writes a row and reads it back. The client also connects to the processes in `more`. */
 async function write(...more: readonly NodeProcess[]): Promise<void> {
   const endpoints = [...cluster.nodes, ...more].map(({ endpoint }) => endpoint);
   const db = cluster.connect({ endpoints, deadlineMs: 30_000 });
@@ -77,7 +77,7 @@ describe("a second process with the id of a healthy node", () => {
     ["the leader", "an empty directory"],
     ["a follower", "a copy of its directory"],
     ["the leader", "a copy of its directory"],
-  ])("beside %s with %s is refused, and any other node may die", async (whose, what) => {
+  ])("a duplicate of %s that starts with %s is refused, and the cluster still survives a node failure", async (whose, what) => {
     let leader = await cluster.leader();
     const node = cluster.nodes.find(({ id }) => (id === leader.id) === (whose === "the leader"));
     if (node === undefined) throw new Error("three nodes");
@@ -106,7 +106,7 @@ describe("a second process with the id of a healthy node", () => {
     await write();
   });
 
-  it("a second process with a node's id replaces the node when that is gone, even with a copy of its data", async () => {
+  it("a second process with a node's id replaces that node once it is gone, even if it uses a copy of its data", async () => {
     const leader = await cluster.leader();
     await leader.stop();
     cpSync(leader.dir, join(cluster.dir, "second"), { recursive: true, preserveTimestamps: true });
@@ -125,7 +125,7 @@ describe("a second process with the id of a healthy node", () => {
   });
 });
 
-it("forged hellos neither demote a node nor cost the leadership", async () => {
+it("forged hello messages do not demote a node or cause a leader change", async () => {
   const before = await cluster.admin.leader();
   const { clusterId } = before;
   for (let round = 0; round < FORGED_ROUNDS; round += 1) {
@@ -173,7 +173,7 @@ function sendHello(endpoint: string, hello: Buffer): Promise<void> {
 
 describe("a node that lost its disk", () => {
   it.each(["a follower", "the leader"])(
-    "%s that lost its disk is added again while its old connections look alive",
+    "%s that lost its disk is readmitted while its old connections still appear to be alive",
     async (whose) => {
       const leader = await cluster.leader();
       const old = cluster.nodes.find(({ id }) => (id === leader.id) === (whose === "the leader"));
@@ -189,7 +189,7 @@ describe("a node that lost its disk", () => {
     },
   );
 
-  it("a node that lost its disk in a crash is added again", async () => {
+  it("a node that lost its disk in a crash is readmitted", async () => {
     const leader = await cluster.killLeader();
     rmSync(leader.dir, { recursive: true });
     leader.start();
@@ -199,7 +199,7 @@ describe("a node that lost its disk", () => {
 });
 
 describe("a node that moved to another address", () => {
-  it("a node with a new address is found by nodes that were started with the old one, even after a restart", async () => {
+  it("nodes configured with a peer's old address find the peer at its new address, even after a restart", async () => {
     const leader = await cluster.leader();
     const [moved, other] = cluster.nodes.filter(({ id }) => id !== leader.id);
     if (moved === undefined || other === undefined) throw new Error("three nodes");
@@ -210,7 +210,7 @@ describe("a node that moved to another address", () => {
     await write();
     leader.start();
     await cluster.voter(leader.id);
-    // Each node that was started with the old address depends on the moved node in turn.
+    // Kill each of the other nodes in turn, so that the remaining one needs the moved node for a majority.
     for (const absent of [other, leader]) {
       await absent.kill();
       await write();

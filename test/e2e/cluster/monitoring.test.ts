@@ -1,4 +1,4 @@
-/** Monitoring of three nodes: metrics, health checks, and alerts in Prometheus. */
+/** Tests the metrics, health checks and Prometheus alerts of a three-node cluster. */
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
@@ -39,7 +39,7 @@ afterAll(async () => {
 const eventually = (check: () => Promise<void>) =>
   vi.waitFor(check, { interval: 200, timeout: 60_000 });
 
-test("every node reports its metrics in the text format", async () => {
+test("every node reports its metrics in the Prometheus text format", async () => {
   let leaders = 0;
   for (const endpoint of cluster.endpoints) {
     const response = await fetch(`http://${endpoint}/metrics`);
@@ -48,7 +48,7 @@ test("every node reports its metrics in the text format", async () => {
     const isLeader = first("balsa_is_leader") === 1;
     leaders += Number(isLeader);
     const missing = METRICS.map(({ name }) => name).filter((name) => !metrics.has(name));
-    // These need an archive, and TLS.
+    // These metrics require an archive or TLS.
     const absent = [
       "balsa_archive_lag_seconds",
       "balsa_archive_gaps",
@@ -68,7 +68,7 @@ test("every node reports its metrics in the text format", async () => {
   expect(leaders).toBe(1);
 });
 
-test("the nodes of a running cluster are ready, and know a leader", async () => {
+test("the nodes of a running cluster report that they are ready and have a leader", async () => {
   for (const endpoint of cluster.endpoints) {
     const response = await fetch(`http://${endpoint}/readyz?leader`);
     expect(await response.text()).toBe("[+]serving ok\n[+]caught_up ok\n[+]leader ok\n");
@@ -111,7 +111,7 @@ scrape_configs:
     await ended;
   });
 
-  /** Values of an instant query. */
+  /** Runs an instant query and returns its values. */
   const query = async (expr: string): Promise<number[]> => {
     const response = await fetch(
       `http://${address}/api/v1/query?query=${encodeURIComponent(expr)}`,
@@ -142,7 +142,7 @@ scrape_configs:
     });
   });
 
-  test("Prometheus notices a node that is down", async () => {
+  test("Prometheus raises an alert when a node is down", async () => {
     await cluster.killLeader();
     await eventually(async () =>
       expect(await query('ALERTS{alertname="BalsaNodeDown"}')).toEqual([1]),

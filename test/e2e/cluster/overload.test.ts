@@ -1,4 +1,4 @@
-/** More concurrent writes than a node accepts: it refuses the rest and keeps working. */
+/** Tests that a node under too many concurrent writes rejects the excess and keeps working. */
 
 import { connect } from "node:http2";
 import { Client, credentials, Metadata } from "@grpc/grpc-js";
@@ -15,7 +15,7 @@ const INSERT = "INSERT INTO t(n) VALUES (?)";
 
 const same = (bytes: Buffer): Buffer => bytes;
 
-/** Sends many writes at once on one stream, and retries refused ones until `enough` succeeded. */
+/** Sends many concurrent writes on one stream, and retries rejected ones until `enough` have succeeded. */
 function flood(endpoint: string, writes: number, enough: number, noForward = true) {
   const client = new Client(endpoint, credentials.createInsecure(), {
     "grpc.use_local_subchannel_pool": 1,
@@ -66,12 +66,12 @@ function flood(endpoint: string, writes: number, enough: number, noForward = tru
   });
 }
 
-/** Returns 1 MiB. */
+/** This query returns 1 MiB. */
 const WIDE = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1024)
   SELECT i, hex(zeroblob(512)) FROM n`;
 
 /**
- * Sends reads and writes and receives no responses. Uses HTTP/2 directly, because gRPC's library reads some.
+ * Sends reads and writes but never reads the responses. Uses raw HTTP/2, because the gRPC library would read ahead.
  * Resolves when the connection is full.
  */
 async function stopReading(endpoint: string, requests: number): Promise<() => void> {
@@ -95,7 +95,7 @@ async function stopReading(endpoint: string, requests: number): Promise<() => vo
   const head = Buffer.alloc(5);
   head.writeUInt32BE(frame.length, 1);
   stream.write(Buffer.concat([head, frame]));
-  // HTTP/2's window has 64 KiB, of which the stream's buffer takes a part.
+  // The HTTP/2 window is 64 KiB, and the stream's buffer absorbs part of it.
   await new Promise<void>((resolve) => {
     const look = () => {
       if (stream.readableLength < stream.readableHighWaterMark) return void setTimeout(look, 10);
@@ -106,7 +106,7 @@ async function stopReading(endpoint: string, requests: number): Promise<() => vo
   return () => session.destroy();
 }
 
-describe("too many writes at once", () => {
+describe("too many concurrent writes", () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
@@ -145,7 +145,7 @@ describe("too many writes at once", () => {
     expect(await terms()).toEqual(before);
   });
 
-  it("a follower forwards what it can of a flood of writes, and refuses the rest", async () => {
+  it("a follower flooded with writes forwards as many as it can and rejects the rest", async () => {
     const before = await terms();
     const leader = await cluster.leader();
     const follower = cluster.nodes.find(({ id }) => id !== leader.id) ?? leader;
@@ -159,7 +159,7 @@ describe("too many writes at once", () => {
     }
     const applied = done.reduce((sum, { served }) => sum + served, 0);
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: applied });
-    // Without the flood, both nodes accept writes at once.
+    // Once the flood is over, both nodes accept writes immediately.
     const alone = new Client(follower.endpoint, credentials.createInsecure());
     for (let turn = 0; turn < 20; turn += 1) {
       expect(await writeOnce(alone, "INSERT INTO t(n) VALUES (0)", false)).toBe("applied");
@@ -168,7 +168,7 @@ describe("too many writes at once", () => {
     expect(await terms()).toEqual(before);
   });
 
-  it("clients that receive no responses do not block reads and writes of others", async () => {
+  it("clients that never read their responses do not block other clients' reads and writes", async () => {
     const before = await terms();
     const stopped = await Promise.all(
       cluster.nodes.map(({ endpoint }) => stopReading(endpoint, 2_000)),

@@ -1,4 +1,4 @@
-/** With the usual umask, only the owner can read what Balsa writes, and copies of the data have no trace of tokens. */
+/** Tests that only the owner can read Balsa's files under the usual umask, and that copies of the data contain no tokens. */
 
 import { createHash } from "node:crypto";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
@@ -20,7 +20,7 @@ async function run(...argv: string[]): Promise<void> {
 
 beforeAll(async () => {
   process.umask(0o022);
-  // As an operator would prepare them.
+  // Create the directories in advance, as an operator would.
   for (const name of ["archive", "data", "data/node1", "imported"]) mkdirSync(at(name));
   const archive = `file://${at("archive")}`;
   cluster = await TestCluster.start({ dir: at("data"), args: ["--archive", archive] });
@@ -31,11 +31,11 @@ beforeAll(async () => {
   for (let count = 0; count < 70; count += 1) {
     const token = await cluster.admin.addToken("app");
     hashes.push(createHash("sha256").update(token).digest("hex"));
-    // Reuses pages that the list of tokens has freed.
+    // This write reuses pages that the token list has freed.
     if (count % 10 === 0) await db.exec("INSERT INTO t VALUES (zeroblob(3000))");
   }
   await db.archived((await db.prepare("INSERT INTO t VALUES (1)").run()).index);
-  // This node gets its database from another one.
+  // Force this node to fetch its database from another node.
   await cluster.node(3).kill();
   rmSync(cluster.node(3).dir, { recursive: true });
   cluster.node(3).start();
@@ -57,7 +57,7 @@ afterAll(async () => {
   removeDirectory(home);
 });
 
-test("no file with content can be read by other users", () => {
+test("other users cannot read any non-empty file that Balsa writes", () => {
   const paths = readdirSync(home, { recursive: true, encoding: "utf8" });
   const readable = paths.filter((path) => {
     const found = statSync(at(path), { throwIfNoEntry: false });

@@ -1,10 +1,10 @@
-/** PRAGMA foreign_keys as a setting of the cluster, and in scripts. */
+/** Tests PRAGMA foreign_keys as a cluster setting and within scripts. */
 
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
-describe("PRAGMA foreign_keys of a cluster", () => {
+describe("the cluster's foreign_keys setting", () => {
   let cluster: TestCluster;
   let db: Database;
 
@@ -30,7 +30,7 @@ describe("PRAGMA foreign_keys of a cluster", () => {
     );
   };
 
-  it("a setting applies to all nodes, and survives the death of the leader", async () => {
+  it("a setting applies to all nodes and survives a leader failure", async () => {
     await expect(orphan()).rejects.toMatchObject({ code: "SQLITE_CONSTRAINT_FOREIGNKEY" });
     await cluster.admin.set("foreign_keys", "off");
     await orphan();
@@ -48,7 +48,7 @@ describe("PRAGMA foreign_keys of a cluster", () => {
     await db.exec("DELETE FROM child");
   });
 
-  it("a script without foreign keys rebuilds a table while concurrent writes keep theirs", async () => {
+  it("a script can rebuild a table with foreign keys off while they stay enforced for concurrent writes", async () => {
     await db.exec(`
       CREATE TABLE n (i INTEGER PRIMARY KEY);
       CREATE TABLE box (id INTEGER PRIMARY KEY);
@@ -65,7 +65,7 @@ describe("PRAGMA foreign_keys of a cluster", () => {
       writes.push(insert.run(i));
       if (i % 200 === 100) {
         writes.push(db.exec(i === 100 ? rebuild : "PRAGMA defer_foreign_keys = ON; SELECT 1"));
-        // Writes after the script have foreign keys again.
+        // Foreign keys are enforced again for writes that follow the script.
         writes.push(
           expect(orphan()).rejects.toMatchObject({ code: "SQLITE_CONSTRAINT_FOREIGNKEY" }),
         );

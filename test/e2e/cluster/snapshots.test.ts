@@ -1,4 +1,4 @@
-/** Nodes that need a snapshot because the log was cut while they were down. */
+/** Tests nodes that need a snapshot because the log was compacted while they were down. */
 
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -29,7 +29,7 @@ beforeEach(async () => {
 
 afterEach((context) => cluster.finish(context));
 
-/** Writes `mebibytes` of data in more entries than the log keeps, and waits until the log is cut. */
+/** Writes `mebibytes` of data in more entries than the log retains, and waits until the log is compacted. */
 async function writeBeyondTheTail(mebibytes: number): Promise<void> {
   for (let at = 0; at < mebibytes; at += 1) await db.prepare(MEBIBYTE).run();
   const small = db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))");
@@ -68,7 +68,7 @@ function incomingBytes(id: number): number {
   return existsSync(path) ? statSync(path).size : 0;
 }
 
-/** Inserts rows one after the other. */
+/** Inserts rows one at a time until it is stopped. */
 function keepWriting(): { readonly written: number; stop(): Promise<void> } {
   let isOver = false;
   const writer = {
@@ -92,7 +92,7 @@ async function expectEqualContents(): Promise<void> {
 }
 
 describe("snapshots", () => {
-  it("a node fetches a snapshot while clients write, and causes no election", async () => {
+  it("a node fetches a snapshot during client writes without triggering an election", async () => {
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);
@@ -118,7 +118,7 @@ describe("snapshots", () => {
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);
     await writeBeyondTheTail(40);
-    // The delay slows the transfer to four chunks a round trip.
+    // The delay slows the transfer to four chunks per round trip.
     await cluster.network.change(cluster.network.links(), { delayMs: 40 });
     await cluster.restart(away);
     await until("a part of the snapshot", () => incomingBytes(away) > 8 * MIB);
@@ -156,7 +156,7 @@ describe("snapshots", () => {
     await expectEqualContents();
   });
 
-  it("a snapshot transfer sends only pages that differ", async () => {
+  it("a snapshot transfer sends only the pages that differ", async () => {
     await writeBeyondTheTail(20);
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");

@@ -1,4 +1,4 @@
-/** A clean stop of the leader under load. */
+/** Tests a graceful shutdown of the leader under load. */
 
 import { afterEach, expect, it } from "vitest";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
@@ -17,7 +17,7 @@ interface Leadership {
   readonly role: string;
 }
 
-/** The last leader in the node's log lines. */
+/** Returns the last leader change that the node logged. */
 function lastLeadership(node: NodeProcess): Leadership {
   const lines = node.logTail(1_000).split("\n");
   const events = lines.flatMap((line) => {
@@ -28,7 +28,7 @@ function lastLeadership(node: NodeProcess): Leadership {
   return { leader, term, role };
 }
 
-it("a leader that stops hands over without an error or a lost write", async () => {
+it("a leader that shuts down transfers leadership without causing an error or losing a write", async () => {
   cluster = await TestCluster.start({ args: ["--log-format", "json"] });
   await cluster.ready();
   const db = cluster.connect();

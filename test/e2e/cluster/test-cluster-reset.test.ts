@@ -1,4 +1,4 @@
-/** `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as those of a service do. */
+/** Tests `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as an app's tests would. */
 
 import { PassThrough } from "node:stream";
 import { Kysely, sql } from "kysely";
@@ -11,7 +11,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  // Settings of the app, which must not reach the nodes.
+  // These variables belong to the app and must not be passed on to the nodes.
   vi.stubEnv("BALSA_ARCHIVE", "nowhere://backup");
   vi.stubEnv("NODE_OPTIONS", "--require ./missing.cjs");
   cluster = await TestCluster.start({ tls: true });
@@ -38,7 +38,7 @@ async function resetAndCheck(): Promise<void> {
   }
 }
 
-test("reset() removes every kind of schema object, and the values in the file's header", async () => {
+test("reset() removes every kind of schema object and clears the values in the database header", async () => {
   await db.exec(`
     CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, b REFERENCES b ON DELETE RESTRICT, self REFERENCES a);
     CREATE TABLE b (id INTEGER PRIMARY KEY, a NOT NULL REFERENCES a DEFERRABLE INITIALLY DEFERRED);
@@ -97,7 +97,7 @@ test.for(["pessimistic", "optimistic"] as const)(
   },
 );
 
-test("an adapter's transaction that has sent nothing before reset() does not block later writes", async () => {
+test("an adapter's transaction that was still unused at reset() does not block later writes", async () => {
   const kysely = new Kysely({ dialect: new BalsaDialect({ database: cluster.connect() }) });
   const old = await kysely.startTransaction().execute();
   await resetAndCheck();
@@ -108,7 +108,7 @@ test("an adapter's transaction that has sent nothing before reset() does not blo
   await db.exec("DROP TABLE t");
 });
 
-test("reset() cancels an upload and a staged blob, whose ids the next test uses again", async () => {
+test("reset() cancels an upload and a staged blob, so the next test can reuse their ids", async () => {
   const db = cluster.connect();
   const source = new PassThrough();
   const upload = db.blob.write("old", source);
@@ -126,7 +126,7 @@ test("reset() cancels an upload and a staged blob, whose ids the next test uses 
   await resetAndCheck();
 });
 
-test("reset() heals all faults, and ends the calls of a service's own client", async () => {
+test("reset() heals all faults and cancels the pending calls of the app's own client", async () => {
   const service = connect(cluster.url, { deadlineMs: 600_000 });
   onTestFinished(() => service.close());
   await service.exec("CREATE TABLE t (a)");
@@ -143,7 +143,7 @@ test("reset() heals all faults, and ends the calls of a service's own client", a
   await service.exec("CREATE TABLE late (a)");
 });
 
-test("the helpers work right after each fault and change of members, with fake timers, and reset() undoes them", async () => {
+test("the helpers work with fake timers right after a fault or membership change, and reset() undoes the changes", async () => {
   vi.useFakeTimers();
   const killed = await cluster.killLeader();
   await cluster.caughtUp();

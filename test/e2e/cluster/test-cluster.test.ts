@@ -1,4 +1,4 @@
-/** `TestCluster` of the entry `balsa/testing`. */
+/** Tests `TestCluster` from `balsa/testing`. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -11,7 +11,7 @@ import type { Transaction } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { assertNoStaleReads, record, TestCluster } from "../../../src/testing/index.ts";
 
-test("a test cluster finds its leader when that node joined by add()", async () => {
+test("a test cluster finds its leader even if that node was added with add()", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });
   onTestFinished(() => cluster.stop());
   await cluster.ready();
@@ -23,7 +23,7 @@ test("a test cluster finds its leader when that node joined by add()", async () 
   expect(await cluster.killLeader()).toBe(added);
 });
 
-/** A cluster with a table, one row, and a leader. */
+/** Starts a cluster, waits for a leader, and creates a table with one row. */
 async function startWithRow(tls = false): Promise<{ cluster: TestCluster; leader: number }> {
   const cluster = await TestCluster.start({ tls });
   onTestFinished(() => cluster.stop());
@@ -37,7 +37,7 @@ test.for([
   { tls: false, how: "without TLS" },
   { tls: true, how: "with TLS" },
 ])(
-  "an isolated leader is replaced, also if it restarts meanwhile, and returns after heal(), $how",
+  "an isolated leader is replaced, stays isolated across a restart, and rejoins after heal() ($how)",
   async ({ tls }) => {
     const { cluster, leader } = await startWithRow(tls);
     await cluster.partition([[leader]]);
@@ -62,7 +62,7 @@ test.for([
   },
 );
 
-test("a partition replaces the one before, and refuses ids that no node has or that occur twice", async () => {
+test("partition() replaces the previous partition, and rejects unknown or duplicate node ids", async () => {
   const { cluster } = await startWithRow();
   const db = cluster.connect({ deadlineMs: 1_000 });
   await cluster.partition([[1], [2], [3]]);
@@ -76,7 +76,7 @@ test("a partition replaces the one before, and refuses ids that no node has or t
   await expect(cluster.cut({ from: 1, to: 1 })).rejects.toThrow("from node 1 to itself");
 });
 
-test("start(), partition(), cut() and slow() refuse wrong options, because a fault would be missing", async () => {
+test("start(), partition(), cut() and slow() reject invalid options instead of silently skipping a fault", async () => {
   const temporary = mkdtempSync(join(tmpdir(), "balsa-options-"));
   onTestFinished(() => removeDirectory(temporary));
   vi.stubEnv("TMPDIR", temporary);
@@ -100,7 +100,7 @@ test("start(), partition(), cut() and slow() refuse wrong options, because a fau
   await expect(cluster.partition(flat)).rejects.toThrow("as in [[1], [2, 3]], and not [ 1, 2 ]");
 });
 
-test("start() fails with the node's message, and leaves no files, when a node cannot start", async () => {
+test("start() reports the node's error and leaves no files behind when a node cannot start", async () => {
   const temporary = mkdtempSync(join(tmpdir(), "balsa-options-"));
   onTestFinished(() => removeDirectory(temporary));
   vi.stubEnv("TMPDIR", temporary);
@@ -111,7 +111,7 @@ test("start() fails with the node's message, and leaves no files, when a node ca
   expect(readdirSync(temporary)).toEqual([]);
 });
 
-test("a cluster that is partitioned as soon as it has started serves, also through a node that joins then", async () => {
+test("a cluster that is partitioned right after startup serves requests, and a new node can join it", async () => {
   const cluster = await TestCluster.start();
   onTestFinished(() => cluster.stop());
   await cluster.partition([[1]]);
@@ -145,7 +145,7 @@ test("cut() and slow() affect only the given direction", async () => {
   expect(await count.get()).toEqual({ rows: 3 });
 });
 
-test("a cluster with direct connections explains why it cannot be partitioned, and a stopped one too", async () => {
+test("partition() explains why it fails on a cluster that is stopped or uses direct connections", async () => {
   const direct = await TestCluster.start({ nodes: 1, directConnections: true });
   onTestFinished(() => direct.stop());
   await expect(direct.partition([[1]])).rejects.toThrow("without directConnections");
@@ -204,7 +204,7 @@ test("assertNoStaleReads() explains a stale read on an isolated node, and accept
   await insert.run(6);
   const seen = await alone.prepare("SELECT count(*) AS rows FROM t").get();
   expect(seen).toEqual({ rows: 6 });
-  // The isolated node is allowed to be late for its own client.
+  // The isolated node may lag as long as only its own client is checked.
   assertNoStaleReads(alone);
   const time = String.raw`\d\d:\d\d:\d\d\.\d{3}`;
   expect(() => assertNoStaleReads(db, alone)).toThrow(
@@ -220,7 +220,7 @@ test("assertNoStaleReads() explains a stale read on an isolated node, and accept
   );
 });
 
-test("repeatTransactions shows that the function of a transaction has side effects", async () => {
+test("repeatTransactions reveals side effects in a transaction callback", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });
   onTestFinished(() => cluster.stop());
   const db = cluster.connect({ repeatTransactions: true, locking: "optimistic", retries: 1 });
@@ -238,9 +238,9 @@ const ENTRY = new URL("../../../dist/testing/index.js", import.meta.url).href;
 
 interface Script {
   readonly child: ChildProcess;
-  /** Temporary files of the script. */
+  /** Lists the script's temporary files. */
   readonly files: () => readonly string[];
-  /** Of its process and its nodes, those that run. */
+  /** Returns the pids of the script and its nodes that are still running. */
   readonly running: () => readonly number[];
 }
 
@@ -264,7 +264,7 @@ async function runScript(flags: readonly string[], options: string, end: string)
       ${end}
     };`;
   writeFileSync(path, `${text}\n${flags.includes("--test") ? "test(run)" : "await run()"};`);
-  // Node runs no tests inside those of another runner.
+  // Node refuses to run tests if it detects that it is inside another test runner.
   const env = { ...process.env, TMPDIR: temporary, NODE_TEST_CONTEXT: undefined };
   const child = spawn(process.execPath, [...flags, path], { env, stdio: "ignore" });
   onTestFinished(() => void child.kill("SIGKILL"));
@@ -283,7 +283,7 @@ function isRunning(pid: number): boolean {
 }
 
 test.for(["{}", "{ tls: true }"])(
-  "a script that does not stop its cluster ends, with all nodes and temporary files, with the options %s",
+  "a script that never stops its cluster exits and leaves no nodes or temporary files (options: %s)",
   async (options) => {
     const { child, files, running } = await runScript([], options, "");
     if (child.exitCode === null) await once(child, "exit");
@@ -292,7 +292,7 @@ test.for(["{}", "{ tls: true }"])(
   },
 );
 
-test("a hanging test ends when its test runner is killed, with all nodes and temporary files", async () => {
+test("killing the runner of a hanging test stops all nodes and removes their temporary files", async () => {
   const end = "await new Promise((resolve) => setInterval(resolve, 2 ** 31 - 1));";
   const { child, files, running } = await runScript(["--test"], "{}", end);
   expect(running()).toHaveLength(3);

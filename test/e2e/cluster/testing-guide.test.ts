@@ -1,4 +1,4 @@
-/** docs/guides/testing.md with the packed package: the example and the test runners. */
+/** Runs the example and the test runners of docs/guides/testing.md against the packed package. */
 
 import { execFile } from "node:child_process";
 import {
@@ -42,7 +42,7 @@ beforeAll(async () => {
     recursive: true,
     filter: (path) => !path.includes("node_modules"),
   });
-  // Without install scripts, Node 20 does not compile SQLite again.
+  // Skip install scripts, so that SQLite is not recompiled on Node 20.
   const options = ["--ignore-scripts", "--prefer-offline", "--no-audit", "--no-save"];
   const packages = [packBalsa(project), "jest@30", "vitest@4"];
   expect(await run("npm", ["install", ...options, ...packages])).toMatchObject({ status: 0 });
@@ -53,7 +53,7 @@ beforeAll(async () => {
 
 afterAll(() => removeDirectory(project));
 
-test("the tests of the example explain a stale read that someone adds", {
+test("the example's tests detect and explain a stale read that is introduced into the code", {
   timeout: TIMEOUT_MS,
 }, async () => {
   const path = join(project, "orders.ts");
@@ -82,7 +82,7 @@ test.for([
     args: ["--testRegex", "jest/.*"],
   },
 ])(
-  "test files with a cluster each run in parallel in $runner",
+  "test files that each start a cluster can run in parallel in $runner",
   { timeout: TIMEOUT_MS },
   async ({ runner, imports, args }) => {
     mkdirSync(join(project, runner));
@@ -108,7 +108,7 @@ test.for([
   },
   { runner: "node", when: "before", command: [] },
 ] as const)(
-  "a client survives its leader with the fake timers of $runner, installed $when it connects",
+  "a client survives a leader failure when the fake timers of $runner are installed $when it connects",
   { timeout: TIMEOUT_MS },
   async ({ runner, when, command }) => {
     const file = `timers-${runner}.test.js`;
@@ -128,7 +128,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => cluster.stop(), 60_000);
 
-test("a write survives the leader", async () => {
+test("a write succeeds after the leader is killed", async () => {
   timers.useFakeTimers();
   await cluster.killLeader();
   await cluster.connect().exec("CREATE TABLE t (a)");

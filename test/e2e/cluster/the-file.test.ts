@@ -1,6 +1,5 @@
 /**
- * A node's main.db opened by other programs, while the node runs and when it is stopped. Also with the sqlite3 shell if
- * there is one.
+ * Tests that other programs can open the main.db of a running or stopped node. The sqlite3 shell is used too, if it is installed.
  */
 
 import { execFileSync } from "node:child_process";
@@ -24,7 +23,7 @@ function look(file: string, sql: string, mode: "readonly" | "writable"): unknown
   return JSON.parse(String(output)) as unknown[];
 }
 
-/** Output of the sqlite3 shell; null if there is none, or one too old for the schema. */
+/** Returns the output of the sqlite3 shell, or null if the shell is not installed. */
 function shell(file: string, ...commands: string[]): string | null {
   try {
     return String(execFileSync("sqlite3", ["-batch", "-readonly", file, ...commands]));
@@ -72,7 +71,7 @@ describe("main.db", () => {
     expect(troubles).toEqual(["", "", ""]);
   });
 
-  it("the main.db of a stopped node is a complete SQLite database with full text, R*Tree and blobs", async () => {
+  it("the main.db of a stopped node is a complete SQLite database, including FTS tables, R*Trees and blobs", async () => {
     await cluster.caughtUp();
     await cluster.stopNodes();
     for (const file of files) {
@@ -101,7 +100,7 @@ describe("main.db", () => {
     }
   });
 
-  it("nodes start with all data after other programs have read their files", async () => {
+  it("nodes restart with all their data after other programs have read their files", async () => {
     for (const node of cluster.nodes) node.start();
     await cluster.ready();
     expect(await db.prepare("SELECT sum(n) AS n FROM shown").get()).toEqual({ n: 6 });

@@ -1,4 +1,4 @@
-/** TLS on real nodes: renewed certificates, embedded nodes, and a cluster that moves to TLS. */
+/** Tests TLS on real nodes: certificate rotation, embedded nodes, and migrating a cluster to TLS. */
 
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +12,7 @@ import { certificateOf, writeCertificates } from "../../../src/tls/certificate-f
 import { askRead, servedCertificate } from "../../support/endpoints.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
-/** The built module, because the node's thread runs JavaScript. */
+/** Import the built module, because the node's worker thread cannot run TypeScript. */
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 /** Waits for a line in the node's log. */
@@ -23,7 +23,7 @@ function logged(node: NodeProcess, pattern: RegExp): Promise<void> {
   });
 }
 
-test("a TLS client of a node without certificates gets an error, and the node logs it", async () => {
+test("a client that uses TLS with a plaintext node gets an error, and the node logs it", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });
   try {
     const { endpoint } = await cluster.ready();
@@ -40,7 +40,7 @@ test("a TLS client of a node without certificates gets an error, and the node lo
   }
 });
 
-test("all certificates and the CA are replaced under load without a failed request", async () => {
+test("all certificates and the CA can be rotated under load without any failed requests", async () => {
   const cluster = await TestCluster.start({ tls: true });
   try {
     await cluster.ready();
@@ -77,7 +77,7 @@ test("all certificates and the CA are replaced under load without a failed reque
   }
 });
 
-test("an embedded node joins a cluster with TLS, and reads what was written before", async () => {
+test("an embedded node joins a TLS cluster and reads the existing data", async () => {
   const cluster = await TestCluster.start({ tls: true });
   const [dir, address] = [join(cluster.dir, "certs"), `127.0.0.1:${await freePorts(1)}`];
   await writeCertificates({ dir, nodes: new Map([[4, []]]), clients: [], days: 1 });
@@ -99,7 +99,7 @@ test("an embedded node joins a cluster with TLS, and reads what was written befo
   }
 });
 
-test("a cluster moves to TLS one node at a time without a failed request", async () => {
+test("a cluster can be migrated to TLS one node at a time without any failed requests", async () => {
   const cluster = await TestCluster.start();
   try {
     await cluster.ready();
@@ -140,7 +140,7 @@ function read(dir: string, name: string): string {
   return readFileSync(join(dir, name), "utf8");
 }
 
-/** Writes by a client of all nodes and by one of each node, where followers forward them. */
+/** Writes through one client that uses all nodes and through one client per node, so that followers forward writes too. */
 class Load {
   leader = 0;
   #isOver = false;

@@ -1,4 +1,4 @@
-/** A rolling upgrade: which nodes lead, and when the engine version changes. */
+/** Tests which nodes can lead during a rolling upgrade, and when the engine version changes. */
 
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Database, NodeStatus } from "../../../src/client/index.ts";
@@ -46,7 +46,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     });
   };
 
-  it("nodes of the old version lead until balsa upgrade, and nodes of the new version after it", async () => {
+  it("only old nodes can be the leader before balsa upgrade, and only new nodes after it", async () => {
     const old = (await cluster.leader()).id;
     const [first, second] = cluster.nodes.map(({ id }) => id).filter((id) => id !== old);
     await replace(first ?? 0, NEW);
@@ -71,7 +71,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
       return (await cluster.leader()).id === old ? null : true;
     });
     await write(2);
-    // The old node still counts: without the third node, it is the leader's majority.
+    // The old node still counts: with the third node down, the leader needs it for a majority.
     const leader = (await cluster.leader()).id;
     await cluster.node(leader === first ? (second ?? 0) : (first ?? 0)).kill();
     await write(3);
@@ -80,7 +80,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 3 });
   });
 
-  it("the engine version rises automatically when all nodes have the new one", async () => {
+  it("the engine version is upgraded automatically when all nodes run the new version", async () => {
     await write(1);
     await cluster.stopNodes();
     for (const node of cluster.nodes) node.start(runs(NEW));
@@ -93,7 +93,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     });
   });
 
-  it("the engine version rises automatically when two of three nodes have it and the third is dead", async () => {
+  it("the engine version is upgraded automatically when two nodes run the new version and the third is down", async () => {
     const old = await cluster.leader();
     for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
     await write(1);

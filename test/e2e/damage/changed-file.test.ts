@@ -1,6 +1,6 @@
 /**
- * A main.db that another program changes, while its node is stopped and while it runs: on a follower, a leader and a
- * single node. Also with the sqlite3 shell if there is one.
+ * Tests what happens when another program modifies the main.db of a running or stopped follower, leader or single node. The
+ * sqlite3 shell is used too, if it is installed.
  */
 
 import { execFileSync } from "node:child_process";
@@ -24,7 +24,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
-// The built module, because the node's thread runs JavaScript.
+// Import the built module, because the node's worker thread cannot run TypeScript.
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 const WAIT_MS = 40_000;
@@ -49,14 +49,14 @@ async function begin(nodes: number): Promise<void> {
 
 const logOf = (node: NodeProcess): string => node.logTail(1_000_000);
 
-/** Log lines since the start of the test. */
+/** Returns what the node has logged since the start of the test. */
 function newLogOf(node: NodeProcess): string {
   return logOf(node).slice(before[node.id - 1]?.length ?? 0);
 }
 
 const fileOf = (node: NodeProcess): string => join(node.dir, "main.db");
 
-/** Writes to the file like another program. */
+/** Modifies the file as another program would. */
 function change(node: NodeProcess, sql = "UPDATE t SET n = 99 WHERE id = 2"): void {
   const file = new Database(fileOf(node), { timeout: 5_000 });
   file.exec(sql);
@@ -81,7 +81,7 @@ function until(condition: () => boolean, failure: string): Promise<true> {
   return cluster.until(failure, WAIT_MS, async () => condition() || null);
 }
 
-/** Waits until the node has replaced its database so many times since the start of the test, and serves. */
+/** Waits until the node has replaced its database `times` times during this test and is serving again. */
 async function healed(node: NodeProcess, times = 1): Promise<void> {
   const isTaken = () => newLogOf(node).split(TAKEN).length > times;
   await until(isTaken, `node ${node.id} took no other database`);
@@ -91,7 +91,7 @@ async function healed(node: NodeProcess, times = 1): Promise<void> {
   });
 }
 
-/** Starts the node; true if it reports a changed file. */
+/** Starts the node and returns whether it reports a changed file. */
 async function minds(node: NodeProcess): Promise<boolean> {
   node.start();
   await cluster.ready();
@@ -99,7 +99,7 @@ async function minds(node: NodeProcess): Promise<boolean> {
   return newLogOf(node).includes(MESSAGE) || (await statusOf(node))?.unavailableReason !== "";
 }
 
-/** Stops all nodes. */
+/** Stops all nodes and checks that their files have the same content. */
 async function expectEqualFiles(n: number): Promise<void> {
   await cluster.caughtUp();
   await cluster.stopNodes();
@@ -158,7 +158,7 @@ describe("a cluster of three nodes", () => {
     await expectEqualFiles(11);
   });
 
-  it("a node replaces a main.db that is missing, damaged, another node's, or changed with its old time", async () => {
+  it("a node replaces a main.db that is missing, corrupt, copied from another node, or modified and backdated", async () => {
     const node = await follower();
     const other = await cluster.leader();
     const ways = [
@@ -184,7 +184,7 @@ describe("a cluster of three nodes", () => {
     const others = cluster.nodes.filter((other) => other !== node);
     await node.stop();
     change(node);
-    // No other node can send a database.
+    // Kill the other nodes, so that none of them can send a database.
     await Promise.all(others.map((other) => other.kill()));
     node.start();
     await until(
@@ -204,7 +204,7 @@ describe("a cluster of three nodes", () => {
     change(node);
     await healed(node);
     expect(newLogOf(node)).toContain("while the node had it open");
-    // The writer must have the new file open, or it would simply open the next one.
+    // Make the writer open the new file first, or it would not notice the next replacement.
     await db.prepare("INSERT INTO t (n) VALUES (9)").run();
     await cluster.caughtUp();
     copyFileSync(fileOf(node), `${fileOf(node)}.copy`);
@@ -213,7 +213,7 @@ describe("a cluster of three nodes", () => {
     await expectEqualFiles(10);
   });
 
-  it("a leader whose main.db is changed hands over, and no acknowledged write is lost", async () => {
+  it("a leader whose main.db is modified transfers leadership, and no acknowledged write is lost", async () => {
     const node = await cluster.leader();
     let acknowledged = 0;
     let isOver = false;
@@ -234,7 +234,7 @@ describe("a cluster of three nodes", () => {
     await expectEqualFiles(10);
   });
 
-  it("two nodes with changed files take the database of the third, which leads", async () => {
+  it("two nodes with modified files fetch the database from the third node, which becomes the leader", async () => {
     await cluster.stopNodes();
     const changed = [cluster.node(1), cluster.node(2)];
     for (const node of changed) change(node);
@@ -243,7 +243,7 @@ describe("a cluster of three nodes", () => {
     await expectEqualFiles(10);
   });
 
-  it("nodes whose files were all changed stop with advice, and start with --accept-changed-file", async () => {
+  it("if every node's file was modified, the nodes exit with instructions and start with --accept-changed-file", async () => {
     await cluster.stopNodes();
     for (const node of cluster.nodes) change(node);
     for (const node of cluster.nodes) node.start();
@@ -269,7 +269,7 @@ describe("a single node", () => {
   });
   afterEach(() => cluster.stop());
 
-  /** Starts the node, waits until it has ended, and returns its last log lines. */
+  /** Starts the node, waits for it to exit, and returns its last log lines. */
   async function ended(...flags: string[]): Promise<string> {
     node.start(flags);
     await until(() => node.pid === null, "it runs on");
@@ -288,7 +288,7 @@ describe("a single node", () => {
     await node.stop();
     before = [logOf(node)];
     expect(await minds(node)).toBe(false);
-    // A node that cannot write the seal logs it, and starts as after a kill.
+    // A node that cannot write the seal logs the failure, and later starts as if it had been killed.
     mkdirSync(`${fileOf(node)}.seal.new`);
     await node.stop();
     expect(newLogOf(node)).toContain("cannot seal main.db");
@@ -296,7 +296,7 @@ describe("a single node", () => {
     expect(await minds(node)).toBe(false);
   });
 
-  it("a single node whose main.db is changed while it runs stops, and starts only with --accept-changed-file", async () => {
+  it("a single node stops if its main.db is modified while it runs, and restarts only with --accept-changed-file", async () => {
     change(node);
     expect(await ended()).toContain(ACCEPT);
     await node.kill();
@@ -306,7 +306,7 @@ describe("a single node", () => {
     expect(await stands()).toEqual({ n: 99 });
   });
 
-  it("openNode, balsa recover and balsa export refuse a changed main.db unless it is accepted", async () => {
+  it("openNode, balsa recover and balsa export refuse a modified main.db unless it is explicitly accepted", async () => {
     await node.stop();
     change(node);
     const { id, dir, endpoint: listen } = { ...node.options };
@@ -328,7 +328,7 @@ describe("a single node", () => {
     await accepting.close();
   });
 
-  it("a single node accepts an older copy of its main.db, but no file that does not fit its log", async () => {
+  it("a single node accepts an older copy of its main.db, but rejects a file that does not match its log", async () => {
     await node.stop();
     const [file, older] = [fileOf(node), `${fileOf(node)}.older`];
     copyFileSync(file, older);

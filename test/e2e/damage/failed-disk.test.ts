@@ -1,6 +1,6 @@
 /**
- * A disk that fails one write or sync of a node's log. The node stops, and does not start on a log that may be incomplete;
- * the others continue, and no acknowledged write is lost.
+ * Tests a disk that fails one write or sync of a node's log. The node halts and refuses to restart with a log that may be
+ * incomplete. The other nodes continue, and no acknowledged write is lost.
  */
 
 import { execFileSync } from "node:child_process";
@@ -23,13 +23,13 @@ function markerOf(id: number): string {
   return join(cluster.dirOf(id), "log", "poisoned.json");
 }
 
-/** Makes the node detect a restart of the machine. */
+/** Makes the node behave as if the machine had rebooted. */
 function restartMachine(id: number): void {
   const marker = JSON.parse(readFileSync(markerOf(id), "utf8"));
   writeFileSync(markerOf(id), JSON.stringify({ ...marker, bootId: "an earlier one" }));
 }
 
-/** Output and exit status of `balsa serve` on this node's directory. */
+/** Runs `balsa serve` on the node's directory and returns its output and exit status. */
 function startByHand(id: number): { status: number | null; stderr: string } {
   const address = "127.0.0.1:4999";
   const given = ["--id", `${id}`, "--dir", cluster.dirOf(id), "--peers", `${id}=${address}`];
@@ -45,7 +45,7 @@ function startByHand(id: number): { status: number | null; stderr: string } {
   }
 }
 
-/** More than a segment holds. */
+/** Writes more data than one log segment holds. */
 async function fillSegments(): Promise<void> {
   const db = cluster.connect({ deadlineMs: LIMIT_MS });
   await db.exec("CREATE TABLE filling (content BLOB NOT NULL)");
@@ -59,7 +59,7 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
     ["sync of a new segment", "fdatasync:*node1/log/*.wal.new@1", "node"],
   ];
 
-  it.for(ways)("a node stops for good at the first failed %s", async ([, failing, restarted]) => {
+  it.for(ways)("a node halts on the first failed %s", async ([, failing, restarted]) => {
     const powerCut = { realSync: false, fail: [failing], failOnDemand: true };
     cluster = await FaultCluster.start({ powerCut });
     const load = new Load(cluster, { paceMs: 5 });
@@ -86,7 +86,7 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
     assertLinearizable(register, load.registers.operations());
     assertLinearizable(appendList, load.lists.operations());
     await cluster.caughtUp();
-    // Without a restart of the machine the node was added again; otherwise it continued with its log.
+    // Without a reboot, the node discarded its log and was readmitted. After a reboot, it kept its log.
     const kept = readdirSync(cluster.dirOf(1)).filter((name) => name.startsWith("log.damaged"));
     expect(kept).toHaveLength(restarted === "node" ? 1 : 0);
     const [first, ...others] = await cluster.contents();

@@ -5,7 +5,7 @@ import type { BalsaError, NodeStatus } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { damageLog } from "../../support/damage.ts";
 
-/** Waits until the status of node `id` satisfies `wanted`. */
+/** Waits until the status of node `id` satisfies `condition`. */
 function statusWhere(
   cluster: TestCluster,
   id: number,
@@ -39,7 +39,7 @@ describe("a wrong data directory", () => {
     if (wiped === undefined || other === undefined) throw new Error("three nodes");
     await wiped.kill();
     await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
-    // Only two nodes have the committed entries; without one of them there is no majority.
+    // Only two nodes have the committed entries, so a majority cannot be formed without one of them.
     await leader.kill();
     rmSync(wiped.dir, { recursive: true });
     wiped.start();
@@ -68,7 +68,7 @@ describe("a wrong data directory", () => {
     ["its disk", "other"],
     ["its log's bytes", "leader"],
   ] as const)(
-    "a node that lost %s is added again, and then the %s node may die",
+    "a node that lost %s is readmitted, and the cluster then survives the failure of the %s node",
     async (what, next) => {
       const leader = await cluster.leader();
       const [lost, other] = cluster.nodes.filter(({ id }) => id !== leader.id);
@@ -88,7 +88,7 @@ describe("a wrong data directory", () => {
       await insert.run([21]);
       const rows = await db.prepare<{ n: number }>("SELECT count(*) AS n FROM t").get();
       expect(rows?.n).toBe(21);
-      // The node that was added again has all data.
+      // The readmitted node has all the data.
       const all = await cluster.connectTo(lost.id).prepare("SELECT count(*) AS n FROM t").get();
       expect(all).toEqual({ n: 21 });
     },
@@ -98,7 +98,7 @@ describe("a wrong data directory", () => {
     { starts: "alone", others: false },
     { starts: "with all other nodes", others: true },
   ])(
-    "a node that starts $starts does not serve with a directory from before it was added again",
+    "a node that starts $starts does not serve requests from a directory that predates its readmission",
     async ({ others }) => {
       const leader = await cluster.leader();
       const node = cluster.nodes.find(({ id }) => id !== leader.id);
@@ -153,7 +153,7 @@ describe("a wrong data directory", () => {
     expect(second.logTail()).toMatch(/belongs to node 1/);
   });
 
-  it("a node with the directory of another cluster does not join, and reports why", async () => {
+  it("a node with a directory from another cluster does not join, and reports why", async () => {
     const foreign = await TestCluster.start();
     try {
       await foreign.ready();

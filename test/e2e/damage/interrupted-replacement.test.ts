@@ -1,4 +1,4 @@
-/** Commands on the directory of a node that was killed while it replaced its database. */
+/** Tests CLI commands on the directory of a node that was killed while replacing its database. */
 
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -23,14 +23,14 @@ beforeEach(async () => {
 
 afterEach(() => cluster.stop());
 
-/** The log begins after the snapshot; the database is the old one. */
+/** Restarts the log after the snapshot, but leaves the old database in place. */
 async function restartLog({ id, dir }: NodeProcess, mark: EntryId): Promise<void> {
   const log = openLog({ dir: join(dir, "log"), nodeId: id });
   await new Promise<void>((resolve) => log.restart(mark, resolve));
   await new Promise<void>((resolve) => log.close(resolve));
 }
 
-/** The state after a crash: the good copy is under `name`, and main.db has wrong rows. */
+/** Recreates the state after a crash: the good copy is stored under `name`, and main.db has incorrect rows. */
 async function interrupt(node: NodeProcess, name: "ready" | "chosen"): Promise<void> {
   const main = join(node.dir, "main.db");
   const snapshots = join(node.dir, "snapshots");
@@ -48,8 +48,8 @@ async function interrupt(node: NodeProcess, name: "ready" | "chosen"): Promise<v
 }
 
 test.each([
-  ["by a snapshot that the log begins with", "ready"],
-  ["by another node's copy while the log stays", "chosen"],
+  ["by a snapshot that also restarts the log", "ready"],
+  ["by another node's copy without a log restart", "chosen"],
 ] as const)(
   "a database that was being replaced %s is not exported, and recover completes the replacement",
   async (_how, name) => {

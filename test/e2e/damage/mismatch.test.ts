@@ -30,7 +30,7 @@ describe("a node whose data differs", () => {
     return nodes.find((node) => node.endpoint === endpoint)?.status ?? null;
   }
 
-  /** Waits until these nodes have applied all committed entries and serve. */
+  /** Waits until the given nodes have applied all committed entries and are serving requests. */
   async function healed(...ids: number[]): Promise<void> {
     for (const id of ids) {
       await cluster.until(`node ${id} did not heal`, WAIT_MS, async () => {
@@ -59,7 +59,7 @@ describe("a node whose data differs", () => {
     return db.prepare<{ n: number }>("UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n").get();
   };
 
-  it("a follower whose data differs takes the database of another node, and serves again", async () => {
+  it("a follower whose data has diverged fetches the database from another node and resumes serving", async () => {
     const leader = await cluster.leader();
     const [diverged] = cluster.nodes.filter(({ id }) => id !== leader.id);
     if (diverged === undefined) throw new Error("three nodes");
@@ -78,7 +78,7 @@ describe("a node whose data differs", () => {
     await expectEqualFiles();
   });
 
-  it("a leader whose data differs hands over, and takes the database of the majority", async () => {
+  it("a leader whose data has diverged transfers leadership and fetches the majority's database", async () => {
     const first = await cluster.leader();
     await first.kill();
     change(first, "UPDATE t SET n = 20");
@@ -96,7 +96,7 @@ describe("a node whose data differs", () => {
     });
     await healed(1, 2, 3);
     expect(await raise()).toEqual({ n: 12 });
-    // After a restart the same entries give the same result.
+    // After a restart, the same entries produce the same result.
     await cluster.stopNodes();
     for (const node of cluster.nodes) node.start();
     await cluster.ready();

@@ -1,4 +1,4 @@
-/** Data directories that disappear under a running node, or return as an older copy. The steps are those of the runbooks. */
+/** Tests data directories that vanish under a running node or are replaced by an older copy. The steps follow the runbooks. */
 
 import { cpSync, existsSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { afterAll, beforeAll, expect, it } from "vitest";
@@ -38,7 +38,7 @@ async function expectVoter(node: NodeProcess): Promise<void> {
   await cluster.caughtUp(LIMIT_MS);
 }
 
-it("a follower whose directory is deleted does not count for the majority, and creates no files", async () => {
+it("a follower whose directory is deleted does not count toward the majority, and creates no files", async () => {
   const [victim, other] = await followers();
   await other.kill();
   await db.exec("INSERT INTO t VALUES (1)");
@@ -52,7 +52,7 @@ it("a follower whose directory is deleted does not count for the majority, and c
   await expectVoter(victim);
 });
 
-it("an idle leader whose volume disappears is replaced, and continues with its log when that is back", async () => {
+it("an idle leader whose volume disappears is replaced, and resumes with its log when the volume returns", async () => {
   const leader = await cluster.leader();
   renameSync(leader.dir, `${leader.dir}.volume`);
   await expectReported(leader);
@@ -64,7 +64,7 @@ it("an idle leader whose volume disappears is replaced, and continues with its l
   expect(readdirSync(leader.dir)).not.toContain("log.damaged-1");
 });
 
-it("a leader that starts on an older copy of its directory is readmitted like a new one", async () => {
+it("a leader that restarts from an older copy of its directory is readmitted as a new node", async () => {
   const [node] = await followers();
   await node.stop();
   cpSync(node.dir, `${node.dir}.older`, { recursive: true, preserveTimestamps: true });
@@ -85,7 +85,7 @@ it("a leader that starts on an older copy of its directory is readmitted like a 
   await cluster.assertIdentical();
 });
 
-it("a node whose committed write the others have lost stops serving, and keeps its directory", async () => {
+it("a node that has a committed write which the others have lost stops serving and keeps its directory", async () => {
   const holder = await cluster.leader();
   const [copy, lagging] = await followers();
   const statusOf = async ({ endpoint }: NodeProcess) =>
@@ -107,7 +107,7 @@ it("a node whose committed write the others have lost stops serving, and keeps i
   renameSync(`${copy.dir}.older`, copy.dir);
   copy.start();
   lagging.start();
-  // The copy may have forgotten the term of the lost write, too.
+  // The older copy may also predate the term of the lost write.
   await expect
     .poll(async () => {
       const leader = await cluster.leader();

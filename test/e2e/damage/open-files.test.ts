@@ -1,4 +1,4 @@
-/** A node that reaches its limit of open files. */
+/** Tests a node that runs out of file descriptors. */
 
 import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -10,14 +10,14 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster?.finish(context));
 
-/** Null: no limit. */
+/** Sets the process's limit on open files. A count of null restores the hard limit. */
 function limitFiles(pid: number, count: number | null): void {
   const limit = ["--pid", `${pid}`, "--output", "HARD", "--noheadings", "--nofile"];
   const hard = execFileSync("prlimit", limit).toString().trim();
   execFileSync("prlimit", ["--pid", `${pid}`, `--nofile=${count ?? hard}:${hard}`]);
 }
 
-it("a leader that can open no more files hands over, and continues when it can", {
+it("a leader that runs out of file descriptors transfers leadership, and recovers when the limit is raised", {
   tags: ["linux"],
 }, async () => {
   cluster = await FaultCluster.start();
@@ -31,7 +31,7 @@ it("a leader that can open no more files hands over, and continues when it can",
   const pids = cluster.ids.map((id) => cluster.pidOf(id));
   const pid = cluster.pidOf(leader) ?? 0;
   limitFiles(pid, readdirSync(`/proc/${pid}/fd`).length);
-  // More than the current segment and the prepared one.
+  // Write more than the current and the preallocated segment can hold.
   await write(50);
   expect(await cluster.leader()).not.toBe(leader);
   const children = execFileSync("pgrep", ["-P", `${pid}`])

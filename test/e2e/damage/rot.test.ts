@@ -1,4 +1,4 @@
-/** Damaged pages: bytes of a running node's main.db change on the disk. */
+/** Tests bit rot in the main.db of a running node. */
 
 import { closeSync, openSync, readFileSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
@@ -15,9 +15,9 @@ afterEach(async () => {
   cluster = null;
 });
 
-/** Five of them, in hours. */
+/** Five seconds, expressed in hours. */
 const SECONDS = 5 / 3_600;
-/** Rows of 8 KiB, more than SQLite's caches hold. */
+/** The number of 8 KiB rows, chosen to exceed SQLite's caches. */
 const ROWS = 5_000;
 const NEEDLE = "a row that no write changes";
 const INDEXED = "a text that is in a table and in its index";
@@ -39,7 +39,7 @@ async function start(contentCheckHours: number): Promise<TestCluster> {
   return cluster;
 }
 
-/** Flips one bit in every copy of a text in the file; a page may hold an unused copy. */
+/** Flips one bit in every occurrence of `text` in the file, because a page may hold a stale copy. */
 async function rot(node: NodeProcess, text: string, which: "all" | "last" = "all"): Promise<void> {
   const path = join(node.dir, "main.db");
   let places: number[] = [];
@@ -76,7 +76,7 @@ function foundBy(node: NodeProcess): boolean {
   return lines.some((line) => line.includes("its content differs from the majority's"));
 }
 
-/** Waits until the node has another node's database and all nodes serve. */
+/** Waits until the node has fetched another node's database and all nodes are serving. */
 async function heals(running: TestCluster, damaged: NodeProcess): Promise<void> {
   await running.until("the node did not heal", 60_000, async () => {
     const { nodes } = await running.status();
@@ -88,7 +88,7 @@ async function heals(running: TestCluster, damaged: NodeProcess): Promise<void> 
   await running.caughtUp();
 }
 
-test("the content check finds and repairs a damaged page of a follower", {
+test("the content check finds and repairs a corrupt page on a follower", {
   timeout: 120_000,
 }, async () => {
   const running = await start(SECONDS);
@@ -103,7 +103,7 @@ test("the content check finds and repairs a damaged page of a follower", {
   }
 });
 
-test("the content check finds and repairs a damaged page of the leader", {
+test("the content check finds and repairs a corrupt page on the leader", {
   timeout: 120_000,
 }, async () => {
   const running = await start(SECONDS);
@@ -114,7 +114,7 @@ test("the content check finds and repairs a damaged page of the leader", {
   expect((await running.leader()).id).not.toBe(damaged.id);
 });
 
-test("balsa verify names the damaged table and node, and with --deep damaged indexes", {
+test("balsa verify names the corrupt table and its node, and --deep also finds corrupt indexes", {
   timeout: 120_000,
 }, async () => {
   const running = await start(0);
@@ -145,7 +145,7 @@ test("balsa verify names the damaged table and node, and with --deep damaged ind
 
 test("Ctrl-C in balsa verify also stops the work on the nodes", { timeout: 120_000 }, async () => {
   const running = await start(0);
-  // Enough data for a long verification.
+  // Write enough data to make verification take a while.
   await running.connect().exec(`
     CREATE VIRTUAL TABLE words USING fts5(x);
     INSERT INTO words WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60000)
@@ -165,7 +165,7 @@ test("Ctrl-C in balsa verify also stops the work on the nodes", { timeout: 120_0
   );
 });
 
-/** Titles of a process's children. */
+/** Returns the titles of a process's children. */
 function childrenOf(pid: number): string[] {
   const text = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8");
   return text.split(" ").flatMap((child) => {

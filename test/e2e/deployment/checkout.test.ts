@@ -1,4 +1,4 @@
-/** The commands of the README that run in a copy of the repository. */
+/** Runs the README's commands in a copy of the repository. */
 
 import { execSync } from "node:child_process";
 import { cpSync, existsSync, mkdtempSync, rmSync } from "node:fs";
@@ -11,7 +11,7 @@ import { Terminal } from "../../support/terminal.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 
-test("a copy of the repository builds the package and runs the demo, as the README says", {
+test("the README's commands build the package and run the demo in a fresh copy of the repository", {
   timeout: 900_000,
 }, async () => {
   const blocks = blocksRunBy("README.md", import.meta.url).map(commandsOf);

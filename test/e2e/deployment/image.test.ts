@@ -32,7 +32,7 @@ interface Stage {
   readonly dir: string;
   folder: string;
   user: string;
-  /** Shell commands that set the variables. */
+  /** Shell commands that set the environment variables. */
   env: string;
   entrypoint: string[];
   command: string[];
@@ -46,13 +46,13 @@ afterAll(() => {
   removeDirectory(directory);
 }, 600_000);
 
-/** Arguments of `unshare` that run a shell script in the stage. */
+/** Returns the arguments with which `unshare` runs a shell script in the stage. */
 function inside({ dir, user, env, folder }: Stage, script: string, ...argv: string[]): string[] {
   const whole = `${env}\ncd ${folder}\n${script}`;
   return ["--mount", "sh", "-e", enter, dir, user, "/bin/sh", "-ec", whole, ...argv];
 }
 
-/** Executes all lines of the Dockerfile. @returns the last stage */
+/** Executes every line of the Dockerfile and returns the last stage. */
 function build(dockerfile: string): Stage {
   const context = join(directory, "context");
   mkdirSync(context);
@@ -116,7 +116,7 @@ function build(dockerfile: string): Stage {
   return stage;
 }
 
-test("the image of the Dockerfile runs a node, and is built without a compiler", {
+test("the Dockerfile builds without a compiler, and its image runs a node", {
   tags: ["root"],
   timeout: 600_000,
 }, async () => {

@@ -1,4 +1,4 @@
-/** The manifests in cluster/deploy/kubernetes: their types, and their nodes in network namespaces instead of pods. */
+/** Type-checks the manifests in cluster/deploy/kubernetes, and runs their nodes in network namespaces instead of pods. */
 
 import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
@@ -23,7 +23,7 @@ interface Manifest {
 
 interface Variable {
   readonly name: string;
-  /** Absent: the index of the pod. */
+  /** If omitted, the value is the pod's index. */
   readonly value?: string;
 }
 
@@ -50,7 +50,7 @@ beforeAll(async () => {
 
 afterAll(() => removeDirectory(directory));
 
-/** What the TypeScript compiler reports about the manifests. */
+/** Returns the errors that the TypeScript compiler reports for the manifests. */
 async function typeErrors(name: string, objects: readonly Manifest[]): Promise<string> {
   const lines = objects.map((object, at) => {
     const [group = ""] = object.apiVersion.split(/[./]/);
@@ -66,14 +66,14 @@ async function typeErrors(name: string, objects: readonly Manifest[]): Promise<s
   return found.stdout;
 }
 
-test("the manifests agree with the types of Kubernetes, and a misspelt field does not", async () => {
+test("the manifests type-check against the Kubernetes API, and a misspelled field is caught", async () => {
   expect(manifests.map(({ kind }) => kind)).toContain("StatefulSet");
   expect(await typeErrors("manifests.ts", manifests)).toBe("");
   const wrong = JSON.stringify(manifests).replace("fsGroupChangePolicy", "fsGroupChange");
   expect(await typeErrors("wrong.ts", JSON.parse(wrong))).toMatch(/fsGroupChange/);
 });
 
-describe("nodes with the variables of the StatefulSet", { tags: ["root"] }, () => {
+describe("nodes configured with the StatefulSet's environment variables", { tags: ["root"] }, () => {
   const IDS = [1, 2, 3];
   const nodes = new Map<number, RunningCommand>();
   const certificates = join(directory, "certs");
@@ -130,7 +130,7 @@ describe("nodes with the variables of the StatefulSet", { tags: ["root"] }, () =
     machines?.remove();
   });
 
-  test("form a cluster in any order of their starts, and answer their probes", async () => {
+  test("the nodes form a cluster when they start out of order, and respond to their probes", async () => {
     for (const id of [3, 1, 2]) {
       start(id);
       await nodes.get(id)?.prints(/listening/);
@@ -148,7 +148,7 @@ describe("nodes with the variables of the StatefulSet", { tags: ["root"] }, () =
     }
   });
 
-  test("find each other again when each restart changes an IP address", async () => {
+  test("the nodes find each other again when every restart changes their IP addresses", async () => {
     for (const id of [3, 2, 1]) {
       await stop(id);
       start(id);

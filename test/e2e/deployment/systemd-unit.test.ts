@@ -1,4 +1,4 @@
-/** cluster/deploy/systemd/balsa.service as systemd reads it. */
+/** Checks cluster/deploy/systemd/balsa.service with systemd's own verifier. */
 
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
@@ -19,7 +19,7 @@ function complaints(text: string): string {
   return `${spawnSync("systemd-analyze", ["verify", path], { encoding: "utf8" }).stderr}`;
 }
 
-test("systemd accepts the unit without a warning, and warns of a misspelt setting", {
+test("systemd accepts the unit without warnings, but warns about a misspelled setting", {
   tags: ["systemd-analyze"],
 }, () => {
   const text = readFileSync(UNIT, "utf8");
@@ -27,7 +27,7 @@ test("systemd accepts the unit without a warning, and warns of a misspelt settin
   expect(complaints(text.replace("KillMode", "KillMod"))).toMatch(/KillMod/);
 });
 
-test("the unit may write to the archive directory that the documents use", () => {
+test("the unit has write access to the archive directory used in the documentation", () => {
   const writable = [...readFileSync(UNIT, "utf8").matchAll(/^ReadWritePaths=-?(.*)$/gm)];
   for (const page of ["docs/guides/three-machines.md", "docs/operating/reference.md"]) {
     const text = readFileSync(new URL(`../../../${page}`, import.meta.url), "utf8");

@@ -1,4 +1,4 @@
-/** The workflows for GitHub Actions, as actionlint reads them. */
+/** Checks the GitHub Actions workflows with actionlint. */
 
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
@@ -10,7 +10,7 @@ import { installFromConda } from "../../support/conda.ts";
 
 const WORKFLOWS = new URL("../../../.github/workflows", import.meta.url).pathname;
 
-test("actionlint accepts the workflows, and rejects a misspelt key", {
+test("actionlint accepts the workflows but rejects a misspelled key", {
   tags: ["micromamba"],
   timeout: 400_000,
 }, async () => {

@@ -1,4 +1,4 @@
-/** Background checkpoints in a writer process: during statements, at its end, and when they fail. */
+/** Tests the writer's background checkpoints during statements, at shutdown, and when they fail. */
 
 import { existsSync, renameSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -66,7 +66,7 @@ class Bench {
     return this.#index;
   }
 
-  /** Commits new rows of so many bytes. */
+  /** Commits a new row of the given size. */
   fill(bytes: number): Promise<number> {
     return this.write(`INSERT INTO t (y) VALUES (zeroblob(${bytes}))`);
   }
@@ -79,7 +79,7 @@ async function begun(options: Partial<ProcessEngineOptions> = {}): Promise<Bench
   return bench;
 }
 
-test("the WAL is copied while the writer runs an endless statement, and nothing is reported", async () => {
+test("the WAL is copied while the writer runs an endless statement, but the checkpoint is not reported", async () => {
   const bench = await begun();
   const index = await bench.fill(1_500_000);
   bench.execute(`INSERT INTO t SELECT x + 1000, 1 FROM (${ENDLESS} SELECT x FROM c WHERE x < 0)`);
@@ -95,13 +95,13 @@ test("a writer that is never idle keeps its WAL within its limit", async () => {
   expect(bench.warnings).toEqual([]);
 });
 
-test("an idle writer's checkpoint is complete soon after the copier's pass", async () => {
+test("an idle writer completes its checkpoint soon after the background copy finishes", async () => {
   const bench = await begun();
   const index = await bench.fill(2_000_000);
   await until(() => bench.one.checkpoints.includes(index));
 });
 
-test("a writer that is closed while it copies seals the file, and leaves no WAL", async () => {
+test("a writer that is closed during a background checkpoint seals the file and leaves no WAL", async () => {
   const bench = await begun();
   for (let time = 0; time < 8; time += 1) await bench.fill(400_000);
   bench.one.writer.close();
@@ -110,7 +110,7 @@ test("a writer that is closed while it copies seals the file, and leaves no WAL"
   expect(new FileSeal(join(bench.dir, "main.db")).check()).toEqual({ kind: "intact" });
 });
 
-test("a writer that is killed while it copies leaves all commits to the next", async () => {
+test("no commit is lost when a writer is killed during a background checkpoint", async () => {
   const bench = await begun();
   let index = 0;
   for (let time = 0; time < 8; time += 1) index = await bench.fill(400_000);
@@ -124,11 +124,11 @@ test("a writer that is killed while it copies leaves all commits to the next", a
   expect(file.pragma("integrity_check", { simple: true })).toBe("ok");
 });
 
-test("a failed sync of a background checkpoint is reported once, and the writer takes over", {
+test("a failed sync in a background checkpoint is reported once, and the writer takes over checkpointing", {
   tags: ["power-cut"],
 }, async () => {
   const dir = freshDirectory();
-  // SQLite itself syncs with another call.
+  // SQLite's own syncs use a different system call.
   const cut = new PowerCut(dir, { realSync: false, fail: ["fdatasync:main.db"] });
   for (const [name, value] of Object.entries(cut.environment())) vi.stubEnv(name, value);
   onTestFinished(() => {
@@ -156,7 +156,7 @@ test("a background checkpoint notices that main.db was replaced by another file"
   expect(existsSync(`${path}.changed`)).toBe(true);
 });
 
-test("the checkpoint thread copies on request, reports failures, and ends", () => {
+test("the checkpoint thread copies the WAL on request, reports failures, and exits when stopped", () => {
   const path = join(freshDirectory(), "main.db");
   const file = new Database(path);
   onTestFinished(() => void file.close());

@@ -1,4 +1,4 @@
-/** Writer and readers of a node together, as real processes. */
+/** Tests a node's writer and readers together, as real processes. */
 
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -59,7 +59,7 @@ async function write(one: WatchedWriter, from: number, scripts: string[]): Promi
   return payloads;
 }
 
-test("a follower applies what a leader executed, and readers of both return the same rows", async () => {
+test("a follower applies what the leader executed, and both nodes' readers return the same rows", async () => {
   const [leader, follower] = [realEngine(), realEngine()];
   const [one, two] = [new WatchedWriter(leader), new WatchedWriter(follower)];
   await one.expect("ready");
@@ -77,18 +77,18 @@ test("a follower applies what a leader executed, and readers of both return the 
   expect(await read(follower, "SELECT * FROM t ORDER BY x")).toEqual(rows);
 });
 
-test("the commit time of a slow write is that of its end, and the next write has no earlier one", async () => {
+test("a slow write's commit time is when it finished, and the next write's commit time is no earlier", async () => {
   const one = new WatchedWriter(realEngine());
   await one.expect("ready");
   const slow = `CREATE TABLE t AS SELECT sum(x) FROM (${ENDLESS} SELECT x FROM c LIMIT 1000000)`;
-  // Both are sent with the log time 1,000.
+  // Both writes are sent with a log time of 1,000.
   const [first = 0] = (await write(one, 1, [slow])).map(readCommitTime);
   const [second = 0] = (await write(one, 2, ["INSERT INTO t VALUES (1)"])).map(readCommitTime);
   expect(first).toBeGreaterThan(1_000);
   expect(second).toBeGreaterThanOrEqual(first);
 });
 
-test("a writer killed in an endless INSERT leaves the last commit", async () => {
+test("killing a writer during an endless INSERT preserves the last commit", async () => {
   const engine = realEngine();
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -108,7 +108,7 @@ test("a writer killed in an endless INSERT leaves the last commit", async () => 
   expect(await read(engine, "SELECT x FROM t")).toEqual([[1], [3]]);
 });
 
-test("a stream of many chunks arrives complete at the speed of its reader", async () => {
+test("a stream of many chunks arrives in full, at the pace of its consumer", async () => {
   const engine = realEngine();
   await new WatchedWriter(engine).expect("ready");
   const rows = await read(engine, `${ENDLESS} SELECT x, 'some text' FROM c LIMIT 50000`, 1);
@@ -124,11 +124,11 @@ test("a busy writer keeps its WAL within its limit", async () => {
   for (let index = 2; index < 100; index += 1) {
     await write(one, index, [`REPLACE INTO t VALUES (1, zeroblob(${60_000 + index}))`]);
   }
-  // Without checkpoints the WAL would have nearly 6 MB.
+  // Without checkpoints, the WAL would grow to nearly 6 MB.
   expect(statSync(join(dir, "main.db-wal")).size).toBeLessThan(1_200_000);
 });
 
-test("an idle writer copies its WAL into the file", async () => {
+test("an idle writer checkpoints its WAL into the database file", async () => {
   const dir = freshDirectory();
   const one = new WatchedWriter(realEngine({ dir }));
   await one.expect("ready");

@@ -1,4 +1,4 @@
-/** Extensions that fail, crash or hang when a node loads them at its start. */
+/** Tests extensions that fail, crash or hang when a node loads them at startup. */
 
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,8 +24,8 @@ function check(options: readonly ExtensionOptions[], loadMsMax = 10_000) {
   return checkExtensions(readExtensions(options), { logger: SILENT, loadMsMax });
 }
 
-describe("a node's start", () => {
-  test("a node lists the functions of its extensions in order of their names", async () => {
+describe("node startup", () => {
+  test("a node lists its extensions and their functions, sorted by name", async () => {
     const other = compileExtension(dir, "first", 'PREFIX="a_"');
     const known = await check([{ path: good, deterministic: true }, { path: other }]);
     expect(known).toMatchObject([
@@ -34,7 +34,7 @@ describe("a node's start", () => {
     ]);
   });
 
-  test("a node without extensions starts no process to load them", async () => {
+  test("a node without extensions does not start a process to load them", async () => {
     expect(await checkExtensions([], { logger: SILENT, command: ["/does/not/exist"] })).toEqual([]);
   });
 
@@ -43,7 +43,7 @@ describe("a node's start", () => {
     ["hangs", "HANGS", /extension hangs cannot be used: it took longer than 1500 ms/],
     ["fails", "FAILS", /extension fails cannot be loaded: .*not today/],
   ])(
-    "the check of extensions fails with the reason when one %s",
+    "the extension check fails and reports the reason when an extension %s",
     async (name, definition, message) => {
       const bad = compileExtension(dir, name, definition);
       const checked = check([{ path: bad }, { path: good }], name === "hangs" ? 1_500 : 10_000);

@@ -1,4 +1,4 @@
-/** Child processes whose node dies while they start. */
+/** Tests child processes whose node dies while they are starting. */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -24,20 +24,20 @@ async function dieRightAfterStarting(role: ChildRole, dir: string): Promise<unkn
   const [pipe, watchdog] = [child.stdio[3] as Duplex, child.stdio[4] as Duplex];
   pipe.on("error", () => undefined);
   for (const bytes of batch.take()) await new Promise((resolve) => pipe.write(bytes, resolve));
-  // As the kernel does for a process that is killed.
+  // Close the pipes, as the kernel does when a process is killed.
   pipe.destroy();
   watchdog.destroy();
   return exited;
 }
 
-test("a writer exits and releases its lock if its node died while it started", async () => {
+test("a writer exits and releases its lock if its node dies while the writer is starting", async () => {
   const dir = freshDirectory();
   expect(await dieRightAfterStarting("writer", dir)).toEqual([null, "SIGKILL"]);
   const next = new WatchedWriter(toyEngine({ dir }));
   expect((await next.expect("ready")).kind).toBe("ready");
 });
 
-test("a reader exits if its node died while it started", async () => {
+test("a reader exits if its node dies while the reader is starting", async () => {
   const dir = freshDirectory();
   await dieRightAfterStarting("writer", dir);
   expect(await dieRightAfterStarting("reader", dir)).toEqual([null, "SIGKILL"]);

@@ -1,4 +1,4 @@
-/** The reader pool with real processes: batches, streams, deadlines, cancellation, crashes, growth. */
+/** Tests the reader pool with real processes: batches, streams, deadlines, cancellation, crashes and pool growth. */
 
 import { expect, test } from "vitest";
 import type { ProcessEngine } from "../../../src/engine/process-engine.ts";
@@ -57,7 +57,7 @@ test("a stream sends as many chunks as its window allows, and more after a fetch
   const engine = await readyEngine();
   const query = ask(engine, `${COUNTING} SELECT x FROM c LIMIT 8500`, { window: 2 });
   await query.until(() => query.chunks.length === 2);
-  // Another reader serves this; a third chunk would have arrived by then.
+  // Another reader serves this query. A third chunk would have arrived by the time it completes.
   await ask(engine, "SELECT 1").over();
   expect(query.chunks).toHaveLength(2);
   query.running.fetch(1);
@@ -67,7 +67,7 @@ test("a stream sends as many chunks as its window allows, and more after a fetch
   expect(query.rows).toEqual(Array.from({ length: 8_500 }, (_, n) => [n + 1]));
 });
 
-test("reads beside a stream run in another reader and see newer data", async () => {
+test("reads that are concurrent with a stream run in another reader and see newer data", async () => {
   const engine = toyEngine();
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -103,7 +103,7 @@ test("a cancelled stream delivers nothing more, and its reader serves other read
   expect(unlimited.chunks).toHaveLength(length);
 });
 
-test("a query past its deadline fails with its reader killed, and other queries are retried", async () => {
+test("a query that exceeds its deadline fails, its reader is killed, and other queries are retried", async () => {
   const engine = await readyEngine({ readersMax: 1 });
   const before = await pidOfReader(engine);
   const first = ask(engine, "SELECT 'before'");
@@ -137,7 +137,7 @@ test("the time that a stream waits for its client does not count towards its dea
   expect((await query.over()).rows).toHaveLength(3_500);
 });
 
-test("a paused stream loses its reader when another read has none", async () => {
+test("a paused stream is evicted from its reader when another read needs one", async () => {
   const engine = await readyEngine({ readersMax: 2 });
   const streams = [ask(engine, STREAM, { window: 1 }), ask(engine, STREAM, { window: 1 })];
   for (const stream of streams) await stream.until(() => stream.chunks.length === 1);
@@ -146,7 +146,7 @@ test("a paused stream loses its reader when another read has none", async () => 
   expect(ended.map(({ failure }) => failure?.code)).toEqual(["SNAPSHOT_TOO_OLD"]);
 });
 
-test("a read of a client that receives nothing does not start, and other reads overtake it", async () => {
+test("a read does not start while its client is not receiving, and other reads overtake it", async () => {
   const engine = await readyEngine({ readersMax: 1 });
   const before = await pidOfReader(engine);
   const limits = { deadlineMs: 60_000, window: 1, isHeld: true };
@@ -167,7 +167,7 @@ test("a stream older than snapshotMsMax fails when another read needs its reader
   expect(query.failure).toMatchObject({ code: "SNAPSHOT_TOO_OLD" });
 });
 
-test("a stream whose snapshot keeps the WAL from being reset fails", async () => {
+test("a stream fails if its snapshot prevents the WAL from being reset", async () => {
   const engine = toyEngine({ snapshotBytesMax: 32 * 1024 });
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -197,7 +197,7 @@ test("a reader that does not stop a cancelled query is killed", async () => {
   expect([query.isOver, dropped.isOver]).toEqual([false, false]);
 });
 
-test("long queries start further readers up to readersMax", async () => {
+test("long queries cause additional readers to start, up to readersMax", async () => {
   const engine = await readyEngine({ readersMax: 3 });
   const endless = [1, 2, 3].map(() => ask(engine, ENDLESS, { deadlineMs: 3_600_000 }));
   await until(() => engine.readers.pids.length === 3);
@@ -235,7 +235,7 @@ test("a query that crashes its reader fails, and the other queries are retried",
   for (const [n, query] of some.entries()) expect((await query.over()).rows).toEqual([[n]]);
   for (const [n, query] of more.entries()) expect((await query.over()).rows).toEqual([[n]]);
   expect(isGone(before)).toBe(true);
-  // Once with the others, once alone.
+  // The query runs once in a batch with the others and once alone.
   const died = deaths.filter((message) => message === "a reader process died");
   expect(died.length).toBeLessThanOrEqual(2);
 });
@@ -257,7 +257,7 @@ test("waiting reads fail with the reason if no reader can start", async () => {
   });
 });
 
-test("a read fails with OVERLOADED if too many are waiting", async () => {
+test("a read fails with OVERLOADED if too many reads are already queued", async () => {
   const limits = {
     ...(await import("../../../src/model/limits.ts")).DEFAULT_LIMITS,
     pendingReads: 3,
@@ -273,7 +273,7 @@ test("a read fails with OVERLOADED if too many are waiting", async () => {
   for (const query of filler) expect((await query.over()).failure).toBe(null);
 });
 
-test("closing the pool fails its reads with CLOSED and ends all processes", async () => {
+test("closing the pool fails its reads with CLOSED and stops all reader processes", async () => {
   const engine = await readyEngine();
   const before = await pidOfReader(engine);
   const endless = ask(engine, ENDLESS);

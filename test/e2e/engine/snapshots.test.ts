@@ -1,4 +1,4 @@
-/** Checkpoints, and creating and installing snapshots, with real processes. */
+/** Tests checkpoints and the creation and installation of snapshots, with real processes. */
 
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -107,16 +107,16 @@ test("a writer reports checkpoints when it is idle and when its WAL has grown", 
   await until(() => bench.writer.checkpoints.includes(1));
   await write(bench, 2, FILL);
   await until(() => bench.writer.checkpoints.includes(2));
-  // No report without new data.
+  // Nothing is reported unless there is new data.
   const before = bench.writer.checkpoints.length;
-  // Another writer became idle later and has reported, so this one would have, too.
+  // A second writer went idle later and has already reported, so the first writer has had enough time to do so.
   const other = await started();
   await write(other, 1, "CREATE TABLE t (b)");
   await until(() => other.writer.checkpoints.includes(1));
   expect(bench.writer.checkpoints.length).toBe(before);
 });
 
-test("a checkpoint that a reader blocks is not reported until it is complete", async () => {
+test("a checkpoint that is blocked by a reader is not reported until it completes", async () => {
   const bench = await started();
   await write(bench, 1, "CREATE TABLE t (b)");
   const pinned = new Database(join(bench.dir, "main.db"), { readonly: true });
@@ -132,7 +132,7 @@ test("a checkpoint that a reader blocks is not reported until it is complete", a
   await until(() => bench.writer.checkpoints.includes(2));
 });
 
-test("a snapshot has the state of one log entry during writes, and is shared", async () => {
+test("a snapshot taken during writes reflects a single log index, and is shared between requests", async () => {
   const bench = await started();
   await write(bench, 1, "CREATE TABLE t (b)");
   await write(bench, 2, FILL);
@@ -172,7 +172,7 @@ test("an installed snapshot replaces the database while readers run", async () =
   await until(() => next.checkpoints.includes(2));
 });
 
-test("a snapshot that was damaged in the transfer is refused and removed", async () => {
+test("a snapshot that was corrupted in transit is rejected and deleted", async () => {
   const source = await started();
   await write(source, 1, "CREATE TABLE t (b)");
   await write(source, 2, FILL);
@@ -197,7 +197,7 @@ test("a snapshot that was damaged in the transfer is refused and removed", async
   expect(statSync(ready).size).toBe(offered.manifest.bytes);
 });
 
-test("a copy of a database that was replaced since is not offered again", async () => {
+test("a snapshot is no longer offered once its database has been replaced", async () => {
   const [source, bench] = [await started(), await started()];
   await write(source, 1, "CREATE TABLE healthy (b)");
   await write(bench, 1, "CREATE TABLE diverged (b)");

@@ -1,4 +1,4 @@
-/** The writer process: order of results, kills, its lock, and faults. */
+/** Tests the writer process: result order, kills, locking and faults. */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -20,7 +20,7 @@ const ENDLESS =
   "INSERT INTO t WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) " +
   "SELECT x FROM c WHERE x < 0";
 
-test("dist/ has the programs of all child processes", () => {
+test("dist/ contains the writer's entry point", () => {
   const loop = fileURLToPath(
     new URL("../../../dist/engine/writer/writer-main.js", import.meta.url),
   );
@@ -60,7 +60,7 @@ test("a writer executes, commits and applies entries, and returns results in ord
   expect(engine.readers.databaseBytes()).toBeGreaterThan(4_000);
 });
 
-test("a writer hands writes back once it has much uncommitted work, until the next COMMIT", async () => {
+test("a writer with too much uncommitted work returns new writes unexecuted until the next COMMIT", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   const outcomeOf = async (id: number, sql: string) => {
@@ -77,7 +77,7 @@ test("a writer hands writes back once it has much uncommitted work, until the ne
   expect(await outcomeOf(201, "INSERT INTO t VALUES (1)")).toBe("proposal");
 });
 
-test("every field of a job, a result and a mismatch arrives", async () => {
+test("every field of a job, a result and a mismatch survives the trip between processes", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   const facts = {
@@ -98,7 +98,7 @@ test("every field of a job, a result and a mismatch arrives", async () => {
   expect(mismatch).toEqual({ index: 1, expected: 1, found: 2, detail: "an injected difference" });
 });
 
-test("thousands of concurrent jobs, one of them of 8 MB, return in order", async () => {
+test("thousands of concurrent jobs, including one of 8 MB, complete in order", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   one.execute(1, "CREATE TABLE t (x)");
@@ -124,7 +124,7 @@ test("an endless statement does not delay the result of the job before it", asyn
   for (let id = 1; id <= 40; id += 1) expect((await one.expect("executed")).id).toBe(id);
 });
 
-test("the next writer has the last commit after a writer was killed in an endless INSERT", async () => {
+test("a new writer sees the last commit after its predecessor was killed during an endless INSERT", async () => {
   const engine = toyEngine();
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -166,7 +166,7 @@ test("a new writer waits until the old one has exited", async () => {
   expect((await two.expect("ready")).state.appliedIndex).toBe(1);
 });
 
-test("a writer that cannot get the lock fails with the reason", async () => {
+test("a writer that cannot acquire the lock fails and reports why", async () => {
   const engine = toyEngine({ lockWaitMs: 30 });
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -174,7 +174,7 @@ test("a writer that cannot get the lock fails with the reason", async () => {
   expect((await two.expect("exited")).reason).toMatch(/another writer still holds .*writer.lock/);
 });
 
-test("a fault ends the writer process, and the node gets the reason", async () => {
+test("a fault terminates the writer process, and the node receives the reason", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   one.execute(1, "fault");
@@ -182,7 +182,7 @@ test("a fault ends the writer process, and the node gets the reason", async () =
   expect((await one.expect("exited")).reason).toBe("SQLITE_FULL: disk full");
 });
 
-test("the node gets the signal of a crashed writer, and the name of a missing program", async () => {
+test("a writer's exit reason includes the signal that crashed it or the error that kept it from starting", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   one.execute(1, "crash");
@@ -194,7 +194,7 @@ test("the node gets the signal of a crashed writer, and the name of a missing pr
   expect((await three.expect("exited")).reason).toMatch(/exit code 1: .*no luck/s);
 });
 
-test("the standby process takes over, is replaced, and ends with the node", async () => {
+test("the standby process takes over from a killed writer, is then replaced, and exits with the node", async () => {
   const engine = toyEngine();
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -216,7 +216,7 @@ test("the standby process takes over, is replaced, and ends with the node", asyn
   expect(isGone(last)).toBe(true);
 });
 
-test("a signal to the process group ends no child process", async () => {
+test("child processes ignore signals sent to their process group", async () => {
   const engine = toyEngine();
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -227,7 +227,7 @@ test("a signal to the process group ends no child process", async () => {
   }
 });
 
-test("child processes with endless queries end when their node is killed", async () => {
+test("child processes that are running endless queries exit when their node is killed", async () => {
   const parent = spawn(
     process.execPath,
     [

@@ -1,4 +1,4 @@
-/** Faults of the continuous backup in status, exit status and alerts. */
+/** Tests how continuous backup faults appear in the status, the exit status and the alerts. */
 
 import { mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -21,7 +21,7 @@ async function archived(cluster: TestCluster): Promise<void> {
   await db.archived(index, { deadlineMs: 60_000 });
 }
 
-/** A file in the place of the folder also keeps the node from uploading a new copy. */
+/** Replaces the directory of base copies with a file, which also keeps the node from uploading a new copy. */
 async function loseCopies(cluster: TestCluster): Promise<void> {
   await archived(cluster);
   rmSync(copies(), { recursive: true });
@@ -30,7 +30,7 @@ async function loseCopies(cluster: TestCluster): Promise<void> {
 
 testFaults({ nodes: 1, args }, [
   {
-    fault: "an archive that is not mounted",
+    fault: "an unmounted archive",
     code: "ARCHIVE_FAILING",
     exitCode: 1,
     inject: (cluster) => archived(cluster).then(() => renameSync(dir, `${dir}-aside`)),
@@ -51,7 +51,7 @@ testFaults({ nodes: 1, args }, [
     repair: () => rmSync(copies()),
   },
   {
-    fault: "the mark of a second cluster in the archive",
+    fault: "a second cluster's marker in the archive",
     code: "ARCHIVE_FORKED",
     exitCode: 1,
     inject: (cluster) => archived(cluster).then(() => writeFileSync(mark(), "{}")),

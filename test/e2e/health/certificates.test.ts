@@ -1,4 +1,4 @@
-/** Faults of certificates in status, exit status and alerts. */
+/** Tests how certificate faults appear in the status, the exit status and the alerts. */
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { issueCertificate } from "../../../src/tls/certificate.ts";
 import { nodeRole } from "../../../src/tls/identity.ts";
 import { balsa, testFaults } from "../../support/fault-table.ts";
 
-/** Overwrites the files of node 3. */
+/** Issues a new certificate for node 3 and overwrites its files. */
 async function issue({ dir }: TestCluster, host: string, days: number): Promise<void> {
   const path = (name: string) => join(dir, "certs", name);
   const ca = {
@@ -39,14 +39,14 @@ testFaults({}, [
     repair: renew,
   },
   {
-    fault: "a new certificate for another host",
+    fault: "a new certificate with the wrong host name",
     code: "CERTIFICATE_NOT_LOADED",
     exitCode: 4,
     inject: (cluster) => issue(cluster, "db-4", 365),
     repair: replace,
   },
   {
-    fault: "a start with a certificate for another host",
+    fault: "starting a node with a certificate for another host",
     code: "CLIENTS_REFUSED",
     exitCode: 1,
     alert: "BalsaNodeDown",
@@ -54,7 +54,7 @@ testFaults({}, [
     repair: replace,
   },
   {
-    fault: "a start with an expired certificate",
+    fault: "starting a node with an expired certificate",
     code: "CLIENTS_REFUSED",
     exitCode: 1,
     alert: "BalsaNodeDown",

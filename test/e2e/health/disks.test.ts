@@ -1,4 +1,7 @@
-/** Faults of disks and data directories in status, exit status and alerts. soak/full-disk.test.ts fills real disks. */
+/**
+ * Tests how faults of disks and data directories appear in the status, the exit status and the alerts. soak/full-disk.test.ts
+ * fills real disks.
+ */
 
 import { renameSync } from "node:fs";
 import { join } from "node:path";
@@ -17,7 +20,7 @@ const LIMIT_MS = 60_000;
 const FULL = ["--min-free-bytes", `${2 ** 40}`];
 const INSERT = "INSERT INTO t VALUES (zeroblob(100000))";
 
-/** SIGUSR2 holds back the positioned writes of a process, which are those of its log, and the next one releases them. */
+/** One SIGUSR2 stalls the process's positional writes, which are its log writes, and the next one releases them. */
 const HANG = `import fs from "node:fs"; import { syncBuiltinESMExports } from "node:module";
 const { write } = fs; let held = null;
 fs.write = (...args) => held && typeof args[4] === "number" ? held.push(args) : write(...args);
@@ -25,7 +28,7 @@ syncBuiltinESMExports();
 process.on("SIGUSR2", () => { for (const args of held ?? []) write(...args); held = held ? null : []; });`;
 const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(HANG)}` };
 
-/** The signal arrives at an unknown moment, so this writes until the disk has a write to hold back. */
+/** The signal is delivered asynchronously, so this keeps writing until a write stalls. */
 async function hangDisk(cluster: TestCluster): Promise<void> {
   cluster.node(2).signal("SIGUSR2");
   const db = cluster.connect({ deadlineMs: LIMIT_MS });
@@ -56,7 +59,7 @@ async function fillFollowers(cluster: TestCluster): Promise<void> {
   );
 }
 
-/** An adapter, a libSQL client and the command line report the code and the full disk. */
+/** Checks that an adapter, a libSQL client and the CLI all report the error code and the full disk. */
 async function expectCauseInOtherClients(cluster: TestCluster): Promise<void> {
   const cause = /disks? of nodes? [23].* full/;
   const refusal = { code: "NO_SPACE", message: expect.stringMatching(cause) };
@@ -87,7 +90,7 @@ async function expectCauseInOtherClients(cluster: TestCluster): Promise<void> {
   expect(errors.join("")).toMatch(new RegExp(`NO_SPACE.*${cause.source}`));
 }
 
-/** Every kind of write gets the cause, and DELETE makes space for it. */
+/** Checks that every kind of write reports the cause, and that DELETE frees enough space. */
 async function deleteRows(cluster: TestCluster): Promise<void> {
   await cluster.caughtUp();
   const db = cluster.connect({ deadlineMs: LIMIT_MS });

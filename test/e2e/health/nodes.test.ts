@@ -1,4 +1,4 @@
-/** Faults of nodes, the network and clocks in status, exit status and alerts. */
+/** Tests how node, network and clock faults appear in the status, the exit status and the alerts. */
 
 import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import type { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, testFaults } from "../../support/fault-table.ts";
 import { childrenOf } from "../../support/process-tree.ts";
 
-/** SIGUSR2 sets the clock of a process a minute ahead, and back again. */
+/** One SIGUSR2 sets the process's clock a minute ahead, and the next one sets it back. */
 const CLOCK = `const now = Date.now; let off = 0; Date.now = () => now() + off;
 process.on("SIGUSR2", () => { off = 60000 - off; });`;
 const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(CLOCK)}` };
@@ -100,14 +100,14 @@ testFaults({ env }, [
     repair: (cluster) => cluster.node(3).start(),
   },
   {
-    fault: "a node that is cut off from the others",
+    fault: "a node that is partitioned from the others",
     code: "NODE_UNREACHABLE",
     exitCode: 1,
     inject: (cluster) => cluster.partition([[2]]),
     repair: (cluster) => cluster.heal(),
   },
   {
-    fault: "a follower that applies no writes",
+    fault: "a follower that has stopped applying writes",
     code: "NODE_BEHIND",
     exitCode: 1,
     tags: ["linux"],
@@ -134,7 +134,7 @@ testFaults({ env }, [
     repair: (cluster) => cluster.node(2).signal("SIGUSR2"),
   },
   {
-    fault: "an archive on only one node",
+    fault: "an archive that is configured on only one node",
     code: "ARCHIVE_NOT_ON_ALL_NODES",
     exitCode: 4,
     inject: (cluster) => restartWithArchive(cluster, 1),
@@ -148,7 +148,7 @@ testFaults({ env }, [
     repair: addOldNodes,
   },
   {
-    fault: "a write while all clocks were a minute ahead",
+    fault: "a write made while all clocks were a minute ahead",
     code: "LOG_TIME_AHEAD",
     exitCode: 4,
     inject: writeWithWrongClocks,

@@ -11,7 +11,7 @@ interface Caught extends Error {
   readonly facts: object;
 }
 
-/** The error of a call; a call that succeeds fails the test. */
+/** Returns the error with which a call fails. Throws if the call succeeds. */
 async function failure(call: Promise<unknown>): Promise<Caught> {
   const outcome = await call.then(
     (value) => ({ value }),
@@ -43,7 +43,7 @@ describe("bad input", () => {
   const rows = () => db.prepare("SELECT * FROM t ORDER BY id").all();
   const one = [{ id: 1, name: "one", n: 1 }];
 
-  it("wrong syntax and unknown tables fail with SQLite's errors", async () => {
+  it("syntax errors and unknown tables produce SQLite's own errors", async () => {
     const syntax = await failure(db.prepare("INSRT INTO t VALUES (2)").run());
     expect(syntax).toMatchObject({ name: "SqlError", code: "SQLITE_ERROR" });
     expect(syntax.message).toContain("syntax error");
@@ -52,7 +52,7 @@ describe("bad input", () => {
     expect(unknown.message).toContain("no such table: missing");
   });
 
-  it("a query without a statement from another client is refused at once", async () => {
+  it("an empty query from a third-party client is rejected immediately", async () => {
     const client = new Client(cluster.node(1).endpoint, credentials.createInsecure());
     const bytes = (message: Buffer) => message;
     const empty = Buffer.alloc(0);
@@ -63,7 +63,7 @@ describe("bad input", () => {
     client.close();
   });
 
-  it("a failed constraint has SQLite's extended code and undoes its batch", async () => {
+  it("a constraint violation reports SQLite's extended code and rolls back its batch", async () => {
     const error = await failure(
       db.batch([
         { sql: "INSERT INTO t VALUES (2, 'two', 2)" },
@@ -76,7 +76,7 @@ describe("bad input", () => {
     expect(await rows()).toEqual(one);
   });
 
-  it("an error about parameters names their number or the missing name", async () => {
+  it("a parameter error states the expected number of parameters or the missing name", async () => {
     const insert = db.prepare("INSERT INTO t VALUES (?, ?, ?)");
     for (const args of [[5], [5, "five", 5, 6]]) {
       const error = await failure(insert.run(...args));
@@ -95,7 +95,7 @@ describe("bad input", () => {
     }
   });
 
-  it("errors about large statements, blobs and results name the limit and its value", async () => {
+  it("errors for oversized statements, blobs and results name the limit and its value", async () => {
     const comment = `SELECT 1 -- ${"x".repeat(10 * 1024 * 1024)}`;
     const statement = await failure(db.prepare(comment).get());
     expect(statement).toMatchObject({ code: "LIMIT_EXCEEDED" });
@@ -109,7 +109,7 @@ describe("bad input", () => {
     expect(((await db.prepare(made).get()) as { data: Uint8Array }).data).toHaveLength(1_000_000);
   });
 
-  it("iterate() returns a million rows, and all() fails with a limit that recommends iterate()", async () => {
+  it("iterate() returns a million rows, while all() fails with an error that recommends iterate()", async () => {
     const sql =
       "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1000000) " +
       "SELECT n, printf('%080d', n) AS text FROM c";
@@ -136,7 +136,7 @@ describe("bad input", () => {
     "DELETE FROM balsa_session",
   ];
   for (const sql of refused) {
-    it(`${sql} is refused, alone and in a script`, async () => {
+    it(`${sql} is refused, both on its own and in a script`, async () => {
       const alone = await failure(db.prepare(sql).run());
       expect(alone).toMatchObject({ code: "REFUSED", outcome: "not-applied" });
       expect(alone.message.length).toBeGreaterThan(20);
@@ -146,7 +146,7 @@ describe("bad input", () => {
     });
   }
 
-  it("a failed INSERT OR ROLLBACK undoes only its own request", async () => {
+  it("a failed INSERT OR ROLLBACK rolls back only its own request", async () => {
     const neighbours = Array.from({ length: 50 }, (_, at) =>
       db.prepare("INSERT INTO big(id) VALUES (?)").run(1_000 + at),
     );
@@ -158,7 +158,7 @@ describe("bad input", () => {
     expect(await rows()).toEqual(one);
   });
 
-  it("a request fails if a deferred foreign key is violated at its end", async () => {
+  it("a request fails if a deferred foreign key is still violated when it ends", async () => {
     const error = await failure(db.exec("INSERT INTO child VALUES (77)"));
     expect(error.code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
     await db.exec("INSERT INTO child VALUES (78); INSERT INTO parent VALUES (78);");
@@ -172,18 +172,18 @@ describe("bad input", () => {
     expect(row).toEqual({ id: 5000 });
   });
 
-  it("prepare() rejects several statements, and none", async () => {
+  it("prepare() rejects SQL that contains multiple statements or no statement", async () => {
     expect((await failure(db.prepare("SELECT 1; SELECT 2").all())).code).toBe("INVALID_ARGUMENT");
     expect((await failure(db.prepare("  -- nothing").run())).code).toBe("INVALID_ARGUMENT");
   });
 
-  it("a closed client fails with CLOSED", async () => {
+  it("calls on a closed client fail with CLOSED", async () => {
     const closed = cluster.connect();
     await closed.close();
     expect((await failure(closed.prepare("SELECT 1").get())).code).toBe("CLOSED");
   });
 
-  it("an error names the endpoint that belongs to another server", async () => {
+  it("if an endpoint is not a Balsa node, the error names that endpoint", async () => {
     const server = createServer((_, response) => response.end("hello"));
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const endpoint = `127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -198,7 +198,7 @@ describe("bad input", () => {
     await new Promise((resolve) => server.close(resolve));
   });
 
-  it("bad input causes no election and no difference between the nodes", async () => {
+  it("invalid input does not trigger an election or make the nodes diverge", async () => {
     await cluster.caughtUp();
     const { nodes } = await cluster.status();
     expect(nodes.map(({ status }) => status?.unavailableReason)).toEqual(["", "", ""]);

@@ -1,5 +1,5 @@
 /**
- * Blobs on a cluster: of any size, in bounded memory, in SQL, and when leaders and clients are killed.
+ * Tests blobs on a cluster: arbitrary sizes, bounded memory, access from SQL, and killed leaders and clients.
  */
 
 import { spawn } from "node:child_process";
@@ -42,11 +42,11 @@ describe("a blob", () => {
     const row = await db.prepare(`SELECT count(*) AS n FROM ${from}`).get();
     return Number(row?.["n"]);
   };
-  /** Simulates the end of the time for which replaced contents are kept. */
+  /** Simulates the expiry of the retention period for replaced contents. */
   const letTimePass = () =>
     db.exec("UPDATE db_blob_content SET keep_until = 1 WHERE state <> 'stored'");
 
-  it("before the first blob is written, reads find none and do not fail", async () => {
+  it("reads find nothing and do not fail before the first blob is written", async () => {
     expect(await db.blob.stat("a")).toBeUndefined();
     expect(await db.blob.read("a")).toBeUndefined();
     expect(await db.blob.delete("a")).toBe(false);
@@ -72,7 +72,7 @@ describe("a blob", () => {
   });
 
   it.each([0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 9 * CHUNK + 5])(
-    "a blob of %i bytes is read unchanged",
+    "a blob of %i bytes is read back unchanged",
     async (size) => {
       const bytes = randomBytes(size);
       const written = await db.blob.write("sized", bytes, { type: "x/y" });
@@ -119,7 +119,7 @@ describe("a blob", () => {
     });
   });
 
-  it("a new blob appears when it is complete, and open readers keep the old one", async () => {
+  it("a new blob becomes visible only when it is complete, and open readers still see the old one", async () => {
     const old = randomBytes(20 * CHUNK);
     const { id } = await db.blob.write("seen", old);
     const half = gate();
@@ -141,7 +141,7 @@ describe("a blob", () => {
     expect(sha256(Buffer.concat([begin.value as Buffer, rest]))).toBe(sha256(old));
   });
 
-  it("a read fails if its blob is deleted before the end", async () => {
+  it("reading a blob fails if the blob is deleted before the read finishes", async () => {
     await db.blob.write("gone", randomBytes(40 * CHUNK));
     const stream = db.blob.createReadStream("gone", { start: 1 });
     const reading = stream[Symbol.asyncIterator]();
@@ -153,7 +153,7 @@ describe("a blob", () => {
     await expect(rest).rejects.toMatchObject({ code: "NO_SUCH_BLOB", facts: { name: "gone" } });
   });
 
-  it("a blob becomes visible together with other rows of its transaction", async () => {
+  it("a blob becomes visible together with the other rows of its transaction", async () => {
     await db.exec(
       "CREATE TABLE doc (id INTEGER PRIMARY KEY, blob NOT NULL REFERENCES db_blob(id))",
     );
@@ -177,7 +177,7 @@ describe("a blob", () => {
     await expect(staged.publish()).rejects.toMatchObject({ code: "NO_SUCH_BLOB" });
     await staged.discard();
     expect(String(await db.blob.read("report"))).toBe("the report");
-    // The foreign key prevents its removal.
+    // The foreign key prevents the blob from being deleted.
     const refused = { code: "SQLITE_CONSTRAINT_FOREIGNKEY" };
     await expect(db.blob.delete("report")).rejects.toMatchObject(refused);
     const discarded = await db.blob.stage("discarded", Buffer.from("x"));
@@ -236,7 +236,7 @@ describe("a blob", () => {
     expect(await count("db_blob_chunk")).toBe(before);
   });
 
-  it("an upload and a read of a blob continue when leaders are killed", async () => {
+  it("blob uploads and downloads continue when the leader is killed", async () => {
     const bytes = randomBytes(30 * MIB);
     let sent = 0;
     const patient = db.with({ deadlineMs: 60_000 });
@@ -297,7 +297,7 @@ describe("a blob", () => {
 });
 
 describe("a large blob", () => {
-  // In make soak twice the memory that a process may use.
+  // Under `make soak`, the blob is twice as large as the memory that a process may use.
   const mebibytes = isSoak ? 500 : 64;
   const PEAK_MIB_MAX = 250;
 

@@ -1,4 +1,4 @@
-/** What SQLite keeps for a connection, through each client that offers one: compared with better-sqlite3. */
+/** Compares per-connection SQLite state with better-sqlite3, for every client that has the notion of a connection. */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { createClient } from "@libsql/client";
@@ -48,10 +48,10 @@ const items = async () => (await db.prepare("SELECT id FROM item").all()).length
 const urlOf = (node: number) => `http://${cluster.endpoints[node]}`;
 const newKysely = () => new Kysely({ dialect: new BalsaDialect({ database: db }) });
 
-/** Executes a statement, and returns its rows as lists. */
+/** Executes a statement and returns its rows as arrays. */
 type Run = (text: string) => Promise<unknown[][]>;
 
-/** One libSQL stream, whose requests reach another node each while no transaction is open. */
+/** Opens a libSQL stream that sends each request to a different node while no transaction is open. */
 function libsqlStream(): Run {
   let baton: string | null = null;
   let node = 0;
@@ -73,7 +73,7 @@ function libsqlStream(): Run {
 const listsOf = (rows: unknown) =>
   Array.isArray(rows) ? rows.map((row) => Object.values(row)) : [];
 
-/** `hasTransactions`: it accepts BEGIN as a query. */
+/** `hasTransactions` is true if the client accepts BEGIN as a query. */
 const CLIENTS: { name: string; hasTransactions: boolean; open: () => Run }[] = [
   {
     name: "SqlConnection",
@@ -208,7 +208,7 @@ async function transcript(run: Run, statements: readonly string[]): Promise<unkn
 describe.each(CLIENTS)("$name", ({ hasTransactions, open }) => {
   const scenarios = { ...SCENARIOS, ...(hasTransactions && WITH_TRANSACTIONS) };
   it.each(Object.entries(scenarios))(
-    "the results of %s are those of SQLite",
+    "the results of %s match SQLite's",
     async (_, statements) => {
       expect(await transcript(open(), statements)).toEqual(await transcript(control(), statements));
     },
@@ -216,7 +216,7 @@ describe.each(CLIENTS)("$name", ({ hasTransactions, open }) => {
 });
 
 describe("a libSQL client that opens a stream for each statement", () => {
-  it("a rebuild keeps the child rows, also in a transaction", async () => {
+  it("a table rebuild preserves the child rows, even inside a transaction", async () => {
     const client = createClient({ url: urlOf(0) });
     for (const text of [OFF, ...REBUILD, ON]) await client.execute(text);
     const tx = await client.transaction("write");
@@ -229,7 +229,7 @@ describe("a libSQL client that opens a stream for each statement", () => {
     expect(await items()).toBe(1);
   });
 
-  it("between OFF and ON, every node refuses a statement whose foreign key actions change rows", async () => {
+  it("while foreign keys are off, every node refuses a statement whose foreign key actions would change rows", async () => {
     const [one, other] = [createClient({ url: urlOf(0) }), createClient({ url: urlOf(1) })];
     await one.execute(OFF);
     for (const text of [
@@ -273,7 +273,7 @@ describe("a libSQL client that opens a stream for each statement", () => {
     await expect(client.execute("SELECT * FROM pragma_foreign_keys")).rejects.toThrow(/use PRAGMA/);
   });
 
-  it("a temporary table does not change where a script has foreign keys on", async () => {
+  it("a temporary table does not affect which statements of a script have foreign keys enabled", async () => {
     const client = createClient({ url: urlOf(0) });
     await client.executeMultiple(`${OFF}; CREATE TEMP TABLE t (a); ${ON}; ${DELETE}`);
     expect(await items()).toBe(1);
@@ -310,14 +310,14 @@ it("without a connection, reads of last_insert_rowid(), changes() and total_chan
   await expect(db.prepare("SELECT total_changes()").get()).rejects.toThrow(/use changes\(\)/);
 });
 
-it("the leader logs the orphans that DROP TABLE leaves", async () => {
+it("the leader logs the orphaned rows that DROP TABLE leaves behind", async () => {
   await db.exec("DROP TABLE post");
   expect(await items()).toBe(2);
   const warning = "2 rows of item without a parent in post";
   await vi.waitFor(() => expect(cluster.logTail(50)).toContain(warning), 20_000);
 });
 
-it("concurrent callers of one Kysely get their own id or an error", async () => {
+it("concurrent callers of one Kysely instance get either their own rowid or an error", async () => {
   const kysely = newKysely();
   const insert = async (id: number) => {
     await sql`INSERT INTO post(id) VALUES (${id})`.execute(kysely);
@@ -356,7 +356,7 @@ it("Kysely refuses a BEGIN whose transaction would end with its query", async ()
 });
 
 it.each(["pessimistic", "optimistic"] as const)(
-  "Drizzle reports the last rowid after a batch, and after a transaction that is %s",
+  "Drizzle reports the last rowid after a batch and after a transaction with %s locking",
   async (locking) => {
     const orm = drizzle(db);
     const update = drizzleSql`UPDATE item SET post = 1`;
@@ -373,7 +373,7 @@ it.each(["pessimistic", "optimistic"] as const)(
   },
 );
 
-it("a rebuild of parent and child that needs foreign keys off and on is refused, and changes nothing", async () => {
+it("a rebuild of a parent and child table that needs foreign keys both off and on is refused and changes nothing", async () => {
   const rebuild = `${OFF}; CREATE TABLE new_post (id INTEGER PRIMARY KEY, title);
     CREATE TABLE new_item (id, post REFERENCES post); INSERT INTO new_post SELECT * FROM post; DROP TABLE post;
     INSERT INTO new_item SELECT * FROM item; DROP TABLE item;
@@ -426,7 +426,7 @@ describe("the order of calls that are not awaited", () => {
     expect(await seen()).toEqual([..."ab"]);
   });
 
-  it("a write that ends the writer does not abort a transaction that waits behind it", async () => {
+  it("a write that forces a writer restart does not abort a transaction queued behind it", async () => {
     const failing = db
       .exec("INSERT OR ROLLBACK INTO post VALUES (1, 'c')")
       .catch(({ code }) => code);
@@ -434,7 +434,7 @@ describe("the order of calls that are not awaited", () => {
     expect([code, await seen()]).toEqual(["SQLITE_CONSTRAINT_PRIMARYKEY", ["a"]]);
   });
 
-  it("later writes, transactions and reads of Knex follow a transaction that starts slowly", async () => {
+  it("later Knex writes, transactions and reads run after a transaction that is slow to start", async () => {
     const k = knex({ client: knexClient(db) });
     const slowly = (value: string) =>
       k.transaction(async (trx) => {
@@ -447,7 +447,7 @@ describe("the order of calls that are not awaited", () => {
     expect(results.at(-1)).toEqual([..."abcde"]);
   });
 
-  it("a read of Knex sees the write before it while another transaction is open", async () => {
+  it("a Knex read sees the preceding write while another transaction is open", async () => {
     const k = knex({ client: knexClient(db) });
     const trx = await k.transaction();
     await trx.raw(append("a"));
@@ -457,20 +457,20 @@ describe("the order of calls that are not awaited", () => {
     expect((await both)[1]).toEqual([..."ab"]);
   });
 
-  it("a stream of Knex does not see the write after it", async () => {
+  it("a Knex stream does not see a write that is issued after it", async () => {
     const k = knex({ client: knexClient(db) });
     const [rows] = await Promise.all([k("item").stream().toArray(), k("item").del()]);
     expect(rows).toHaveLength(2);
   });
 
-  it("Knex's destroy waits for a transaction and for a write", async () => {
+  it("Knex's destroy() waits for a pending transaction and a pending write", async () => {
     const k = knex({ client: knexClient(cluster.connect()) });
     const calls = [k.transaction((trx) => trx.raw(append("a"))), k.raw(append("b"))];
     await Promise.all([...calls.map((call) => call.then()), k.destroy()]);
     expect(await seen()).toEqual([..."ab"]);
   });
 
-  it("a script of Prisma's adapter has the foreign keys of its connection", async () => {
+  it("a script run through the Prisma adapter uses its connection's foreign_keys setting", async () => {
     const prisma = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
     onTestFinished(() => prisma.dispose());
     await prisma.executeRaw({ sql: OFF, args: [], argTypes: [] });
@@ -478,7 +478,7 @@ describe("the order of calls that are not awaited", () => {
     expect(await items()).toBe(2);
   });
 
-  it("a stream of Kysely sees the write before it, and not the one after it", async () => {
+  it("a Kysely stream sees the preceding write but not the following one", async () => {
     const kysely = new Kysely<{ seen: { value: string } }>({
       dialect: new BalsaDialect({ database: db }),
     });

@@ -68,7 +68,7 @@ describe("endless statements", () => {
     expect(await db.prepare("SELECT 3 AS three").get()).toEqual({ three: 3 });
   });
 
-  it("the child processes of a node that is killed during an endless statement end", async () => {
+  it("child processes exit when their node is killed during an endless statement", async () => {
     const leader = await cluster.leader();
     const pid = leader.pid ?? 0;
     const one = cluster.connectTo(leader.id).with({ consistency: "stale", deadlineMs: 900 });

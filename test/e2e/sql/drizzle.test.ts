@@ -1,4 +1,4 @@
-/** Drizzle on a cluster, with the driver of `balsa/drizzle`. */
+/** Tests the `balsa/drizzle` driver on a cluster. */
 
 import { asc, count, DrizzleQueryError, eq, relations, sql } from "drizzle-orm";
 import { blob, integer, real, sqliteTable, text } from "drizzle-orm/sqlite-core";
@@ -57,7 +57,7 @@ beforeEach(() =>
 );
 afterAll(() => cluster.stop());
 
-test("Drizzle creates, reads, updates, joins and deletes", async () => {
+test("Drizzle can insert, select, update, join and delete rows", async () => {
   expect(await orm.insert(crew).values({ name: "Ada" }).returning()).toEqual([
     { id: 1, name: "Ada" },
   ]);
@@ -82,7 +82,7 @@ test("Drizzle creates, reads, updates, joins and deletes", async () => {
   expect(await orm.select().from(task).get()).toBeUndefined();
 });
 
-test("Drizzle reads back the values that it has written, for each mode of a column", async () => {
+test("Drizzle reads back the values it wrote in every column mode", async () => {
   const row = {
     when: new Date(86_400_000),
     whenMs: new Date(86_400_001),
@@ -93,7 +93,7 @@ test("Drizzle reads back the values that it has written, for each mode of a colu
     jsonBytes: ["ä"],
     ratio: 0.5,
   };
-  // Timestamps are numbers for Drizzle, whatever the client returns.
+  // Drizzle receives timestamps as numbers, regardless of the client's integer mode.
   for (const integers of ["auto", "bigint"] as const) {
     const own = drizzle(db.with({ integers, raw: true }));
     const [inserted] = await own.insert(sample).values(row).returning();
@@ -103,7 +103,7 @@ test("Drizzle reads back the values that it has written, for each mode of a colu
   }
 });
 
-test("Drizzle runs plain SQL: objects from all and get, lists from values, changes from run", async () => {
+test("for raw SQL, Drizzle's all() and get() return objects, values() returns arrays, and run() returns changes", async () => {
   const changes = await orm.run(sql`INSERT INTO crew (name) VALUES (${"Ada"}), ('Eva')`);
   expect(changes).toMatchObject({ changes: 2, lastInsertRowid: 2 });
   const query = sql`SELECT id, name FROM crew ORDER BY id`;
@@ -121,7 +121,7 @@ test("Drizzle runs plain SQL: objects from all and get, lists from values, chang
   expect(await orm.batch(both)).toEqual(await Promise.all(both));
 });
 
-test("a prepared statement of Drizzle runs with other values each time", async () => {
+test("a Drizzle prepared statement can be run repeatedly with different values", async () => {
   await orm.insert(crew).values([{ name: "Ada" }, { name: "Eva" }]);
   const byName = orm
     .select()
@@ -132,7 +132,7 @@ test("a prepared statement of Drizzle runs with other values each time", async (
   expect(await byName.all({ name: "Ada" })).toEqual([{ id: 1, name: "Ada" }]);
 });
 
-test("a batch of Drizzle returns a result for each query, and leaves nothing if one fails", async () => {
+test("a Drizzle batch returns a result for each query, and is rolled back if any query fails", async () => {
   const [inserted, returned, found, first] = await orm.batch([
     orm.insert(crew).values({ name: "Ada" }),
     orm.insert(crew).values({ name: "Eva" }).returning({ id: crew.id }),
@@ -152,7 +152,7 @@ test("a batch of Drizzle returns a result for each query, and leaves nothing if 
   expect(await names()).toEqual(["Ada", "Eva"]);
 });
 
-test("a query of Drizzle that fails has SQLite's extended code in its cause", async () => {
+test("a failed Drizzle query has SQLite's extended code in its cause", async () => {
   const orphan = orm.insert(task).values({ name: "sails", crew: 9 });
   const error = await orphan.then(
     () => null,
@@ -185,7 +185,7 @@ test("Drizzle rolls back a transaction that throws, nested or not", async () => 
   expect(await names()).toEqual(["kept"]);
 });
 
-test("two transactions of Drizzle at once do not see each other's changes", async () => {
+test("two concurrent Drizzle transactions do not see each other's uncommitted changes", async () => {
   const add = (name: string) =>
     orm.transaction(async (tx) => {
       const before = await tx.$count(crew);
@@ -198,7 +198,7 @@ test("two transactions of Drizzle at once do not see each other's changes", asyn
   ]);
 });
 
-test("writes of Drizzle outside of an open transaction, or in one that has ended, fail at once", async () => {
+test("Drizzle writes fail immediately if they bypass the open transaction or use one that has ended", async () => {
   let late: () => PromiseLike<unknown> = async () => {};
   await orm.transaction(async (tx) => {
     late = () => tx.insert(crew).values({ name: "late" });
@@ -212,7 +212,7 @@ test("writes of Drizzle outside of an open transaction, or in one that has ended
   expect(await names()).toEqual([]);
 });
 
-test("a transaction of Drizzle with retries runs again when the leader dies in it, and without them fails", async () => {
+test("a Drizzle transaction interrupted by a leader failure is rerun if retries are enabled, and fails otherwise", async () => {
   const add = (name: string, retries: number) => {
     let isFirst = true;
     return orm.transaction(

@@ -1,6 +1,6 @@
 /**
- * Requests that crash the process which executes them, or use too much memory. Only they fail, with an error that the
- * client does not retry.
+ * Tests requests that crash the process executing them or use too much memory. Only those requests fail, and the client does not
+ * retry them.
  */
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -12,7 +12,7 @@ const MIB = 1024 * 1024;
 const MEMORY_BYTES = 160 * MIB;
 const numbers = (last: number) =>
   `(WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < ${last}) SELECT x FROM c)`;
-/** A text that grows by a MiB with each row. */
+/** This query builds a string that grows by 1 MiB per row. */
 const GREEDY = `SELECT length(group_concat(printf('%.*c', ${MIB}, 'x'))) AS n FROM ${numbers(500)}`;
 const ENDLESS = `INSERT INTO t SELECT count(*) FROM ${numbers(1e15)}`;
 const TOO_MUCH = {
@@ -46,7 +46,7 @@ describe("a cluster whose clients send hostile requests", () => {
 
   afterAll(() => cluster.stop());
 
-  test("a write to an R*Tree that its own statement reads gets SQLite's error each time", async () => {
+  test("a statement that writes to an R*Tree while reading it always fails with SQLite's error", async () => {
     const sql = "INSERT INTO shop VALUES (10, (SELECT id FROM place WHERE x0 >= 0 LIMIT 1))";
     for (let count = 0; count < 12; count += 1) {
       expect(await failureOf(db.prepare(sql).run())).toMatchObject({ code: "SQLITE_LOCKED_VTAB" });
@@ -87,7 +87,7 @@ describe("a cluster whose clients send hostile requests", () => {
     const leader = await cluster.leader();
     const refused = failureOf(db.exec(ENDLESS));
     const killed = new Set<number>();
-    // Only the endless statement takes so much processor time.
+    // Only the endless statement uses this much CPU time.
     const busy = () => childrenOf(leader.pid ?? 0).find((pid) => ticksOf(pid) > usedBefore(pid));
     const before = new Map(childrenOf(leader.pid ?? 0).map((pid) => [pid, ticksOf(pid)]));
     const usedBefore = (pid: number) => (before.get(pid) ?? 0) + 100;
@@ -99,7 +99,7 @@ describe("a cluster whose clients send hostile requests", () => {
     expect(await refused).toMatchObject({ code: "PROCESS_CRASHED", outcome: "not-applied" });
   });
 
-  test("hostile requests stop no node, and all nodes have the same content", async () => {
+  test("hostile requests do not stop any node or make the nodes diverge", async () => {
     await db.exec("INSERT INTO t VALUES (2)");
     await cluster.caughtUp();
     const nodes = (await cluster.status()).nodes.map(({ status }) => status);

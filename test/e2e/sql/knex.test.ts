@@ -1,4 +1,4 @@
-/** Knex on a cluster. */
+/** Tests Knex on a cluster. */
 
 import knex, { type Knex } from "knex";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
@@ -41,7 +41,7 @@ const failure = new Error("changed my mind");
 const titles = (): Promise<string[]> => k("book").orderBy("id").pluck("title");
 
 describe("queries", () => {
-  it("Knex creates, reads, updates, joins and deletes", async () => {
+  it("Knex can insert, select, update, join and delete rows", async () => {
     expect(await k("shelf").insert({ name: "top" })).toEqual([1]);
     const bought = new Date(86_400_000);
     const books = [{ title: "b", shelf: 1, bought }, { title: "a" }];
@@ -123,7 +123,7 @@ describe("transactions", () => {
     expect(await titles()).toEqual([]);
   });
 
-  it("a query outside of an open Knex transaction fails at once instead of waiting for it", async () => {
+  it("a query that bypasses the open Knex transaction fails immediately instead of waiting for it", async () => {
     for (const wrong of [
       () => add(k, "outside"),
       () => k.transaction((other) => add(other, "outside")),
@@ -137,7 +137,7 @@ describe("transactions", () => {
     expect(await titles()).toEqual([]);
   });
 
-  it("a commit that fails rejects the promise of Knex's commit", async () => {
+  it("Knex's commit() rejects if the commit fails", async () => {
     const trx = await k.transaction();
     await add(trx, "lost");
     const killed = await cluster.killLeader();
@@ -214,7 +214,7 @@ describe("schema changes", () => {
     getMigration: async (name) => migrations[name]!,
   };
 
-  it("Knex's migrations run once and keep the rows that refer to a table, up and down", async () => {
+  it("Knex migrations run once and preserve referencing rows, both when applied and when rolled back", async () => {
     // Knex creates its tables without a lock.
     await k.migrate.list({ migrationSource });
     const runs = Array.from({ length: 5 }, async () => {
@@ -231,7 +231,7 @@ describe("schema changes", () => {
   });
 });
 
-it("Knex's destroy closes the client", async () => {
+it("Knex's destroy() closes the client", async () => {
   const db = cluster.connect();
   const own = knex({ client: knexClient(db) });
   await own.raw("SELECT 1");

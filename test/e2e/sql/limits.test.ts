@@ -1,6 +1,6 @@
 /**
- * Every limit of a request, in the client's methods, batches, transactions, gRPC's unary methods and the command line. Each
- * error names the limit and its value, and the request changes nothing.
+ * Tests every request limit through the client's methods, batches, transactions, unary gRPC methods and the CLI. Each error must
+ * name the limit and its value, and the request must change nothing.
  */
 
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
@@ -93,7 +93,7 @@ describe("limits of requests", () => {
 
   for (const [limit, sql, args] of BEYOND) {
     for (const [name, entry] of Object.entries(ENTRIES)) {
-      it(`${name} refuses a statement beyond ${limit}`, async () => {
+      it(`${name} refuses a statement that exceeds ${limit}`, async () => {
         const error = await failureOf(entry(db, sql, args));
         expect(error).toMatchObject(refused(limit));
         const isPart = limit !== "requestBytes" && name.endsWith("batch");
@@ -101,10 +101,10 @@ describe("limits of requests", () => {
       });
     }
 
-    it(`a batch that continues after errors reports a statement beyond ${limit}`, async () => {
+    it(`a batch that continues after errors reports a statement that exceeds ${limit}`, async () => {
       const batch = db.batch([FIRST, { sql, args }, FIRST], { onError: "continue" });
       if (limit === "statementBytes" || limit === "valueBytes" || limit === "requestBytes") {
-        // The request itself is not admitted.
+        // The request as a whole is rejected.
         return expect(await failureOf(batch)).toMatchObject(refused(limit));
       }
       const results = await batch;
@@ -117,7 +117,7 @@ describe("limits of requests", () => {
       expect(results[1]?.error?.message).toMatch(named(limit));
     });
 
-    it(`gRPC's unary methods refuse a statement beyond ${limit}`, async () => {
+    it(`the unary gRPC methods refuse a statement that exceeds ${limit}`, async () => {
       const same = (bytes: Buffer) => bytes;
       const numbers = {
         session: 0,
@@ -161,7 +161,7 @@ describe("limits of requests", () => {
     }
   });
 
-  it("a transaction fails at the step that exceeds the size of a log entry", async () => {
+  it("a transaction fails at the step that exceeds the maximum size of a log entry", async () => {
     let steps = 0;
     const grown = db.transaction(async (tx) => {
       for (; steps < 5; steps += 1) {
@@ -172,7 +172,7 @@ describe("limits of requests", () => {
     expect(steps).toBe(2);
   });
 
-  it("writes with more results than a session may hold wait, and each is applied once", async () => {
+  it("writes wait when their results exceed the session's capacity, and each is applied once", async () => {
     await db.exec("CREATE TABLE wide (id INTEGER PRIMARY KEY)");
     const insert = db.prepare("INSERT INTO wide DEFAULT VALUES RETURNING id, zeroblob(290000)");
     const rows = await Promise.all(Array.from({ length: 100 }, () => insert.get()));
@@ -180,7 +180,7 @@ describe("limits of requests", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM wide").get()).toEqual({ n: 100 });
   });
 
-  it("balsa sql names the statement of a script that fails", async () => {
+  it("balsa sql reports which statement of a script failed", async () => {
     const endpoints = ["--endpoints", cluster.endpoints.join(",")];
     const balsa = async (sql: string) => {
       const command = new RunningCommand(["sql", sql, ...endpoints]);
@@ -197,8 +197,8 @@ describe("limits of requests", () => {
     expect(await balsa("INSERT INTO t VALUES (7); VACUUM")).toContain("REFUSED: statement 2: VACU");
   });
 
-  it("requests beyond a limit change nothing, and all nodes have the same content", async () => {
-    // Only the batches that continue after errors have written.
+  it("requests that exceed a limit change nothing, and all nodes have the same content", async () => {
+    // Only the batches that continue after errors have written anything.
     const goOn = BEYOND.length - 3;
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 2 * goOn });
     await cluster.caughtUp();
@@ -207,7 +207,7 @@ describe("limits of requests", () => {
   });
 });
 
-/** Calls a method without the client library. */
+/** Limits that are high enough to encode oversized requests without the client library's checks. */
 const HUGE = {
   ...{ requestBytes: 1e9, valueBytes: 1e9, statementBytes: 1e9, statements: 1e9 },
   ...{ parameters: 1e9, resultBytes: 1e9, pendingWrites: 1, pendingReads: 1, pendingBytes: 1 },

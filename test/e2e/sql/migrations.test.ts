@@ -1,4 +1,4 @@
-/** Migrations on three nodes: each takes effect once, and all of it or nothing. */
+/** Tests that migrations on three nodes are applied atomically and exactly once. */
 
 import { createHash } from "node:crypto";
 import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
@@ -40,7 +40,7 @@ function write(name: string, sql: string): void {
 const count = async (table: string) =>
   (await db.prepare<{ n: number }>(`SELECT count(*) AS n FROM ${table}`).get())?.n;
 
-test("twenty clients migrate at once while the leader is killed, and each migration runs once", async () => {
+test("each migration runs once when twenty clients migrate concurrently and the leader is killed", async () => {
   write("0001_log.sql", "CREATE TABLE log (entry TEXT)");
   for (let number = 2; number <= 9; number += 1) {
     write(`000${number}_entry.sql`, `INSERT INTO log VALUES ('${number}')`);
@@ -57,7 +57,7 @@ test("twenty clients migrate at once while the leader is killed, and each migrat
   expect(await migrate(db, folder)).toEqual([]);
 });
 
-test("a table that is rebuilt as Drizzle and Prisma do keeps its child rows", async () => {
+test("a Drizzle- or Prisma-style table rebuild preserves the child rows", async () => {
   write(
     "0000_init.sql",
     `CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT);--> statement-breakpoint
@@ -94,7 +94,7 @@ test("a table that is rebuilt as Drizzle and Prisma do keeps its child rows", as
   });
 });
 
-test("a migration that breaks a foreign key or fails in the middle leaves nothing", async () => {
+test("a migration that violates a foreign key or fails partway through is rolled back completely", async () => {
   write("1.sql", "CREATE TABLE parent (id INTEGER PRIMARY KEY)");
   write("2.sql", "CREATE TABLE child (parent REFERENCES parent); INSERT INTO child VALUES (7)");
   const violation = { code: "SQLITE_CONSTRAINT_FOREIGNKEY" };
@@ -109,18 +109,18 @@ test("a migration that breaks a foreign key or fails in the middle leaves nothin
   expect(second).toEqual({ name: "2", appliedAt: null, file: "present" });
 });
 
-test("a migration that cannot be recorded fails, and is not repeated without end", async () => {
+test("a migration that cannot be recorded fails instead of being retried forever", async () => {
   await db.exec("CREATE TABLE db_migration (name, checksum, applied_at, author TEXT NOT NULL)");
   write("1.sql", "CREATE TABLE unrecorded (id)");
   await expect(migrate(db, folder)).rejects.toThrow(/1\.sql: table db_migration has 4 columns/);
 });
 
-test("a migration that is too long is named", async () => {
+test("the error for an oversized migration names its file", async () => {
   write("1.sql", `SELECT '${"x".repeat(2_000_000)}'`);
   await expect(migrate(db, folder)).rejects.toThrow(/1\.sql: the statement \(200\d{4} bytes\)/);
 });
 
-test("files that undo a migration are not applied", async () => {
+test("down migrations are not applied", async () => {
   write("1_tree.up.sql", "CREATE TABLE tree (id)");
   write("1_tree.down.sql", "DROP TABLE tree");
   expect(await migrate(db, folder)).toEqual(["1_tree.up"]);
@@ -148,7 +148,7 @@ test("a migration without a statement is refused before any other is applied", a
   expect(await migrate(db, folder)).toEqual(["1", "2"]);
 });
 
-test("migrations can be recorded without running them, and tried without an effect", async () => {
+test("migrations can be marked as applied without running them, and can be tried in a dry run", async () => {
   write("1.sql", "CREATE TABLE made_before (id)");
   await db.exec("CREATE TABLE made_before (id)");
   expect(await recordMigrations(db, folder)).toEqual(["1"]);
@@ -175,7 +175,7 @@ test("migrations that Drizzle applied are not run again, and new ones follow the
   client.close();
 
   write("apple.sql", "INSERT INTO zoo VALUES (1)");
-  // The same content as before.
+  // This file has the same content as an earlier migration.
   write("again.sql", "CREATE TABLE IF NOT EXISTS zoo (id)");
   list(3);
   expect(await tryMigrations(db, folder)).toEqual(["apple", "again"]);
@@ -202,7 +202,7 @@ test("migrations that Prisma applied are not run again, except those that failed
 });
 
 test.each(["", "PRAGMA foreign_keys = ON;", "PRAGMA foreign_keys = OFF;"])(
-  "a migration that begins with '%s' fires the actions of foreign keys as SQLite does",
+  "a migration that begins with '%s' triggers foreign key actions as SQLite does",
   async (pragma) => {
     const schema = `DROP TABLE IF EXISTS pet; DROP TABLE IF EXISTS owner; CREATE TABLE owner (id INTEGER PRIMARY KEY, name);
       CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE);

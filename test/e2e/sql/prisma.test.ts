@@ -1,4 +1,4 @@
-/** The driver adapter for Prisma, called as Prisma does. docs/guides/prisma.md runs with Prisma itself. */
+/** Calls the Prisma driver adapter the way Prisma does. The test of docs/guides/prisma.md uses Prisma itself. */
 
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
@@ -34,7 +34,7 @@ beforeEach(() =>
 );
 
 describe("values", () => {
-  it("Prisma's adapter stores values as Prisma's adapters for SQLite do", async () => {
+  it("the Prisma adapter stores values in the same way as Prisma's own SQLite adapters", async () => {
     const types = ["datetime", "datetime", "bigint", "decimal", "bytes", "string", "boolean"];
     const date = "2020-01-02T03:04:05.678Z";
     const args = [date, new Date(date), `${2n ** 62n}`, "12.50", "AP8=", "1", true];
@@ -47,7 +47,7 @@ describe("values", () => {
     });
   });
 
-  it("a column without a declared type has that of its first value", async () => {
+  it("a column without a declared type takes the type of its first non-null value", async () => {
     const typeOf = async (values: string) => {
       const { columnTypes } = await prisma.queryRaw(query(`SELECT * FROM (VALUES ${values})`));
       return columnTypes[0];
@@ -94,7 +94,7 @@ describe("errors", () => {
     await tx.rollback();
   });
 
-  it("Prisma may repeat a transaction that was lost with the leader", async () => {
+  it("a transaction that is lost in a leader failure is reported to Prisma as retryable", async () => {
     const tx = await prisma.startTransaction();
     await tx.executeRaw(query("INSERT INTO city (name) VALUES ('Faro')"));
     const killed = await cluster.killLeader();
@@ -106,7 +106,7 @@ describe("errors", () => {
   });
 });
 
-it("Prisma's transactions have savepoints, and a connection can be opened again", async () => {
+it("Prisma transactions support savepoints, and a connection can be reopened", async () => {
   const insert = (id: number) => query(`INSERT INTO city (id, name) VALUES (${id}, 'city ${id}')`);
   const tx = await prisma.startTransaction();
   expect(await tx.executeRaw(insert(1))).toBe(1);

@@ -1,4 +1,4 @@
-/** Kysely on a cluster, and transactions in SQL. */
+/** Tests Kysely on a cluster, and transactions that are controlled by SQL statements. */
 
 import { type Generated, Kysely, Migrator, sql } from "kysely";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
@@ -48,18 +48,18 @@ describe("Kysely", () => {
   });
   beforeEach(() => db.exec("DELETE FROM book; DELETE FROM shelf; DELETE FROM sqlite_sequence"));
 
-  it("a transaction that SQL has begun and left open is rolled back when Kysely releases its connection", async () => {
+  it("a transaction left open by a raw BEGIN is rolled back when Kysely releases its connection", async () => {
     const leftOpen = kysely.connection().execute(async (connection) => {
       await sql`BEGIN`.execute(connection);
       await connection.insertInto("shelf").values({ name: "forgotten" }).execute();
     });
     await expect(leftOpen).rejects.toMatchObject({ code: "REFUSED" });
-    // It would wait for the open transaction, until that is idle for too long.
+    // If the transaction were still open, this write would block until its idle timeout.
     await db.with({ deadlineMs: 3_000 }).prepare("INSERT INTO shelf (name) VALUES ('next')").run();
     expect(await kysely.selectFrom("shelf").select("name").execute()).toEqual([{ name: "next" }]);
   });
 
-  it("a write of Kysely that was not awaited does not take effect after a rollback", async () => {
+  it("a Kysely write that was not awaited does not take effect after a rollback", async () => {
     const late: unknown[] = [];
     const failed = kysely.transaction().execute(async (trx) => {
       for (const name of ["a", "b", "c"]) {
@@ -73,7 +73,7 @@ describe("Kysely", () => {
     expect(await kysely.selectFrom("shelf").selectAll().execute()).toEqual([]);
   });
 
-  it("Kysely creates, reads, updates, joins and deletes", async () => {
+  it("Kysely can insert, select, update, join and delete rows", async () => {
     const { insertId } = await kysely
       .insertInto("shelf")
       .values({ name: "top" })
@@ -93,7 +93,7 @@ describe("Kysely", () => {
     expect(gone.numDeletedRows).toBe(1n);
   });
 
-  it("Kysely rolls back a transaction that throws, and to a savepoint", async () => {
+  it("Kysely rolls back a transaction that throws, and can roll back to a savepoint", async () => {
     const add = (on: Pick<Kysely<Tables>, "insertInto">, title: string) =>
       on.insertInto("book").values({ title }).execute();
     const failed = kysely.transaction().execute(async (trx) => {
@@ -133,7 +133,7 @@ describe("Kysely", () => {
     expect(found).toEqual(books.map(({ title }) => title));
   });
 
-  it("Kysely's migrations run once if ten clients start them together", async () => {
+  it("Kysely migrations run once when ten clients start them concurrently", async () => {
     const provider = {
       getMigrations: async () => ({
         one: {
@@ -158,13 +158,13 @@ describe("Kysely", () => {
     await db.exec("DROP TABLE log; DROP TABLE kysely_migration; DROP TABLE kysely_migration_lock");
   });
 
-  it("Kysely lists the tables of the user and none of Balsa", async () => {
+  it("Kysely lists the user's tables but not Balsa's internal tables", async () => {
     const tables = await kysely.introspection.getTables();
     expect(tables.map(({ name }) => name)).toEqual(["book", "shelf"]);
   });
 });
 
-it("a transaction without foreign keys rebuilds a table and keeps its child rows", async () => {
+it("a transaction with foreign keys off can rebuild a table and preserve its child rows", async () => {
   const other = cluster.connect();
   await other.exec(`
     CREATE TABLE port (id INTEGER PRIMARY KEY, name);
@@ -173,7 +173,7 @@ it("a transaction without foreign keys rebuilds a table and keeps its child rows
   const connection = new SqlConnection(db);
   await connection.query("PRAGMA foreign_keys = OFF");
   await connection.query("BEGIN TRANSACTION");
-  // Another client's write waits for the transaction, and has foreign keys again.
+  // Another client's write waits for the transaction, and then runs with foreign keys on.
   const waiting = other.prepare("DELETE FROM port WHERE name = 'Sines'").run();
   for (const sql of [
     "CREATE TABLE temporary_port (id INTEGER PRIMARY KEY, name TEXT NOT NULL)",

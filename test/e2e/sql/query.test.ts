@@ -1,4 +1,4 @@
-/** The tag `sql` and `close`, through a URL with TLS and a token. */
+/** Tests the `sql` tag and `close`, using a connection URL with TLS and a token. */
 
 import { runInNewContext } from "node:vm";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -52,7 +52,7 @@ test("an awaited template is executed once, and is recorded", async () => {
   expect(recordingOf(recorded)?.operations).toHaveLength(1);
 });
 
-test("exec explains that it takes no parameters", async () => {
+test("exec() explains that it does not accept parameters", async () => {
   const message = /exec does not accept parameters: use prepare/;
   for (const args of [[5, "x"], 5, { id: 5 }] as never[]) {
     await expect(db.exec("DELETE FROM t WHERE id = :id", args)).rejects.toThrow(message);
@@ -60,7 +60,7 @@ test("exec explains that it takes no parameters", async () => {
   }
 });
 
-test("objects, dates and bytes of another realm are bound", async () => {
+test("objects, dates and byte arrays from another realm can be bound", async () => {
   const args = runInNewContext("({ at: new Date(0), bytes: new Uint8Array([7]) })");
   expect(await db.prepare("SELECT :at, :bytes").raw().get(args)).toEqual([
     "1970-01-01T00:00:00.000Z",
@@ -71,7 +71,7 @@ test("objects, dates and bytes of another realm are bound", async () => {
   }
 });
 
-test("close waits for writes, a transaction and transfers of blobs", async () => {
+test("close() waits for pending writes, transactions and blob transfers", async () => {
   const bytes = Buffer.alloc(3_000_000, 7);
   await db.blob.write("old", bytes);
   const own = connect(url);

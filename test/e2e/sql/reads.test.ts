@@ -1,5 +1,5 @@
 /**
- * Streamed reads of slow, paused and killed clients, and the facts that each result carries.
+ * Tests streamed reads by slow, paused and killed clients, and the metadata of each result.
  */
 
 import { spawn } from "node:child_process";
@@ -11,7 +11,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { childrenOf, peakOf } from "../../support/process-tree.ts";
 
 const CLIENT = join(import.meta.dirname, "../../../dist/client/index.js");
-/** An endless result of about 100 bytes a row. */
+/** This query returns an endless result of about 100 bytes per row. */
 const ENDLESS =
   "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT n, hex(zeroblob(50)) AS z FROM c";
 
@@ -39,7 +39,7 @@ describe("endless results", () => {
     const held = db.prepare(ENDLESS).iterate();
     const started = performance.now();
     let rows = 0;
-    // The deadline of 2 s counts the time of the reader, not of the client.
+    // The 2 s deadline counts only time spent in the reader, not time spent waiting for the client.
     while (performance.now() - started < 2_500) {
       expect((await held.next()).value).toMatchObject({ n: rows + 1 });
       rows += 1;
@@ -67,7 +67,7 @@ describe("endless results", () => {
     },
   );
 
-  it("an old stream ends with SNAPSHOT_TOO_OLD if it keeps other reads from a reader", async () => {
+  it("an old stream fails with SNAPSHOT_TOO_OLD if other reads are waiting for its reader", async () => {
     const read = async (rows: AsyncIterable<unknown>) => {
       for await (const _ of rows);
     };
@@ -93,7 +93,7 @@ describe("endless results", () => {
     const child = spawn(process.execPath, ["--input-type=module", "-e", script]);
     await once(child.stdout, "data");
     child.kill("SIGKILL");
-    // More reads at once than there are readers.
+    // Issue more concurrent reads than there are readers.
     const all = await Promise.all(Array.from({ length: 20 }, () => small(db)));
     expect(all).toEqual(all.map(() => ({ v: "one" })));
     const readers = pids().map((pid) => childrenOf(pid).length);
@@ -102,7 +102,7 @@ describe("endless results", () => {
 });
 
 describe("a paused client", () => {
-  it("a paused client holds no memory or readers of a node, and its reads fail when it resumes", async () => {
+  it("a paused client does not tie up a node's memory or readers, and its reads fail when it resumes", async () => {
     const before = peakOf(pids());
     const script = `
       import { connect } from ${JSON.stringify(CLIENT)};
@@ -125,7 +125,7 @@ describe("a paused client", () => {
     expect(peakOf(pids())).toBeLessThan(before + 60);
     child.kill("SIGCONT");
     await once(child, "exit");
-    // The connection may be lost; rows of another snapshot would not fit.
+    // The connection may have been lost, and the read cannot resume from a different snapshot.
     expect(output).toMatch(/SNAPSHOT_TOO_OLD|UNAVAILABLE/);
   });
 });
@@ -137,7 +137,7 @@ describe("a long write", () => {
     db.exec("CREATE TABLE result (n); CREATE TABLE small (n); INSERT INTO small VALUES (0)"),
   );
 
-  it("reads see the write before an endless one while that is running", async () => {
+  it("while an endless write is running, reads see the write that preceded it", async () => {
     const cancel = new AbortController();
     const job = cluster.connect({ deadlineMs: 25_000 });
     await job.exec("DELETE FROM result");
@@ -178,8 +178,8 @@ describe("a long write", () => {
   });
 });
 
-describe("facts of a result", () => {
-  it("a result names its node and log index, and the index is a token for another client", async () => {
+describe("result metadata", () => {
+  it("a result reports its node and log index, and another client can use the index as a session token", async () => {
     const { index } = await db.prepare("UPDATE t SET v = 'two'").run();
     for (const { id } of cluster.nodes) {
       const one = cluster.connectTo(id);
@@ -204,7 +204,7 @@ describe("facts of a result", () => {
     expect(served).toMatchObject({ node: leader.id });
   });
 
-  it("the index of a read is that of the last write which its rows reflect", async () => {
+  it("a read reports the index of the last write that its rows reflect", async () => {
     await db.exec("CREATE TABLE counter (n); INSERT INTO counter VALUES (0)");
     await cluster.caughtUp();
     const written: number[] = [];
@@ -229,7 +229,7 @@ describe("facts of a result", () => {
     expect(wrong).toEqual([]);
   });
 
-  it("a read fails if its node does not reach the token in time", async () => {
+  it("a read fails if its node does not catch up to the session token in time", async () => {
     const far = db.with({ consistency: "session", atLeast: 1e9, deadlineMs: 300 });
     const reading = far.prepare("SELECT v FROM t").get();
     await expect(reading).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });

@@ -1,4 +1,4 @@
-/** Refused and cancelled transactions never block the writer. */
+/** Tests that refused and cancelled transactions never block the writer. */
 
 import { on } from "node:events";
 import type { ClientDuplexStream } from "@grpc/grpc-js";
@@ -26,14 +26,14 @@ afterAll(async () => {
 
 const insert = (k: string) => db.prepare("INSERT INTO t VALUES (?)").run(k);
 
-/** A stream to the leader for requests that the client library never sends. */
+/** Opens a raw stream to the leader, for requests that the client library never sends. */
 async function openStream(): Promise<ClientDuplexStream<object, Loose>> {
   const { endpoint } = await cluster.leader();
   const stream: ClientDuplexStream<object, Loose> = sqlClient(parseAddress(endpoint)).Connect();
   return stream.on("error", () => {});
 }
 
-/** Sends requests, and waits for as many responses. */
+/** Sends requests and waits for the same number of responses. */
 async function exchange(stream: ClientDuplexStream<object, Loose>, requests: readonly object[]) {
   const frames = on(stream, "data", { signal: AbortSignal.timeout(60_000) });
   stream.write({ requests });
@@ -45,11 +45,11 @@ async function exchange(stream: ClientDuplexStream<object, Loose>, requests: rea
   return answers;
 }
 
-test("a transaction of a client whose session has expired begins in a new one, and others can write", async () => {
+test("a client whose session has expired begins its transaction in a new session, and other clients can write", async () => {
   const idle = cluster.connect();
   await idle.prepare("INSERT INTO t VALUES ('before')").run();
   const stream = await openStream();
-  // These sessions displace the older ones.
+  // These sessions evict the older ones.
   const ids = Array.from({ length: 1_000 }, (_, at) => at + 1);
   for (let opened = 0; opened < DEFAULT_SESSION_LIMITS.sessions; opened += ids.length) {
     const requests = ids.map((id) => ({ id, open_session: {} }));
@@ -83,7 +83,7 @@ test.each([
     ],
   ],
   [
-    "is cancelled at once",
+    "is cancelled immediately",
     [
       { id: 1, begin: {} },
       { id: 1, cancel: {} },
@@ -100,7 +100,7 @@ test.each([
   "a transaction that %s does not block or crash the writer, even if its client disconnects",
   async (_, requests) => {
     for (const end of ["ends", "breaks off", "stays"]) {
-      // More often than a node restarts a crashing writer.
+      // Repeat this more often than a node would restart a crashing writer.
       for (let round = 0; round < 6; round += 1) {
         const stream = await openStream();
         stream.write({ requests });
@@ -114,7 +114,7 @@ test.each([
   },
 );
 
-test("a transaction that a failed statement has ended reports that error, and is not retried", async () => {
+test("a transaction aborted by a failed statement reports that statement's error and is not retried", async () => {
   await db.exec("CREATE TABLE u (k UNIQUE)");
   let runs = 0;
   const ended = db.transaction(

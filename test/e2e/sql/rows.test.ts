@@ -1,4 +1,4 @@
-/** Rows by position, in every way of reading, and one method for any statement. */
+/** Tests raw rows in every read method, and `query()`, which accepts any statement. */
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database, Transaction } from "../../../src/client/index.ts";
@@ -22,7 +22,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster.stop());
 
-test("a join keeps columns of one name in every way of reading", async () => {
+test("every read method preserves duplicate column names in a join", async () => {
   const statement = db.prepare(JOIN).raw();
   expect(await statement.get()).toEqual(ROW);
   expect(await statement.all()).toEqual([ROW]);
@@ -59,7 +59,7 @@ test("query() executes any statement and returns its columns, rows and changes",
   });
 });
 
-test("results have declared types, and statements their columns, in every way of executing", async () => {
+test("every way of executing a statement reports its columns and their declared types", async () => {
   await db.exec("CREATE TABLE typed (at DATETIME); INSERT INTO typed VALUES (1)");
   const types = ["DATETIME", null];
   const columns = [
@@ -91,7 +91,7 @@ test("results have declared types, and statements their columns, in every way of
   });
 });
 
-test("balsa sql shows columns of one name, and the rows of every statement in a script", async () => {
+test("balsa sql shows duplicate column names and the rows of every statement in a script", async () => {
   const endpoints = ["--endpoints", cluster.endpoints.join(",")];
   const run = async (sql: string, ...more: string[]) => {
     const command = new RunningCommand(["sql", sql, ...endpoints, ...more]);

@@ -1,5 +1,5 @@
 /**
- * The examples of docs/SQL.md on three nodes in three time zones, while leaders are killed.
+ * Runs the examples in docs/SQL.md on three nodes in three time zones while leaders are killed.
  */
 
 import { join } from "node:path";
@@ -16,7 +16,7 @@ describe("docs/SQL.md", () => {
   let db: Database;
   const zone = process.env["TZ"];
 
-  /** A restarted node gets the current time zone. */
+  /** Restarts a node in its own time zone, which it inherits from this process. */
   const restart = async (id: number) => {
     await cluster.node(id).kill();
     process.env["TZ"] = ZONES[id - 1];
@@ -43,7 +43,7 @@ describe("docs/SQL.md", () => {
       await db.exec(sql).catch((error: Error) => {
         throw new Error(`${sql}: ${error.message}`);
       });
-      // Kills each node once, also the leader.
+      // Each node is killed once, including the leader.
       if (at % third === third - 1) await restart(Math.floor(at / third) + 1);
     }
     await restart(3);
@@ -52,7 +52,7 @@ describe("docs/SQL.md", () => {
     await cluster.caughtUp();
   });
 
-  it("local time is UTC in writes and in reads of every node", async () => {
+  it("local time is UTC in writes and in reads on every node", async () => {
     const shifted = "datetime('2024-07-01', 'localtime') || datetime('2024-01-01', 'utc')";
     const { at } = (await db
       .prepare(`INSERT INTO seq(v) VALUES (${shifted}) RETURNING v AS at`)
@@ -95,7 +95,7 @@ describe("docs/SQL.md", () => {
     }
   });
 
-  it("all nodes have the same content after the examples of docs/SQL.md", async () => {
+  it("all nodes have the same content after running the examples in docs/SQL.md", async () => {
     await db.exec("INSERT INTO seq(v) VALUES ('the end')");
     await cluster.caughtUp();
     await cluster.stopNodes();

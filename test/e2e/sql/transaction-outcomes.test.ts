@@ -1,4 +1,4 @@
-/** What a transaction reports is true, whatever its caller does with the results or after a failure. */
+/** Tests that a transaction reports its true outcome, whatever the caller does with the results or after a failure. */
 
 import { createClient } from "@libsql/client/http";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -22,7 +22,7 @@ afterAll(() => cluster.stop());
 
 const parents = () => db.prepare("SELECT id FROM parent").raw().all();
 
-test("results of statements without an effect are not shared between calls", async () => {
+test("the results of no-op statements are not shared between calls", async () => {
   const connection = new SqlConnection(db);
   const empty = { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
   for (let round = 0; round < 2; round += 1) {
@@ -39,7 +39,7 @@ test("results of statements without an effect are not shared between calls", asy
   }
 });
 
-test("an optimistic transaction commits and reports its rowids although its function froze the results", async () => {
+test("an optimistic transaction commits and reports its rowids even if its callback freezes the results", async () => {
   const results = await db.transaction(
     async (tx) => [
       Object.freeze(await tx.prepare("INSERT INTO parent VALUES (NULL)").run()),
@@ -50,7 +50,7 @@ test("an optimistic transaction commits and reports its rowids although its func
   expect(results.map(({ lastInsertRowid }) => [lastInsertRowid])).toEqual(await parents());
 });
 
-test("after a failed COMMIT no statement takes effect until ROLLBACK", async () => {
+test("after a failed COMMIT, no statement takes effect until ROLLBACK", async () => {
   const connection = new SqlConnection(db);
   await connection.query("BEGIN");
   await connection.query("INSERT INTO child VALUES (1)");
@@ -86,7 +86,7 @@ test.each([
   "INSERT INTO parent VALUES (1)",
   "WITH one AS (SELECT 1) INSERT INTO parent SELECT * FROM one RETURNING id",
   "PRAGMA user_version = 7",
-])("a read batch of libSQL refuses its only statement, %s", async (sql) => {
+])("a read-only libSQL batch is refused if its only statement is %s", async (sql) => {
   const client = createClient({ url: `http://${cluster.node(1).endpoint}` });
   await expect(client.batch([sql], "read")).rejects.toThrow();
   client.close();

@@ -1,5 +1,5 @@
 /**
- * Interactive transactions on a cluster: isolation, rollback and time limits.
+ * Tests interactive transactions on a cluster: isolation, rollback and time limits.
  */
 
 import { EventEmitter } from "node:events";
@@ -37,7 +37,7 @@ describe("a transaction", () => {
   const keys = async () =>
     (await db.prepare("SELECT k FROM t ORDER BY id").all()).map(({ k }) => k);
 
-  it("only a transaction itself sees its writes before it commits", async () => {
+  it("a transaction's writes are invisible to other clients until it commits", async () => {
     const outside = cluster.connect();
     const seen = await db.transaction(async (tx) => {
       await insertInto(tx, "a");
@@ -49,7 +49,7 @@ describe("a transaction", () => {
     await expect(outside.prepare("SELECT count(*) AS n FROM t").get()).resolves.toEqual({ n: 1 });
   });
 
-  it("a transaction whose function throws is rolled back, and a nested one alone", async () => {
+  it("a transaction is rolled back if its callback throws, and a nested one is rolled back on its own", async () => {
     const failure = new Error("changed my mind");
     const failed = db.transaction(async (tx) => {
       await insertInto(tx, "lost");
@@ -71,7 +71,7 @@ describe("a transaction", () => {
     expect(await keys()).toEqual([1, 4]);
   });
 
-  it("a transaction rejects calls after its end, and calls of db inside its function", async () => {
+  it("a transaction rejects calls after it has ended, and writes through db inside its callback", async () => {
     let kept: Transaction | null = null;
     await db.transaction(async (tx) => {
       kept = tx;
@@ -88,7 +88,7 @@ describe("a transaction", () => {
     await db.prepare("INSERT INTO t(k) VALUES (1)").run();
   });
 
-  it("a transaction rejects db in every function that its function calls", async () => {
+  it("writes through db are rejected in every function that a transaction's callback calls", async () => {
     const write = () => db.prepare("INSERT INTO t(k) VALUES (1)").run();
     const emitter = new EventEmitter();
     let written: Promise<unknown> = Promise.resolve();
@@ -114,7 +114,7 @@ describe("a transaction", () => {
       const error = await caught(db.transaction(way));
       expect([name, error.code]).toEqual([name, "NESTED_CALL"]);
     }
-    // After the end, calls that the function has started may use db.
+    // Once the transaction has ended, work that its callback started may use db.
     let late: Promise<unknown> = Promise.resolve();
     const over = gate();
     await db.transaction(async () => {
@@ -130,7 +130,7 @@ describe("a transaction", () => {
     );
   });
 
-  it("a transaction rejects options for a single step", async () => {
+  it("a transaction rejects options on individual steps", async () => {
     const list = [{ sql: "INSERT INTO t(k) VALUES (1)" }];
     const continuing = { onError: "continue" } as never;
     const steps: ((tx: Transaction) => Promise<unknown>)[] = [
@@ -182,7 +182,7 @@ describe("a transaction", () => {
           await insertInto(tx, "late");
         }, limit),
       );
-      // Runs when the other transaction is rolled back.
+      // This write runs once the other transaction is rolled back.
       await db.prepare("INSERT INTO t(k) VALUES (?)").run(JSON.stringify(limit));
       done.open();
       const error = await slow;
@@ -239,7 +239,7 @@ describe("a transaction", () => {
     expect(await db.prepare("SELECT v FROM t").get()).toEqual({ v: 90 });
   });
 
-  it("transactions with failures, nested rollbacks and new tables give the same content on all nodes", async () => {
+  it("transactions with failures, nested rollbacks and new tables leave the same content on all nodes", async () => {
     await db.transaction(async (tx) => {
       await tx.exec(
         "CREATE TABLE made (x, r DEFAULT (random())); CREATE VIRTUAL TABLE f USING fts5(t)",
@@ -322,7 +322,7 @@ describe("a read-only transaction", () => {
         const one = cluster.connect({ endpoints: [endpoint], discover: false, consistency });
         const counts = await one.transaction(async (tx) => {
           const before = await count(tx);
-          // It does not block writes, not even of the same client.
+          // The transaction does not block writes, even those of the same client.
           await db.prepare("INSERT INTO t(k) VALUES (?)").run(endpoint);
           const [nested] = await tx.transaction((inner) =>
             inner.batch([{ sql: "SELECT count(*) AS n FROM t" }]),

@@ -1,4 +1,4 @@
-/** Each checker reports a history that violates its property, and accepts a valid one. */
+/** Tests that each checker reports a history that violates its property, and accepts a valid one. */
 
 import { describe, expect, it } from "vitest";
 import type { Effects, Persist, RaftStatus } from "../../../src/raft/effect.ts";
@@ -64,7 +64,7 @@ function entry(index: number, term: number, payload = "", kind: Entry["kind"] = 
   return { index, term, kind, payload: Buffer.from(payload) };
 }
 
-/** Entries 1, 2, … of these terms. */
+/** Returns a log whose entries have the given terms, starting at index 1. */
 function log(...terms: number[]): FakeLog {
   return new FakeLog(terms.map((term, at) => entry(at + 1, term)));
 }
@@ -115,7 +115,7 @@ function effects(changed: RaftStatus | null, persist: Partial<Persist> | null = 
   };
 }
 
-/** The view of a node in this state. */
+/** Returns the arguments of `stepped` for a node that has just reached this state. */
 function moved(node: NodeView): [NodeView, Effects] {
   return [node, effects(node.status)];
 }
@@ -148,8 +148,8 @@ function ledgerOf(...terms: number[]): CommittedLedger {
   return ledger;
 }
 
-describe("checkers of the core fire", () => {
-  it("election safety reports two leaders in a term", () => {
+describe("checkers of the consensus core", () => {
+  it("ElectionSafety reports two leaders in the same term", () => {
     const checker = new ElectionSafety();
     const leads = (id: number, currentTerm: number) =>
       checker.stepped(...moved(view(id, { status: { role: "leader", currentTerm } })));
@@ -158,7 +158,7 @@ describe("checkers of the core fire", () => {
     expect(() => leads(2, 1)).toThrow(/election safety/);
   });
 
-  it("one-vote reports a second vote in a term, also after a restart, but not of another incarnation", () => {
+  it("OneVote reports a second vote in a term, even after a restart, unless it comes from a new incarnation", () => {
     const checker = new OneVote();
     checker.sent(view(1), vote(1, 2, 5));
     checker.sent(view(1), vote(1, 2, 5));
@@ -168,7 +168,7 @@ describe("checkers of the core fire", () => {
     expect(() => checker.stepped(...moved(leader))).toThrow(/one vote a term/);
   });
 
-  it("log matching reports entries with another content or another predecessor", () => {
+  it("LogMatching reports entries with the same index and term but a different content or predecessor", () => {
     const checker = new LogMatching();
     const append = (stored: LogView, added: Entry) =>
       checker.stepped(view(1, { log: stored }), effects(null, { entries: [added] }));
@@ -180,7 +180,7 @@ describe("checkers of the core fire", () => {
     expect(() => append(log(3), entry(2, 2))).toThrow(/terms in a log never fall/);
   });
 
-  it("the committed ledger reports a committed entry that has changed", () => {
+  it("CommittedLedger reports a committed entry that has changed", () => {
     const ledger = ledgerOf(1, 1, 2);
     const status = { commitIndex: 3 };
     ledger.stepped(...moved(view(2, { log: log(1, 1, 2), status })));
@@ -190,7 +190,7 @@ describe("checkers of the core fire", () => {
     expect(() => ledger.installing(view(3), { index: 2, term: 2 })).toThrow(/what is committed/);
   });
 
-  it("leader completeness reports a leader without an entry committed before its term", () => {
+  it("LeaderCompleteness reports a leader that lacks an entry committed before its term", () => {
     const checker = new LeaderCompleteness(ledgerOf(1, 1, 2));
     const leads = (id: number, currentTerm: number, stored: LogView) =>
       checker.stepped(...moved(view(id, { log: stored, status: { role: "leader", currentTerm } })));
@@ -200,7 +200,7 @@ describe("checkers of the core fire", () => {
     expect(() => leads(3, 4, log(1, 1, 3))).toThrow(/leader completeness/);
   });
 
-  it("state-machine safety reports different effects of the same entry", () => {
+  it("StateMachineSafety reports an entry that has different effects on different nodes", () => {
     const checker = new StateMachineSafety();
     checker.applied(view(1), 4, 77);
     checker.applied(view(2), 4, 77);
@@ -208,7 +208,7 @@ describe("checkers of the core fire", () => {
     expect(() => checker.applied(view(3), 4, 78)).toThrow(/state-machine safety/);
   });
 
-  it("committed-on-quorum reports an entry that one half of a joint configuration has not stored", () => {
+  it("CommittedOnQuorum reports an entry that one half of a joint configuration has not stored", () => {
     const commit = (disks: DurableLogs, configuration: Configuration, damaged = 0) => {
       const checker = new CommittedOnQuorum(disks, (id) => id === damaged);
       const status = { role: "leader" as const, commitIndex: 2, configuration };
@@ -222,7 +222,7 @@ describe("checkers of the core fire", () => {
     expect(() => commit(disksWith([1, 1], [1, 1], [1], [1, 1]), joint)).toThrow(/on a quorum/);
   });
 
-  it("monotony reports a term, vote, commit index or applied index that goes back", () => {
+  it("Monotony reports a term, vote, commit index or applied index that regresses", () => {
     const come = (checker: Monotony, status: Partial<RaftStatus>) =>
       checker.stepped(...moved(view(1, { status })));
     const from = { currentTerm: 3, votedFor: 2, commitIndex: 4 };
@@ -243,7 +243,7 @@ describe("checkers of the core fire", () => {
     expect(() => checker.started(view(1), 2)).toThrow(/attested terms are durable/);
   });
 
-  it("attested durability reports acknowledgements and votes that are not durable", () => {
+  it("AttestedDurability reports acknowledgements and votes that are not durable", () => {
     const disks = disksWith([1, 1, 2]);
     const checker = new AttestedDurability(disks, () => null);
     checker.sent(view(1), acknowledgement(1, 2, 3));
@@ -252,12 +252,12 @@ describe("checkers of the core fire", () => {
     expect(() => checker.sent(view(1), vote(1, 2, 2))).toThrow(/a vote is durable/);
     checker.started(view(1, { log: log(1, 1, 2) }));
     expect(() => checker.started(view(1, { log: log(1, 1) }))).toThrow(/stay/);
-    // It may be missing after a leader has replaced it.
+    // An acknowledged entry may be missing once a leader has overwritten it.
     checker.stepped(view(1), effects(null, { entries: [entry(3, 4)] }));
     checker.started(view(1, { log: log(1, 1) }));
   });
 
-  it("attested durability reports entries that a power cut would lose", () => {
+  it("AttestedDurability reports acknowledged entries that a power cut would lose", () => {
     const worst = Object.assign(log(1, 1), {
       hardState: { currentTerm: 2, votedFor: 0, commitIndex: 0 },
     });
@@ -268,7 +268,7 @@ describe("checkers of the core fire", () => {
     expect(many).toThrow(/after a power cut right now/);
   });
 
-  it("index order reports an applied index above the commit index", () => {
+  it("IndexOrder reports an applied index above the commit index", () => {
     const checker = new IndexOrder(() => 2);
     const at = (commitIndex: number, appliedIndex: number) =>
       checker.stepped(
@@ -281,7 +281,7 @@ describe("checkers of the core fire", () => {
     expect(() => checker.compacting(view(1), 3)).toThrow(/in the database file/);
   });
 
-  it("progress truth reports a matchIndex beyond a follower's durable log", () => {
+  it("ProgressTruth reports a matchIndex beyond a follower's durable log", () => {
     const believe = (matchIndex: number, disks: DurableLogs) => {
       const checker = new ProgressTruth(disks, () => false);
       const status = { role: "leader" as const, currentTerm: 1 };
@@ -292,7 +292,7 @@ describe("checkers of the core fire", () => {
     expect(() => believe(3, disksWith([1, 1, 1], [1, 1]))).toThrow(/matchIndex is true/);
   });
 
-  it("queue bounds reports too many appends in flight, and appends that are too large", () => {
+  it("QueueBounds reports oversized appends and too many in-flight appends", () => {
     const checker = new QueueBounds();
     const peer = {
       id: 2,
@@ -320,7 +320,7 @@ describe("the configuration chain", () => {
   const add = (id: number): Uint8Array =>
     encodeChange({ transition: "auto", steps: [{ kind: "addVoter", id }] });
 
-  it("the configuration chain reports a node with another configuration than at its commit index", () => {
+  it("ConfigurationChain reports a node whose configuration does not match its commit index", () => {
     const chain = new ConfigurationChain(new CommittedLedger(), [1, 2, 3]);
     chain.committed(2, add(4));
     const at = (commitIndex: number, configuration: Configuration) =>
@@ -333,7 +333,7 @@ describe("the configuration chain", () => {
     expect(() => at(3, votersOnly([1, 2, 3]))).toThrow(/one chain of configurations/);
   });
 
-  it("the configuration chain reports a change before the leader's no-op is committed, and a second one", () => {
+  it("ConfigurationChain reports a change proposed before the leader's no-op or a previous change is committed", () => {
     const change = (index: number): Entry => ({
       index,
       term: 2,
@@ -351,7 +351,7 @@ describe("the configuration chain", () => {
     expect(() => propose([entry(1, 2), change(2), change(3)], 1)).toThrow(/one change at a time/);
   });
 
-  it("the configuration chain determines whether quorums overlap", () => {
+  it("quorumsIntersect() determines whether the quorums of two configurations overlap", () => {
     expect(isQuorum(THREE, [1, 3])).toBe(true);
     expect(isQuorum(THREE, [1, 4])).toBe(false);
     expect(isQuorum({ ...THREE, outgoing: [4] }, [1, 3])).toBe(false);
@@ -361,8 +361,8 @@ describe("the configuration chain", () => {
   });
 });
 
-describe("checkers of what clients see fire", () => {
-  it("linearizable reads reports values that are too old, or were never written", () => {
+describe("checkers of client-visible behavior", () => {
+  it("LinearizableReads reports values that are stale or were never written", () => {
     const reads = new LinearizableReads();
     reads.attempted(1);
     const early = reads.begin(1);
@@ -378,7 +378,7 @@ describe("checkers of what clients see fire", () => {
     expect(() => reads.end(reads.begin(2), 1)).toThrow(/reads invent nothing/);
   });
 
-  it("exactly once reports rows that were lost, duplicated, refused or never written", () => {
+  it("ExactlyOnce reports rows that were lost, duplicated, applied despite a refusal, or never written", () => {
     const rows = new ExactlyOnce();
     for (const row of [1, 2, 3]) rows.attempted(row);
     rows.acknowledged(1);
@@ -394,7 +394,7 @@ describe("checkers of what clients see fire", () => {
     expect(() => rows.acknowledged(1)).toThrow(/one answer a write/);
   });
 
-  it("serial order reports a transaction that has read what is not true at its place", () => {
+  it("SerialOrder reports a transaction whose reads contradict its position in the serial order", () => {
     const order = new SerialOrder();
     order.attempted(7, 1);
     const seen = new Map([
@@ -407,12 +407,12 @@ describe("checkers of what clients see fire", () => {
   });
 });
 
-describe("whole blobs", () => {
+describe("WholeBlobs", () => {
   const bytes = Buffer.from("some bytes");
   const row = { name: "a", size: bytes.length, sha256: digestOf(bytes), data: bytes };
   const other = digestOf(Buffer.from("other"));
 
-  it("whole blobs reports a blob with missing bytes", () => {
+  it("WholeBlobs reports a blob with missing bytes", () => {
     const half = { ...row, data: bytes.subarray(0, 4) };
     const rest = { ...row, data: bytes.subarray(4) };
     expect([...new WholeBlobs().checkWhole(1, [half, rest]).keys()]).toEqual(["a"]);
@@ -421,7 +421,7 @@ describe("whole blobs", () => {
     expect(() => new WholeBlobs().checkWhole(1, [rest, half])).toThrow("whole");
   });
 
-  it("whole blobs reports a name with another content than the last one written", () => {
+  it("WholeBlobs reports a blob whose content differs from the last one written", () => {
     const blobs = new WholeBlobs();
     expect(() => blobs.check(1, [row])).toThrow("no blob is invented");
     blobs.attempted("a", row.sha256);

@@ -1,4 +1,4 @@
-/** Random schemas and requests, which must give the same content on leader and followers. */
+/** Tests that random schemas and requests produce the same content on the leader and the followers. */
 
 import { expect, test } from "vitest";
 import { cases, seed } from "../../support/cases.ts";
@@ -10,16 +10,16 @@ test("leaders and followers hold the same content after random requests", async 
   await runTestProgram("determinism", ["--runs", `${cases(500)}`, "--seed", `${seed}`]);
 }, 3_600_000);
 
-test("a plan is the same for the same seed", () => {
+test("the same seed produces the same plan", () => {
   expect(makePlan(5)).toStrictEqual(makePlan(5));
   expect(makePlan(5)).not.toStrictEqual(makePlan(6));
 });
 
-test("a failing plan is shortened to what makes it fail", () => {
+test("a failing plan is shrunk to the steps that cause the failure", () => {
   const plan = makePlan(3);
   const odd = {
     kind: "request",
-    // A parameter without a value, which the generator never writes.
+    // This statement has an unbound parameter, which the generator never produces.
     statements: [{ sql: "INSERT INTO sink(a) VALUES (?)", args: [] }],
     session: false,
     continuesOnError: false,
@@ -29,7 +29,7 @@ test("a failing plan is shortened to what makes it fail", () => {
   const broken = { ...plan, steps: [...plan.steps.slice(0, 20), odd, ...plan.steps.slice(20)] };
   expect(play(broken).failure).toMatch(/^InvalidRequest/);
   const short = shorten(broken, 60, (failure) => failure.startsWith("InvalidRequest"));
-  // The statement and its table.
+  // Only the statement and the creation of its table remain.
   expect(short.steps).toHaveLength(2);
   expect(short.steps[1]).toStrictEqual(odd);
 }, 60_000);

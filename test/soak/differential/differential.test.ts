@@ -1,4 +1,4 @@
-/** Random requests on Balsa and on plain SQLite, compared one by one. */
+/** Runs random requests on both Balsa and plain SQLite, and compares the results one by one. */
 
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
@@ -9,11 +9,11 @@ import { makePlan } from "./make-plan.ts";
 import { play } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
-test("Balsa answers random requests as plain SQLite does, and holds the same rows", async () => {
+test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
   await runTestProgram("differential", ["--runs", `${cases(400)}`, "--seed", `${seed}`]);
 }, 3_600_000);
 
-test("three nodes answer a client as plain SQLite does, and hold the same rows", async () => {
+test("a three-node cluster produces the same results and rows as plain SQLite", async () => {
   await runTestProgram("differential", [
     "--cluster",
     "--runs",
@@ -23,7 +23,7 @@ test("three nodes answer a client as plain SQLite does, and hold the same rows",
   ]);
 }, 3_600_000);
 
-test("a run that differs is shortened to the requests that make it differ", () => {
+test("a run with a mismatch is shrunk to the requests that cause the mismatch", () => {
   const plan = makePlan(2);
   // Only Balsa has this table.
   const odd = {
@@ -37,7 +37,7 @@ test("a run that differs is shortened to the requests that make it differ", () =
   expect(shrink(broken, report).plan.steps).toStrictEqual([odd]);
 }, 60_000);
 
-test("each difference that is tolerated is documented in docs/SQL.md", () => {
+test("every tolerated difference from SQLite is documented in docs/SQL.md", () => {
   const page = readFileSync(new URL("../../../docs/SQL.md", import.meta.url), "utf8");
   for (const { documented } of EXPLANATIONS) expect(page).toContain(documented);
 });

@@ -1,4 +1,4 @@
-/** Hostile SQL has the same effects on followers as on the leader, however their log entries are grouped into transactions. */
+/** Tests that hostile SQL has the same effects on followers as on the leader, however the log entries are batched. */
 
 import { expect, test } from "vitest";
 import { cases, seed as firstSeed } from "../../support/cases.ts";
@@ -39,7 +39,7 @@ function play(leader: Leader, step: Step): void {
   }
 }
 
-/** @returns the entries in the log */
+/** Returns the number of entries in the log. */
 function run(seed: number): number {
   const random = randomOf(seed);
   const directory = new Directory();
@@ -63,7 +63,7 @@ function run(seed: number): number {
   }
 }
 
-test("followers apply hostile statements with the leader's effects", () => {
+test("hostile statements have the same effects on followers as on the leader", () => {
   let entries = 0;
   for (let at = 0; at < cases(300); at += 1) entries += run(firstSeed * 1_000 + at);
   expect(entries).toBeGreaterThan(cases(300) * 20);
